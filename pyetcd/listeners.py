@@ -23,8 +23,8 @@ from pyetcd.system.process import descriptor_limit
 from pyetcd.v2.api import V2Api
 from pyetcd.v2.state import V2State
 from pyetcd.v3.api import V3Api
-from pyetcd.v3.call import Methods
-from pyetcd.v3.state import V3State
+from pyetcd.v3.machine.state import V3State
+from pyetcd.v3.transport.call import Methods
 from raft.transport import Transport
 
 log = logging.getLogger(__name__)

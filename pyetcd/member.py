@@ -36,9 +36,9 @@ from pyetcd.server.membership import Membership
 from pyetcd.server.server import MemberServer
 from pyetcd.server.traffic import CountedTransport
 from pyetcd.v2.state import V2State
-from pyetcd.v3.call import Methods
-from pyetcd.v3.state import V3State
-from pyetcd.v3.tokens import check_keys
+from pyetcd.v3.machine.state import V3State
+from pyetcd.v3.services.tokens import check_keys
+from pyetcd.v3.transport.call import Methods
 from pyetcd.version import VERSION
 from raft.transport import Transport
 

@@ -7,9 +7,9 @@ five thousand writes a second. "spread" has one, so that no two revisions share 
 import sys
 import tracemalloc
 
-from pyetcd.v3.commands import SetClock
+from pyetcd.v3.machine.commands import SetClock
+from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.messages.rpc import PutRequest
-from pyetcd.v3.state import V3State
 
 KEYS = 200_000
 SECOND = 10**9

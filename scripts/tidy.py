@@ -19,7 +19,7 @@ ROOTS = {
     "pyetcd.ctl",
     "pyetcd.ctl.utl",
     "pyetcd.embed",
-    "pyetcd.packing.hook-pyetcd",
+    "pyetcd.pyinstaller.hook-pyetcd",
     "pyetcd.pytest_plugin",
     "raft.consensus.invariants",
     "raft.objects",

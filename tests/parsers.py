@@ -11,11 +11,11 @@ from pyetcd.http.json_body import BadBody, read_value
 from pyetcd.scheduler import Scheduler, finish
 from pyetcd.server.commands import BadCommand, decode, encode
 from pyetcd.v2.state import V2State
-from pyetcd.v3.commands import GrantLease
-from pyetcd.v3.grpc import GrpcServer
+from pyetcd.v3.machine.commands import GrantLease
+from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.messages import SERVICES, DecodeError, Message
 from pyetcd.v3.messages.rpc import Compare, PutRequest, RangeRequest, RequestOp, TxnRequest
-from pyetcd.v3.state import V3State
+from pyetcd.v3.transport.grpc import GrpcServer
 from raft import RaftError
 from raft.codec import Batch, decode_envelopes, encode_batch, encode_envelopes
 from raft.errors import LogLost

@@ -294,7 +294,7 @@ def _are_flags(args: list[str], params: Sequence[click.Parameter]) -> bool:
 
 
 def _proposals(ctx: click.Context, param: click.Parameter, word: str) -> "list[CompletionItem]":
-    from pyetcd.ctl.proposals import proposals
+    from pyetcd.ctl.argument_completion import proposals
 
     return proposals(ctx, param, word)
 

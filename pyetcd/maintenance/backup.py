@@ -42,8 +42,8 @@ from pyetcd.parsers.urls import UrlsMap
 from pyetcd.server.apply import Applier, decode_head
 from pyetcd.server.membership import IdExists, Membership
 from pyetcd.v2.state import V2State
-from pyetcd.v3.database import EXTRA
-from pyetcd.v3.state import V3State
+from pyetcd.v3.machine.database import EXTRA
+from pyetcd.v3.machine.state import V3State
 
 __all__ = [
     "save",

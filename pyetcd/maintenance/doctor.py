@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 # Their import makes the commands known to `decode`.
 import pyetcd.v2.commands
-import pyetcd.v3.commands  # noqa: F401
+import pyetcd.v3.machine.commands  # noqa: F401
 import raft
 from pyetcd.bootstrap import BadIdentity, Identity
 from pyetcd.maintenance import release_0_1

@@ -24,8 +24,8 @@ from pyetcd.maintenance.errors import BackupError
 from pyetcd.monitoring.metric import Metric, counter, gauge
 from pyetcd.scheduler import Work, in_pieces
 from pyetcd.server.server import MemberServer
+from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.services.snapshot import capture, with_digest
-from pyetcd.v3.state import V3State
 
 log = logging.getLogger(__name__)
 

@@ -25,7 +25,7 @@ from pyetcd.server.apply import Applier
 from pyetcd.server.consistency_check import Diverged
 from pyetcd.server.membership import Member, Membership
 from pyetcd.v2.state import V2State
-from pyetcd.v3.state import V3State
+from pyetcd.v3.machine.state import V3State
 
 log = logging.getLogger(__name__)
 

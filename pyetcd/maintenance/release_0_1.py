@@ -16,7 +16,7 @@ import msgpack
 
 # Their import makes the commands known to `decode`.
 import pyetcd.v2.commands
-import pyetcd.v3.commands  # noqa: F401
+import pyetcd.v3.machine.commands  # noqa: F401
 import raft
 from pyetcd.bootstrap import FIRST_TIME, Identity
 from pyetcd.server.apply import encode_head
@@ -30,7 +30,7 @@ from pyetcd.server.commands import (
     encode,
 )
 from pyetcd.server.membership import Membership
-from pyetcd.v3.state import V3State
+from pyetcd.v3.machine.state import V3State
 from pyetcd.version import CLUSTER_VERSION
 
 _SNAPSHOT_FORMAT: Final = "pyetcd/2"

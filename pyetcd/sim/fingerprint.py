@@ -10,8 +10,8 @@ import msgpack
 from pyetcd.server.apply import Applier
 from pyetcd.v2.state import V2State
 from pyetcd.v2.store import Event
+from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.messages.rpc import RangeRequest
-from pyetcd.v3.state import V3State
 
 # As in the store.
 _HISTORY_EVENTS = 1000

@@ -26,8 +26,8 @@ from pyetcd.v2.api import V2Api
 from pyetcd.v2.commands import AuthCommand
 from pyetcd.v2.state import V2State
 from pyetcd.v3.api import V3Api
-from pyetcd.v3.commands import AuthCommand as V3AuthCommand
-from pyetcd.v3.state import V3State
+from pyetcd.v3.machine.commands import AuthCommand as V3AuthCommand
+from pyetcd.v3.machine.state import V3State
 from raft import NORMAL, ConfigChange, Configuration, Entry, Rejected, SnapshotMeta
 from raft.sim import MILLISECOND, SECOND, Process, Unsafe, World
 

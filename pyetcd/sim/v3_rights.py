@@ -1,4 +1,4 @@
-"""The permissions of a user of the v3 API over time, independent of `pyetcd.v3.permissions`.
+"""A model of the permissions of a v3 user over time, independent of the production code.
 
 A request takes effect at some moment between the request and its response. It must have the result
 that the permissions of such a moment demand.
@@ -6,8 +6,8 @@ that the permissions of such a moment demand.
 
 from typing import Final, NamedTuple
 
+from pyetcd.v3.machine.users import V3Auth
 from pyetcd.v3.messages.auth import Type
-from pyetcd.v3.users import V3Auth
 from raft.sim import Unsafe
 
 USER: Final = "alice"

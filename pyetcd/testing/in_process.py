@@ -20,7 +20,7 @@ from pyetcd.testing.next_write import NextWrite
 from pyetcd.testing.reset import Reset, Resetting
 from pyetcd.testing.thread import LoopThread
 from pyetcd.v2.state import V2State
-from pyetcd.v3.state import V3State
+from pyetcd.v3.machine.state import V3State
 from raft import MemoryFiles, RaftError
 
 # Everything that the member has proposed before is applied when this is.

@@ -8,7 +8,7 @@ from pyetcd.scheduler import Steps, finish
 from pyetcd.server.apply import ApiState
 from pyetcd.server.commands import Command, command
 from pyetcd.v2.state import V2State
-from pyetcd.v3.state import V3State
+from pyetcd.v3.machine.state import V3State
 
 
 @command(1000)

@@ -9,22 +9,22 @@ from pyetcd.config import Config
 from pyetcd.http import Route
 from pyetcd.monitoring.activity import Activity
 from pyetcd.server.server import MemberServer
-from pyetcd.v3.call import Methods
 from pyetcd.v3.compaction import AutoCompaction
-from pyetcd.v3.compaction_times import CompactionTimes
-from pyetcd.v3.gateway import Gateway
-from pyetcd.v3.grpc import GrpcServer
 from pyetcd.v3.leader_clock import LeaderClock
+from pyetcd.v3.machine.compaction_times import CompactionTimes
+from pyetcd.v3.machine.requests import max_fields
+from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.messages import Method
 from pyetcd.v3.metrics import v3_metrics
-from pyetcd.v3.quota import Quota
-from pyetcd.v3.requests import max_fields
 from pyetcd.v3.services import methods
 from pyetcd.v3.services.browse import METHODS as BROWSE_METHODS
-from pyetcd.v3.services.candidates import METHOD as CANDIDATES
 from pyetcd.v3.services.history import METHODS as HISTORY_METHODS
+from pyetcd.v3.services.lock_listing import METHOD as CANDIDATES
+from pyetcd.v3.services.quota import Quota
 from pyetcd.v3.services.slow_requests import METHOD as SLOW_REQUESTS
-from pyetcd.v3.state import V3State
+from pyetcd.v3.transport.call import Methods
+from pyetcd.v3.transport.gateway import Gateway
+from pyetcd.v3.transport.grpc import GrpcServer
 
 
 class V3Api:

@@ -8,8 +8,8 @@ from typing import Final
 
 from pyetcd.config import Config
 from pyetcd.server.server import MemberServer
-from pyetcd.v3.commands import Compact
-from pyetcd.v3.revision_times import RevisionTimes
+from pyetcd.v3.machine.commands import Compact
+from pyetcd.v3.machine.revision_times import RevisionTimes
 from pyetcd.v3.store import Store
 
 log = logging.getLogger(__name__)

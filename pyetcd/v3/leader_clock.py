@@ -4,8 +4,8 @@ from typing import Final
 
 from pyetcd.server.commands import version_of
 from pyetcd.server.server import MemberServer
-from pyetcd.v3.commands import SetClock
-from pyetcd.v3.state import V3State
+from pyetcd.v3.machine.commands import SetClock
+from pyetcd.v3.machine.state import V3State
 
 CHECK_SECONDS: Final = 0.25
 # A clock that was set, or a computer that was suspended

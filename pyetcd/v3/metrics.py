@@ -19,13 +19,13 @@ from pyetcd.monitoring.metric import (
 )
 from pyetcd.server.commands import Command, Publish, SetVersion
 from pyetcd.server.server import MemberServer
-from pyetcd.v3 import commands
-from pyetcd.v3.compaction_times import CompactionTimes
 from pyetcd.v3.errors import OK
-from pyetcd.v3.grpc import Route
+from pyetcd.v3.machine import commands
+from pyetcd.v3.machine.compaction_times import CompactionTimes
+from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.messages import Method
-from pyetcd.v3.state import V3State
 from pyetcd.v3.store import Store
+from pyetcd.v3.transport.grpc import Route
 from pyetcd.version import ETCD_VERSION, UNDECIDED_CLUSTER_VERSION, major_minor
 
 # gRPC's names of the status codes, beginning with 0

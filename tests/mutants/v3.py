@@ -5,10 +5,10 @@ from typing import Any
 import pytest
 
 from pyetcd.v3.errors import V3Error
-from pyetcd.v3.guard import Guard
+from pyetcd.v3.machine.state import V3State
+from pyetcd.v3.services.guard import Guard
 from pyetcd.v3.services.service import Service
 from pyetcd.v3.services.watch import OneWatch, WatchStream
-from pyetcd.v3.state import V3State
 from pyetcd.v3.store import RangeWatcher, Store
 from pyetcd.v3.store.leases import Leases
 from pyetcd.v3.store.version import Version

@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from pyetcd.v2.state import V2State
-from pyetcd.v3.state import V3State
+from pyetcd.v3.machine.state import V3State
 from tests.cluster.processes import Cluster, Member
 from tests.releases.sources import ROOT
 

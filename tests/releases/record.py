@@ -41,8 +41,9 @@ from pyetcd.server.waiting import PermissionsChanged, Result
 from pyetcd.v2 import commands as v2
 from pyetcd.v2.state import V2State
 from pyetcd.v2.users import AuthError
-from pyetcd.v3 import commands as v3
 from pyetcd.v3.errors import V3Error
+from pyetcd.v3.machine import commands as v3
+from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.messages.maintenance import AlarmType
 from pyetcd.v3.messages.rpc import (
     Compare,
@@ -52,7 +53,6 @@ from pyetcd.v3.messages.rpc import (
     RequestOp,
     TxnRequest,
 )
-from pyetcd.v3.state import V3State
 from pyetcd.version import VERSION
 from raft import (
     CONFIG,

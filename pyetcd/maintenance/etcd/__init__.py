@@ -4,7 +4,7 @@
     log.py      the log of a member
     v2.py       the keys and users of etcd 2
 
-`pyetcd/v3/database.py` explains the database of etcd 3.
+`pyetcd/v3/machine/database.py` explains the database of etcd 3.
 """
 
 from pyetcd.maintenance.etcd.files import (

@@ -25,16 +25,16 @@ from pyetcd.maintenance.etcd.v2 import V2Replay
 from pyetcd.scheduler import finish
 from pyetcd.server.commands import Command
 from pyetcd.v2.state import V2State
-from pyetcd.v3.commands import (
+from pyetcd.v3.errors import V3Error
+from pyetcd.v3.machine.commands import (
     AddUser,
     ChangePassword,
     Compact,
     GrantLease,
     RevokeLease,
 )
-from pyetcd.v3.database import Extra, read_applied, read_auth, read_extra, read_store
-from pyetcd.v3.errors import V3Error
-from pyetcd.v3.guard import ON_KEYS
+from pyetcd.v3.machine.database import Extra, read_applied, read_auth, read_extra, read_store
+from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.messages import DecodeError, Message
 from pyetcd.v3.messages.auth_service import AuthUserAddRequest, AuthUserChangePasswordRequest
 from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest, TxnRequest
@@ -48,7 +48,7 @@ from pyetcd.v3.messages.storage import (
     V2Request,
 )
 from pyetcd.v3.services.auth import COMMANDS
-from pyetcd.v3.state import V3State
+from pyetcd.v3.services.guard import ON_KEYS
 from raft import Configuration, SnapshotMeta
 
 _DIGEST_BYTES: Final = hashlib.sha256().digest_size

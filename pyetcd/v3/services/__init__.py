@@ -4,11 +4,11 @@
                         one class per service, with a function for each method
     browse.py           the keys as the web page shows them
     history.py          who changed what, when, and the way back
-    candidates.py       who owns and who waits for locks and elections
+    lock_listing.py     who owns and who waits for locks and elections
     slow_requests.py    the recent slow requests
     snapshot.py         the database that `maintenance.py` sends
     service.py          what the classes share: headers, writes, reads and errors of the cluster
-    candidate.py        waits for a lock or an election
+    contention.py       waits for a lock or an election
     candidate_queue.py  the order of those who wait
     checks.py           the checks before each method
     leader_check.py     calls that end when the cluster has no leader
@@ -22,26 +22,26 @@ from collections.abc import Callable
 from pyetcd.authentication.passwords import Passwords
 from pyetcd.config import Config
 from pyetcd.server.server import MemberServer
-from pyetcd.v3.call import Methods, StreamMethod, UnaryMethod
-from pyetcd.v3.guard import Guard
-from pyetcd.v3.quota import Quota
+from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.services.auth import AuthService
 from pyetcd.v3.services.browse import BrowseService
-from pyetcd.v3.services.candidates import CandidatesService
 from pyetcd.v3.services.checks import checked, checked_stream
 from pyetcd.v3.services.cluster import ClusterService
 from pyetcd.v3.services.election import ElectionService
+from pyetcd.v3.services.guard import Guard
 from pyetcd.v3.services.health import HealthService
 from pyetcd.v3.services.history import HistoryService
 from pyetcd.v3.services.kv import KVService
 from pyetcd.v3.services.leader_check import LeaderCheck
 from pyetcd.v3.services.lease import LeaseService
 from pyetcd.v3.services.lock import LockService
+from pyetcd.v3.services.lock_listing import CandidatesService
 from pyetcd.v3.services.maintenance import MaintenanceService
+from pyetcd.v3.services.quota import Quota
 from pyetcd.v3.services.slow_requests import SlowRequestsService
+from pyetcd.v3.services.tokens import JsonWebTokens, SimpleTokens, Tokens
 from pyetcd.v3.services.watch import WatchService
-from pyetcd.v3.state import V3State
-from pyetcd.v3.tokens import JsonWebTokens, SimpleTokens, Tokens
+from pyetcd.v3.transport.call import Methods, StreamMethod, UnaryMethod
 
 __all__ = ["methods"]
 

@@ -15,8 +15,18 @@ from pyetcd.server.permission_changes import PermissionChanges
 from pyetcd.server.server import MemberServer
 from pyetcd.server.waiting import PermissionsChanged, Result
 from pyetcd.system.logs import NOTICE
-from pyetcd.v3.call import Call
-from pyetcd.v3.commands import (
+from pyetcd.v3.errors import (
+    AUTH_FAILED,
+    AUTH_NOT_ENABLED,
+    PERMISSION_NOT_GIVEN,
+    ROLE_NOT_FOUND,
+    UNKNOWN,
+    USER_NOT_FOUND,
+    USER_WITHOUT_PASSWORD,
+    V3Error,
+    unavailable,
+)
+from pyetcd.v3.machine.commands import (
     AddRole,
     AddUser,
     AuthCommand,
@@ -30,25 +40,15 @@ from pyetcd.v3.commands import (
     RevokePermission,
     RevokeRole,
 )
-from pyetcd.v3.errors import (
-    AUTH_FAILED,
-    AUTH_NOT_ENABLED,
-    PERMISSION_NOT_GIVEN,
-    ROLE_NOT_FOUND,
-    UNKNOWN,
-    USER_NOT_FOUND,
-    USER_WITHOUT_PASSWORD,
-    V3Error,
-    unavailable,
-)
-from pyetcd.v3.guard import Guard
+from pyetcd.v3.machine.users import ROOT
 from pyetcd.v3.messages import SERVICES, Message
 from pyetcd.v3.messages import auth_service as api
 from pyetcd.v3.messages.auth import Permission, Type
+from pyetcd.v3.services.guard import Guard
 from pyetcd.v3.services.service import Service
+from pyetcd.v3.services.tokens import Tokens
 from pyetcd.v3.store import Store
-from pyetcd.v3.tokens import Tokens
-from pyetcd.v3.users import ROOT
+from pyetcd.v3.transport.call import Call
 
 log = logging.getLogger(__name__)
 

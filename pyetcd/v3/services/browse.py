@@ -5,8 +5,7 @@ The methods answer from the state of this member, so the page works without a le
 
 from typing import Final
 
-from pyetcd.v3 import browse
-from pyetcd.v3.call import Call
+from pyetcd.v3.machine import browse
 from pyetcd.v3.messages import Method
 from pyetcd.v3.messages.browse import (
     ChildrenRequest,
@@ -20,6 +19,7 @@ from pyetcd.v3.messages.browse import (
 )
 from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse
 from pyetcd.v3.services.service import Service
+from pyetcd.v3.transport.call import Call
 
 # Only the JSON gateway offers them.
 METHODS: Final = (

@@ -5,7 +5,6 @@ from typing import Any, Final
 
 from pyetcd.errors import EtcdError
 from pyetcd.server.server import MemberServer
-from pyetcd.v3.call import Call, Receiver, StreamMethod, UnaryMethod
 from pyetcd.v3.errors import (
     CANCELED,
     NOT_SENT,
@@ -14,7 +13,6 @@ from pyetcd.v3.errors import (
     V3Error,
     unavailable,
 )
-from pyetcd.v3.guard import Guard
 from pyetcd.v3.messages import Message
 from pyetcd.v3.messages.browse import ChildrenRequest, SearchRequest, UsageRequest
 from pyetcd.v3.messages.candidates import CandidatesRequest
@@ -27,7 +25,9 @@ from pyetcd.v3.messages.rpc import (
     TxnRequest,
 )
 from pyetcd.v3.messages.slow_requests import SlowRequestsRequest
+from pyetcd.v3.services.guard import Guard
 from pyetcd.v3.services.leader_check import LeaderCheck
+from pyetcd.v3.transport.call import Call, Receiver, StreamMethod, UnaryMethod
 
 # Everybody may call these methods. Locks and elections check the permissions for their keys.
 _PUBLIC: Final = ("Auth.Authenticate", "Auth.AuthStatus", "Health.", "Lock.", "Election.")

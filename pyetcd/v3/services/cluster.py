@@ -6,7 +6,6 @@ from typing import Final
 from pyetcd.parsers.urls import UrlError, Urls, parse_urls
 from pyetcd.server import membership
 from pyetcd.server.waiting import Result
-from pyetcd.v3.call import Call
 from pyetcd.v3.errors import (
     FAILED_PRECONDITION,
     INVALID_ARGUMENT,
@@ -19,6 +18,7 @@ from pyetcd.v3.messages import Message
 from pyetcd.v3.messages import cluster as api
 from pyetcd.v3.messages.rpc import ResponseHeader
 from pyetcd.v3.services.service import Service
+from pyetcd.v3.transport.call import Call
 
 _BAD_URLS: Final = (INVALID_ARGUMENT, "etcdserver: given member URLs are invalid")
 _NOT_FOUND: Final = (NOT_FOUND, "etcdserver: member not found")

@@ -3,11 +3,11 @@
 from functools import partial
 from typing import Final
 
-from pyetcd.v3.call import Call
 from pyetcd.v3.errors import UNKNOWN, V3Error
 from pyetcd.v3.messages import election as api
 from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse, TxnResponse
-from pyetcd.v3.services.candidate import (
+from pyetcd.v3.services.candidate_queue import CandidateQueues
+from pyetcd.v3.services.contention import (
     Candidate,
     ask,
     oldest_key,
@@ -15,10 +15,10 @@ from pyetcd.v3.services.candidate import (
     replacement,
     with_lease,
 )
-from pyetcd.v3.services.candidate_queue import CandidateQueues
 from pyetcd.v3.services.kv import KVService
 from pyetcd.v3.services.lease import LeaseService
 from pyetcd.v3.store import Change, RangeWatcher
+from pyetcd.v3.transport.call import Call
 
 NO_LEADER_KEY: Final = (UNKNOWN, '"leader" field must be provided')
 NOT_LEADER: Final = (UNKNOWN, "election: not leader")

@@ -4,9 +4,9 @@ from functools import partial
 from typing import Final
 
 from pyetcd.server.server import MemberServer
-from pyetcd.v3.call import Call
 from pyetcd.v3.errors import UNKNOWN_SERVICE, V3Error
 from pyetcd.v3.messages.health import HealthCheckRequest, HealthCheckResponse, ServingStatus
+from pyetcd.v3.transport.call import Call
 
 CHECK_SECONDS: Final = 1.0
 

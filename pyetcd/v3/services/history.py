@@ -10,8 +10,6 @@ from typing import Any, Final, TypeAlias, TypeVar
 from pyetcd.config import Config
 from pyetcd.errors import EtcdError
 from pyetcd.server.server import MemberServer
-from pyetcd.v3.call import Call
-from pyetcd.v3.commands import Revert
 from pyetcd.v3.errors import (
     CLOCKS_DISAGREE,
     INVALID_ARGUMENT,
@@ -19,7 +17,9 @@ from pyetcd.v3.errors import (
     V3Error,
     unavailable,
 )
-from pyetcd.v3.guard import Guard
+from pyetcd.v3.machine.commands import Revert
+from pyetcd.v3.machine.past import Changes, Comparison, Reversion, count_examined
+from pyetcd.v3.machine.revision_times import MAX_SKEW_SECONDS, RevisionTimes
 from pyetcd.v3.messages import Message, Method
 from pyetcd.v3.messages.history import (
     ChangesRequest,
@@ -31,11 +31,11 @@ from pyetcd.v3.messages.history import (
     RevertRequest,
     RevertResponse,
 )
-from pyetcd.v3.past import Changes, Comparison, Reversion, count_examined
-from pyetcd.v3.quota import Quota
-from pyetcd.v3.revision_times import MAX_SKEW_SECONDS, RevisionTimes
+from pyetcd.v3.services.guard import Guard
+from pyetcd.v3.services.quota import Quota
 from pyetcd.v3.services.service import Service
 from pyetcd.v3.store import Store
+from pyetcd.v3.transport.call import Call
 
 # Only the JSON gateway offers them.
 METHODS: Final = (

@@ -8,10 +8,16 @@ from typing import cast
 from pyetcd.config import Config
 from pyetcd.scheduler import Work
 from pyetcd.server.server import MemberServer
-from pyetcd.v3.call import Call
-from pyetcd.v3.commands import Compact
 from pyetcd.v3.errors import REQUEST_TOO_LARGE, V3Error
-from pyetcd.v3.guard import Guard
+from pyetcd.v3.machine.commands import Compact
+from pyetcd.v3.machine.requests import (
+    TxnContent,
+    check_delete_range,
+    check_put,
+    check_range,
+    check_txn,
+    ranges_read,
+)
 from pyetcd.v3.messages import Message, Outer, Parts
 from pyetcd.v3.messages.rpc import (
     CompactionRequest,
@@ -28,16 +34,8 @@ from pyetcd.v3.messages.rpc import (
     TxnRequest,
     TxnResponse,
 )
-from pyetcd.v3.quota import Quota
-from pyetcd.v3.requests import (
-    TxnContent,
-    check_delete_range,
-    check_put,
-    check_range,
-    check_txn,
-    ranges_read,
-)
-from pyetcd.v3.services.division import (
+from pyetcd.v3.services.guard import Guard
+from pyetcd.v3.services.pagination import (
     divided_deletion,
     divided_range,
     divided_txn,
@@ -46,9 +44,11 @@ from pyetcd.v3.services.division import (
     txn_result,
     txn_with,
 )
+from pyetcd.v3.services.quota import Quota
 from pyetcd.v3.services.service import Service
 from pyetcd.v3.store import Store
 from pyetcd.v3.store.branch import Branch
+from pyetcd.v3.transport.call import Call
 
 log = logging.getLogger(__name__)
 

@@ -8,8 +8,8 @@ from collections.abc import Callable
 from typing import Final
 
 from pyetcd.server.server import MemberServer
-from pyetcd.v3.call import Call
 from pyetcd.v3.errors import NO_LEADER, V3Error
+from pyetcd.v3.transport.call import Call
 
 CHECK_SECONDS: Final = 1.0
 # Streams end after so many checks without a leader, because an election is usually shorter.

@@ -12,10 +12,8 @@ from pyetcd.server.membership import MAX_EXACT_ID
 from pyetcd.server.request_ids import RequestIds
 from pyetcd.server.server import MemberServer
 from pyetcd.server.waiting import PermissionsChanged, Result
-from pyetcd.v3.call import Call
-from pyetcd.v3.commands import GrantLease, RenewLeases, RevokeLease
 from pyetcd.v3.errors import LEASE_EXISTS, LEASE_TTL_TOO_LARGE, V3Error
-from pyetcd.v3.guard import Guard
+from pyetcd.v3.machine.commands import GrantLease, RenewLeases, RevokeLease
 from pyetcd.v3.messages import Message, Parts
 from pyetcd.v3.messages.lease import (
     LeaseGrantRequest,
@@ -32,13 +30,15 @@ from pyetcd.v3.messages.rpc import (
     LeaseLeasesResponse,
     LeaseStatus,
 )
-from pyetcd.v3.quota import Quota
+from pyetcd.v3.services.guard import Guard
 from pyetcd.v3.services.leader_check import LeaderCheck
+from pyetcd.v3.services.quota import Quota
 from pyetcd.v3.services.service import R, Service
 from pyetcd.v3.store import Store
 from pyetcd.v3.store.keys import PAGE_KEYS
 from pyetcd.v3.store.leases import MAX_TTL, NANOSECONDS
 from pyetcd.v3.store.ranges import PAGE_BYTES, sort_in_steps
+from pyetcd.v3.transport.call import Call
 
 
 class LeaseService(Service):

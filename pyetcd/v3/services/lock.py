@@ -2,14 +2,14 @@
 
 from typing import Final
 
-from pyetcd.v3.call import Call
 from pyetcd.v3.errors import UNKNOWN
 from pyetcd.v3.messages.lock import LockRequest, LockResponse, UnlockRequest, UnlockResponse
 from pyetcd.v3.messages.rpc import DeleteRangeRequest
-from pyetcd.v3.services.candidate import Candidate, ask, with_lease
 from pyetcd.v3.services.candidate_queue import CandidateQueues
+from pyetcd.v3.services.contention import Candidate, ask, with_lease
 from pyetcd.v3.services.kv import KVService
 from pyetcd.v3.services.lease import LeaseService
+from pyetcd.v3.transport.call import Call
 
 SESSION_EXPIRED: Final = (UNKNOWN, "mutex: session is expired")
 

@@ -6,8 +6,6 @@ from collections.abc import Callable
 from typing import Final
 
 from pyetcd.server.waiting import Result
-from pyetcd.v3.call import Call
-from pyetcd.v3.commands import SetAlarm
 from pyetcd.v3.errors import (
     BAD_TRANSFEREE,
     INVALID_ARGUMENT,
@@ -16,12 +14,14 @@ from pyetcd.v3.errors import (
     TRANSFER_TIMED_OUT,
     V3Error,
 )
-from pyetcd.v3.hashing import hash_keys
+from pyetcd.v3.machine.commands import SetAlarm
+from pyetcd.v3.machine.hashing import hash_keys
 from pyetcd.v3.messages import Message
 from pyetcd.v3.messages import maintenance as api
 from pyetcd.v3.services.service import Service
 from pyetcd.v3.services.snapshot import SnapshotStream
 from pyetcd.v3.store import FrozenStore
+from pyetcd.v3.transport.call import Call
 from pyetcd.version import CLUSTER_VERSION, ETCD_VERSION, major_minor
 
 _BAD_VERSION: Final = (

@@ -12,7 +12,6 @@ from pyetcd.scheduler import Work
 from pyetcd.server.commands import Command
 from pyetcd.server.server import MemberServer
 from pyetcd.server.waiting import PermissionsChanged, Result
-from pyetcd.v3.call import Call
 from pyetcd.v3.errors import (
     NOT_SENT,
     OLD_AUTH_REVISION,
@@ -23,11 +22,12 @@ from pyetcd.v3.errors import (
     has_timed_out,
     unavailable,
 )
-from pyetcd.v3.guard import Guard
 from pyetcd.v3.messages import Message
 from pyetcd.v3.messages.rpc import ResponseHeader
 from pyetcd.v3.messages.wire import add_number
+from pyetcd.v3.services.guard import Guard
 from pyetcd.v3.store import Store
+from pyetcd.v3.transport.call import Call
 from raft import NO_ROOM
 
 R = TypeVar("R", bound=Message)

@@ -3,7 +3,6 @@
 from datetime import UTC, datetime
 from typing import Final
 
-from pyetcd.v3.call import Call
 from pyetcd.v3.messages import Method
 from pyetcd.v3.messages.slow_requests import (
     LeaderChange,
@@ -12,6 +11,7 @@ from pyetcd.v3.messages.slow_requests import (
     SlowRequestsResponse,
 )
 from pyetcd.v3.services.service import Service
+from pyetcd.v3.transport.call import Call
 
 # Only the JSON gateway offers it.
 METHOD: Final = Method(

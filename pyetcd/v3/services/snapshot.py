@@ -11,13 +11,13 @@ from hashlib import sha256
 from pyetcd.errors import EtcdError
 from pyetcd.scheduler import Work, in_pieces
 from pyetcd.server.server import MemberServer
-from pyetcd.v3.call import Call
-from pyetcd.v3.database import DatabaseFile
 from pyetcd.v3.errors import V3Error
-from pyetcd.v3.guard import Guard
+from pyetcd.v3.machine.database import DatabaseFile
+from pyetcd.v3.machine.users import V3Auth
 from pyetcd.v3.messages.maintenance import SnapshotRequest, SnapshotResponse
+from pyetcd.v3.services.guard import Guard
 from pyetcd.v3.store import FrozenStore, Store
-from pyetcd.v3.users import V3Auth
+from pyetcd.v3.transport.call import Call
 from pyetcd.version import CLUSTER_VERSION
 
 log = logging.getLogger(__name__)

@@ -14,7 +14,6 @@ from pyetcd.config import Config
 from pyetcd.errors import EtcdError
 from pyetcd.scheduler import Work, in_pieces
 from pyetcd.server.server import MemberServer
-from pyetcd.v3.call import Call
 from pyetcd.v3.errors import (
     COMPACTED,
     INVALID_ARGUMENT,
@@ -23,7 +22,6 @@ from pyetcd.v3.errors import (
     UNAVAILABLE,
     V3Error,
 )
-from pyetcd.v3.guard import Guard
 from pyetcd.v3.messages import Encoded
 from pyetcd.v3.messages.rpc import (
     WatchCancelRequest,
@@ -31,11 +29,13 @@ from pyetcd.v3.messages.rpc import (
     WatchRequest,
     WatchResponse,
 )
+from pyetcd.v3.services.guard import Guard
 from pyetcd.v3.services.leader_check import LeaderCheck
 from pyetcd.v3.services.service import Service
 from pyetcd.v3.services.watch_events import Events
 from pyetcd.v3.store import Change, RangeWatcher, Store
 from pyetcd.v3.store.readers import Reader
+from pyetcd.v3.transport.call import Call
 
 # The past changes that a watch examines in one turn of the event loop
 HISTORY_LIMIT: Final = 1000

@@ -11,7 +11,7 @@ from pyetcd.v3.messages.rpc import (
     WatchCreateRequest,
     WatchResponse,
 )
-from pyetcd.v3.services.division import is_large
+from pyetcd.v3.services.pagination import is_large
 from pyetcd.v3.store import Change
 from pyetcd.v3.store.keys import PAGE_KEYS
 from pyetcd.v3.store.ranges import in_pages

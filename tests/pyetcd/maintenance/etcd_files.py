@@ -7,7 +7,8 @@ from pathlib import Path
 from crc32c import crc32c
 
 from pyetcd.server.membership import Membership
-from pyetcd.v3.database import DatabaseFile
+from pyetcd.v3.machine.database import DatabaseFile
+from pyetcd.v3.machine.users import V3Auth
 from pyetcd.v3.messages import Message
 from pyetcd.v3.messages.storage import (
     LogEntry,
@@ -17,7 +18,6 @@ from pyetcd.v3.messages.storage import (
     SnapshotMetadata,
 )
 from pyetcd.v3.store import Store
-from pyetcd.v3.users import V3Auth
 
 ENTRY, CHECKSUM = 2, 4
 PERMANENT = "0001-01-01T00:00:00Z"

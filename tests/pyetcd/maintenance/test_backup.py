@@ -26,12 +26,12 @@ from pyetcd.server.commands import AddMember, config_change, encode
 from pyetcd.server.membership import Member, Membership, member_id
 from pyetcd.v2.commands import Set, Ttl
 from pyetcd.v2.state import V2State
-from pyetcd.v3.database import DatabaseFile
 from pyetcd.v3.errors import V3Error
+from pyetcd.v3.machine.database import DatabaseFile
+from pyetcd.v3.machine.state import V3State
+from pyetcd.v3.machine.users import V3Auth
 from pyetcd.v3.messages.rpc import PutRequest, RangeRequest
-from pyetcd.v3.state import V3State
 from pyetcd.v3.store import Store
-from pyetcd.v3.users import V3Auth
 from raft import (
     CONFIG,
     NORMAL,

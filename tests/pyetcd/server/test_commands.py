@@ -39,7 +39,7 @@ from pyetcd.v2.commands import (
     UpdateUser,
     ttl_expiration,
 )
-from pyetcd.v3.commands import PutRequest  # registered there
+from pyetcd.v3.machine.commands import PutRequest  # registered there
 
 NOW = 1_700_000_000_000_000_000
 ONE_OF_EACH: list[Command] = [

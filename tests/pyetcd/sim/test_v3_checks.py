@@ -12,6 +12,7 @@ from pyetcd.sim.v3_history import V3History, V3Lease
 from pyetcd.sim.v3_rights import PRIVATE, USER, V3Rights
 from pyetcd.sim.v3_watchers import EVERYTHING, V3Watcher
 from pyetcd.v3.errors import COMPACTED, LEASE_EXISTS, V3Error
+from pyetcd.v3.machine.users import Permission, User, V3Auth
 from pyetcd.v3.messages import Message
 from pyetcd.v3.messages.auth import Type
 from pyetcd.v3.messages.kv import Event, EventType, KeyValue
@@ -26,7 +27,6 @@ from pyetcd.v3.messages.rpc import (
     WatchResponse,
 )
 from pyetcd.v3.store import Store
-from pyetcd.v3.users import Permission, User, V3Auth
 from raft.sim import MILLISECOND, SECOND, Options, Unsafe, World
 
 Tamper = Callable[[Any], Any]

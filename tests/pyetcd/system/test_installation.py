@@ -18,7 +18,7 @@ import pyetcd
 import raft
 from pyetcd.client import Client, v2
 from pyetcd.client.v3 import blocking
-from pyetcd.packing import hook_directories
+from pyetcd.pyinstaller import hook_directories
 
 SOURCES = Path(pyetcd.__file__).parent
 

@@ -2,7 +2,6 @@
 
 from collections.abc import Callable
 
-from pyetcd.v3.call import Call, Methods
 from pyetcd.v3.errors import COMPACTED, V3Error
 from pyetcd.v3.messages import Parts
 from pyetcd.v3.messages.kv import Event, KeyValue
@@ -17,6 +16,7 @@ from pyetcd.v3.messages.rpc import (
     WatchRequest,
     WatchResponse,
 )
+from pyetcd.v3.transport.call import Call, Methods
 
 
 class Timers:

@@ -8,7 +8,7 @@ import pytest
 from pyetcd.testing import Server
 from pyetcd.v3.messages.auth_service import AuthenticateRequest
 from pyetcd.v3.messages.rpc import RangeRequest
-from tests.pyetcd.v3.test_grpc import callable_of
+from tests.pyetcd.v3.transport.test_grpc import callable_of
 
 TTL_SECONDS = 2
 

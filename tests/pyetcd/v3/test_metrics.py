@@ -8,13 +8,13 @@ import pyetcd.monitoring.exposition  # noqa: F401 (otherwise the first page come
 from pyetcd.config import parse
 from pyetcd.monitoring.prometheus import MetricsPage
 from pyetcd.scheduler import Scheduler
-from pyetcd.v3.alarms import Alarm
 from pyetcd.v3.errors import OK, UNAVAILABLE
-from pyetcd.v3.grpc import GrpcServer
+from pyetcd.v3.machine.alarms import Alarm
 from pyetcd.v3.messages.lease import LeaseGrantRequest
 from pyetcd.v3.messages.maintenance import AlarmType
 from pyetcd.v3.messages.rpc import CompactionRequest, DeleteRangeRequest, PutRequest
 from pyetcd.v3.metrics import v3_metrics
+from pyetcd.v3.transport.grpc import GrpcServer
 from tests.http import Wire, request
 from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.fake_services import Timers

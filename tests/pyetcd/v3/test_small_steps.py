@@ -12,7 +12,7 @@ from pyetcd.v3.messages.maintenance import HashKVRequest
 from pyetcd.v3.messages.rpc import DeleteRangeRequest, RangeRequest, RequestOp, TxnRequest
 from raft.sim import Options
 from raft.sim.small_steps import limits_of
-from tests.pyetcd.v3.test_grpc import call
+from tests.pyetcd.v3.transport.test_grpc import call
 
 pytestmark = pytest.mark.sources_only("changes constants")
 

@@ -17,7 +17,7 @@ from pyetcd.v2.api.keys import Keys
 from pyetcd.v2.api.users import ROLES, USERS, Accounts
 from pyetcd.v2.commands import CreateRole, CreateUser, EnableAuth
 from pyetcd.v2.store import Store
-from pyetcd.v3.users import V3Auth
+from pyetcd.v3.machine.users import V3Auth
 from raft import NORMAL
 from tests.http import Response, Wire, request
 from tests.pyetcd.server.applied import NOW, World, waiter

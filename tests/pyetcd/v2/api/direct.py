@@ -18,7 +18,7 @@ from pyetcd.v2.api.keys import PREFIX, Keys
 from pyetcd.v2.state import V2State
 from pyetcd.v2.store import Store
 from pyetcd.v2.users import V2Auth
-from pyetcd.v3.users import V3Auth
+from pyetcd.v3.machine.users import V3Auth
 from raft import NORMAL, Entry
 from tests.http import Response, Wire, request
 from tests.pyetcd.server.applied import Notes, waiter

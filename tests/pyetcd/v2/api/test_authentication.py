@@ -4,7 +4,7 @@ import pytest
 
 from pyetcd.v2.api.sessions import read_credential
 from pyetcd.v2.commands import CreateUser, DeleteUser, EnableAuth, UpdateRole, UpdateUser
-from pyetcd.v3 import commands as v3
+from pyetcd.v3.machine import commands as v3
 from tests.pyetcd.v2.api.auth_world import EVERYTHING, AuthWorld, hash_of
 
 

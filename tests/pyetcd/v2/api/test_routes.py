@@ -10,7 +10,7 @@ from pyetcd.monitoring import pages
 from pyetcd.monitoring.health_checks import HealthChecks
 from pyetcd.v2.api import V2Api
 from pyetcd.v2.state import V2State
-from pyetcd.v3.users import V3Auth
+from pyetcd.v3.machine.users import V3Auth
 from tests.http import Response, Wire, request
 from tests.pyetcd.fake_server import FakeServer
 

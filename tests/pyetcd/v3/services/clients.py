@@ -7,14 +7,14 @@ from typing import Any
 from pyetcd.config import parse
 from pyetcd.scheduler import AHEAD_BYTES
 from pyetcd.sim.member import SimulatedMember, SlowPasswords
-from pyetcd.v3.call import Receiver
 from pyetcd.v3.errors import UNAVAILABLE, V3Error
 from pyetcd.v3.messages import SERVICES, Message, Parts
 from pyetcd.v3.messages.rpc import RangeStreamResponse
-from pyetcd.v3.quota import Quota
 from pyetcd.v3.services import methods
 from pyetcd.v3.services.browse import METHODS as BROWSE_METHODS
+from pyetcd.v3.services.quota import Quota
 from pyetcd.v3.services.slow_requests import METHOD as SLOW_REQUESTS
+from pyetcd.v3.transport.call import Receiver
 from tests.pyetcd.server.cluster import SimulatedCluster
 
 RESPONSES = {
@@ -29,7 +29,7 @@ def cut_off(member: SimulatedMember) -> tuple[int, str]:
 
 
 class RecordedCall:
-    """Implements `pyetcd.v3.call.Call`, and keeps what the client would receive."""
+    """Implements `pyetcd.v3.transport.call.Call`, and keeps what the client would receive."""
 
     remote_address = "127.0.0.1:1"
     has_left = False

@@ -19,7 +19,7 @@ from pyetcd.v3.messages.rpc import (
     RequestOp,
     TxnRequest,
 )
-from pyetcd.v3.quota import CHECK_SECONDS
+from pyetcd.v3.services.quota import CHECK_SECONDS
 from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.services.clients import Client
 

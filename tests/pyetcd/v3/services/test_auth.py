@@ -7,7 +7,6 @@ from typing import Any
 import pytest
 
 from pyetcd.config import JwtConfig
-from pyetcd.v3.commands import RevokePermission
 from pyetcd.v3.errors import (
     AUTH_FAILED,
     AUTH_NOT_ENABLED,
@@ -19,6 +18,7 @@ from pyetcd.v3.errors import (
     USER_NAME_EMPTY,
     USER_WITHOUT_PASSWORD,
 )
+from pyetcd.v3.machine.commands import RevokePermission
 from pyetcd.v3.messages.auth import Permission, Type, UserAddOptions
 from pyetcd.v3.messages.auth_service import (
     AuthDisableRequest,

@@ -28,7 +28,7 @@ from pyetcd.v3.messages.rpc import (
     TxnRequest,
     TxnResponse,
 )
-from pyetcd.v3.services.division import divided_txn
+from pyetcd.v3.services.pagination import divided_txn
 from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.services.clients import Client, RecordedCall, cut_off
 

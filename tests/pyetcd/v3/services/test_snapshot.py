@@ -5,7 +5,7 @@ from hashlib import sha256
 
 from pyetcd.bbolt import Database
 from pyetcd.scheduler import AHEAD_BYTES, LOOK_SECONDS, PATIENCE
-from pyetcd.v3.database import read_store
+from pyetcd.v3.machine.database import read_store
 from pyetcd.v3.messages.maintenance import SnapshotRequest
 from pyetcd.v3.messages.rpc import CompactionRequest, PutRequest, RangeRequest
 from pyetcd.v3.store import Store

@@ -4,7 +4,6 @@ from typing import Any
 
 import pytest
 
-from pyetcd.v3.call import Receiver
 from pyetcd.v3.errors import NO_LEADER
 from pyetcd.v3.messages.rpc import (
     CompactionRequest,
@@ -26,6 +25,7 @@ from pyetcd.v3.services.watch import (
 )
 from pyetcd.v3.store.ranges import PAGE_BYTES
 from pyetcd.v3.store.watchers import AT_ONCE_BYTES, CHANGE_BYTES, LISTED_BYTES, WATCHER_BYTES
+from pyetcd.v3.transport.call import Receiver
 from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.services.clients import Client, RecordedCall
 

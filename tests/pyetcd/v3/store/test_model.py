@@ -5,6 +5,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from pyetcd.v3.errors import V3Error
+from pyetcd.v3.machine.requests import check_put, check_txn
 from pyetcd.v3.messages.kv import KeyValue
 from pyetcd.v3.messages.rpc import (
     Compare,
@@ -15,7 +16,6 @@ from pyetcd.v3.messages.rpc import (
     RequestOp,
     TxnRequest,
 )
-from pyetcd.v3.requests import check_put, check_txn
 from pyetcd.v3.store import RangeWatcher, Store
 from tests.pyetcd.v3.store.model import Event, Model
 

@@ -11,11 +11,11 @@ from typing import Final
 from pyetcd.config import Config
 from pyetcd.server.server import MemberServer
 from pyetcd.server.waiting import Result
-from pyetcd.v3.call import Call
-from pyetcd.v3.commands import SetAlarm
 from pyetcd.v3.errors import NO_SPACE, V3Error
+from pyetcd.v3.machine.commands import SetAlarm
+from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.messages.maintenance import AlarmType
-from pyetcd.v3.state import V3State
+from pyetcd.v3.transport.call import Call
 
 log = logging.getLogger(__name__)
 

@@ -5,7 +5,7 @@ import pytest
 from pyetcd.v3.messages.candidates import CandidatesRequest
 from pyetcd.v3.messages.lease import LeaseGrantRequest
 from pyetcd.v3.messages.rpc import LeaseKeepAliveRequest, PutRequest
-from pyetcd.v3.services import candidates
+from pyetcd.v3.services import lock_listing
 from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.services.clients import Client
 from tests.pyetcd.v3.services.test_browse import JsonCall
@@ -39,7 +39,7 @@ def test_candidates_are_listed_in_their_order_with_their_hosts():
 @pytest.mark.sources_only("changes constants")
 def test_keys_that_block_a_lock_are_found_in_several_steps(monkeypatch):
     """The first 2000 of them were, and no others."""
-    monkeypatch.setattr(candidates, "_STEP_KEYS", 1)
+    monkeypatch.setattr(lock_listing, "_STEP_KEYS", 1)
     test_older_keys_that_block_a_lock_are_listed_with_its_candidates()
 
 

@@ -9,10 +9,7 @@ import pytest
 
 from pyetcd.http import Router
 from pyetcd.scheduler import TURN_SECONDS, Scheduler
-from pyetcd.v3.call import Call
-from pyetcd.v3.counts import CallCounts
 from pyetcd.v3.errors import CANCELED, INVALID_ARGUMENT, LEASE_NOT_FOUND, OK, UNAVAILABLE, V3Error
-from pyetcd.v3.gateway import _FINITE_STREAMS, Gateway
 from pyetcd.v3.messages import SERVICES, Encoded, Message, Parts
 from pyetcd.v3.messages.kv import KeyValue
 from pyetcd.v3.messages.rpc import (
@@ -25,6 +22,9 @@ from pyetcd.v3.messages.rpc import (
     WatchRequest,
     WatchResponse,
 )
+from pyetcd.v3.transport.call import Call
+from pyetcd.v3.transport.counts import CallCounts
+from pyetcd.v3.transport.gateway import _FINITE_STREAMS, Gateway
 from tests.http import Response, Wire, request
 from tests.pyetcd.v3.fake_services import Timers
 

@@ -9,7 +9,6 @@ from collections.abc import Iterable
 from operator import attrgetter
 from typing import Final, NamedTuple, assert_never
 
-from pyetcd.v3 import commands
 from pyetcd.v3.errors import (
     INVALID_AUTH_CHANGE,
     NO_ROOT_ROLE,
@@ -24,8 +23,9 @@ from pyetcd.v3.errors import (
     USER_NOT_FOUND,
     V3Error,
 )
+from pyetcd.v3.machine import commands
+from pyetcd.v3.machine.permissions import ALL_KEYS, Access, KeyRanges
 from pyetcd.v3.messages.auth import Type
-from pyetcd.v3.permissions import ALL_KEYS, Access, KeyRanges
 from pyetcd.v3.store.leases import NANOSECONDS
 
 # The user that must exist to enable auth, and the role with all permissions.

@@ -9,8 +9,15 @@ from hypothesis import strategies as st
 
 from pyetcd.bbolt import Database, DatabaseWriter, Row
 from pyetcd.server.membership import Member, Membership
-from pyetcd.v3.commands import AddRole, AddUser, EnableAuth, GrantPermission, GrantRole
-from pyetcd.v3.database import BadDatabase, DatabaseFile, read_applied, read_auth, read_store
+from pyetcd.v3.machine.commands import AddRole, AddUser, EnableAuth, GrantPermission, GrantRole
+from pyetcd.v3.machine.database import (
+    BadDatabase,
+    DatabaseFile,
+    read_applied,
+    read_auth,
+    read_store,
+)
+from pyetcd.v3.machine.users import V3Auth
 from pyetcd.v3.messages.auth import Type, User
 from pyetcd.v3.messages.kv import KeyValue
 from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest, RangeRequest, RequestOp
@@ -19,7 +26,6 @@ from pyetcd.v3.messages.storage import StoredLease
 from pyetcd.v3.store import Store
 from pyetcd.v3.store.leases import MAX_TTL
 from pyetcd.v3.store.version import Version
-from pyetcd.v3.users import V3Auth
 
 NOW = 10**18
 CLUSTER = Membership(1, {0xA: Member(0xA, "a", ("http://a:1",))}, {0xB})

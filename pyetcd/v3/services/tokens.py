@@ -10,10 +10,10 @@ from typing import Final, NamedTuple, Protocol
 from pyetcd.config import Config, JwtConfig
 from pyetcd.server.server import MemberServer
 from pyetcd.server.waiting import Result
-from pyetcd.v3.commands import AddToken, RenewToken
 from pyetcd.v3.errors import INVALID_TOKEN, ONLY_PUBLIC_KEY, V3Error
+from pyetcd.v3.machine.commands import AddToken, RenewToken
+from pyetcd.v3.machine.users import V3Auth
 from pyetcd.v3.store.leases import MAX_TTL, NANOSECONDS
-from pyetcd.v3.users import V3Auth
 
 # A token is renewed when this part of its TTL has passed, so that few requests write to the log.
 _RENEWED_AFTER: Final = 0.1
@@ -47,7 +47,7 @@ def check_keys(config: Config) -> None:
     """Raise TlsError or OSError if a key of `-auth-token` is unusable."""
     if config.jwt is not None:
         # Imported here, because few members need its libraries, and they load slowly.
-        from pyetcd.v3.signatures import Signatures
+        from pyetcd.v3.services.signatures import Signatures
 
         Signatures(config.jwt)
 
@@ -99,7 +99,7 @@ class JsonWebTokens:
     def __init__(self, server: MemberServer, auth: V3Auth, config: JwtConfig) -> None:
         """Raises TlsError if a key is blank or unusable, and OSError if it cannot be read."""
         # Imported here, because few members need its libraries, and they load slowly.
-        from pyetcd.v3.signatures import Signatures
+        from pyetcd.v3.services.signatures import Signatures
 
         self._server = server
         self._auth = auth

@@ -21,8 +21,8 @@ from pyetcd.certificates.tls import TlsError
 from pyetcd.config import JwtConfig
 from pyetcd.server.server import MemberServer
 from pyetcd.v3.errors import INVALID_TOKEN, ONLY_PUBLIC_KEY, V3Error
-from pyetcd.v3.tokens import JsonWebTokens
-from pyetcd.v3.users import V3Auth
+from pyetcd.v3.machine.users import V3Auth
+from pyetcd.v3.services.tokens import JsonWebTokens
 
 PEM = Encoding.PEM
 NOW = 1_000

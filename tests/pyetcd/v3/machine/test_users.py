@@ -4,7 +4,8 @@ import msgpack
 import pytest
 
 from pyetcd.v3 import errors
-from pyetcd.v3.commands import (
+from pyetcd.v3.errors import V3Error
+from pyetcd.v3.machine.commands import (
     AddRole,
     AddToken,
     AddUser,
@@ -20,10 +21,9 @@ from pyetcd.v3.commands import (
     RevokePermission,
     RevokeRole,
 )
-from pyetcd.v3.errors import V3Error
+from pyetcd.v3.machine.users import MAX_TOKENS, BadAuth, V3Auth
 from pyetcd.v3.messages.auth import Type
 from pyetcd.v3.store.leases import NANOSECONDS
-from pyetcd.v3.users import MAX_TOKENS, BadAuth, V3Auth
 
 ROOT = (AddUser("root", "hash-root"), GrantRole("root", "root"))
 ALICE = (AddUser("alice", "hash-alice"), AddRole("r"), GrantRole("alice", "r"))

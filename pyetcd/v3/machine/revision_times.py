@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 
 import msgpack
 
-from pyetcd.v3.runs import Runs
+from pyetcd.v3.machine.runs import Runs
 
 # The times that are kept of compacted revisions, for the age of locks
 MAX_OLD_TIMES: Final = 20_000

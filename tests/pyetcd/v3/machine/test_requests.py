@@ -8,6 +8,7 @@ import pytest
 
 from pyetcd.ctl.v3.transactions import nested
 from pyetcd.v3.errors import V3Error
+from pyetcd.v3.machine.requests import check_fields, check_txn, max_fields
 from pyetcd.v3.messages.rpc import (
     Compare,
     DeleteRangeRequest,
@@ -16,7 +17,6 @@ from pyetcd.v3.messages.rpc import (
     RequestOp,
     TxnRequest,
 )
-from pyetcd.v3.requests import check_fields, check_txn, max_fields
 
 
 def put(key: bytes, **options: object) -> RequestOp:

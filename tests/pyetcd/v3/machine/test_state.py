@@ -5,7 +5,8 @@ import pytest
 
 from pyetcd.scheduler import finish
 from pyetcd.server.commands import BadCommand
-from pyetcd.v3.commands import (
+from pyetcd.v3.errors import LEASE_NOT_FOUND, V3Error
+from pyetcd.v3.machine.commands import (
     AddToken,
     AddUser,
     Compact,
@@ -13,10 +14,9 @@ from pyetcd.v3.commands import (
     RevokeLease,
     SetAlarm,
 )
-from pyetcd.v3.errors import LEASE_NOT_FOUND, V3Error
+from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.messages.maintenance import AlarmType
 from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest, RequestOp, TxnRequest
-from pyetcd.v3.state import V3State
 
 
 @pytest.mark.parametrize(

@@ -21,9 +21,7 @@ from pyetcd.certificates.tls import Certificates
 from pyetcd.http import frames as f
 from pyetcd.scheduler import TURN_SECONDS, Scheduler
 from pyetcd.testing.certificates import Authority
-from pyetcd.v3.call import Methods
 from pyetcd.v3.errors import CANCELED, OK, OUT_OF_RANGE
-from pyetcd.v3.grpc import GrpcServer
 from pyetcd.v3.messages import SERVICES, Message, Parts
 from pyetcd.v3.messages.health import HealthCheckRequest
 from pyetcd.v3.messages.kv import Event, KeyValue
@@ -39,6 +37,8 @@ from pyetcd.v3.messages.rpc import (
     WatchRequest,
     WatchResponse,
 )
+from pyetcd.v3.transport.call import Methods
+from pyetcd.v3.transport.grpc import GrpcServer
 from tests.http import never, read_responses
 from tests.http2 import OneConnection, ServerThread, field, head
 from tests.pyetcd.v3.fake_services import FakeServices, Timers

@@ -19,9 +19,6 @@ from typing import Final, cast
 
 from pyetcd.http import Handler, Request, Route, Stream, chunk
 from pyetcd.scheduler import AHEAD_BYTES, Scheduler, Work, in_pieces
-from pyetcd.v3.call import Methods, Receiver, StreamMethod, UnaryMethod
-from pyetcd.v3.counts import CallCounts
-from pyetcd.v3.deadline import Deadline
 from pyetcd.v3.errors import (
     CANCELED,
     DEADLINE_EXCEEDED,
@@ -40,6 +37,9 @@ from pyetcd.v3.errors import (
 from pyetcd.v3.messages import SERVICES, Encoded, Message, Method, Parts
 from pyetcd.v3.messages.message import PREFIX_BYTES
 from pyetcd.v3.messages.parts import json_steps
+from pyetcd.v3.transport.call import Methods, Receiver, StreamMethod, UnaryMethod
+from pyetcd.v3.transport.counts import CallCounts
+from pyetcd.v3.transport.deadline import Deadline
 
 _JSON_HEAD: Final = b"Content-Type: application/json\r\n"
 # HTTP statuses by gRPC code. All other codes have the status 500.
@@ -152,7 +152,7 @@ class Gateway:
 
 
 class HttpCall:
-    """The response to one request; it implements `pyetcd.v3.call.Call`."""
+    """The response to one request; it implements `pyetcd.v3.transport.call.Call`."""
 
     def __init__(
         self, request: Request, method: Method, scheduler: Scheduler, counts: CallCounts

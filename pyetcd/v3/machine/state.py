@@ -11,8 +11,9 @@ import msgpack
 
 from pyetcd.scheduler import Steps
 from pyetcd.server.commands import BadCommand, Command
-from pyetcd.v3.alarms import Alarm, check_alarms, decode_alarms, encode_alarms
-from pyetcd.v3.commands import (
+from pyetcd.v3.errors import V3Error
+from pyetcd.v3.machine.alarms import Alarm, check_alarms, decode_alarms, encode_alarms
+from pyetcd.v3.machine.commands import (
     AddToken,
     AuthCommand,
     Compact,
@@ -23,8 +24,11 @@ from pyetcd.v3.commands import (
     SetAlarm,
     SetClock,
 )
-from pyetcd.v3.compaction_times import CompactionTimes
-from pyetcd.v3.errors import V3Error
+from pyetcd.v3.machine.compaction_times import CompactionTimes
+from pyetcd.v3.machine.past import Reversion
+from pyetcd.v3.machine.requests import check_delete_range, check_put, check_txn
+from pyetcd.v3.machine.revision_times import RevisionTimes
+from pyetcd.v3.machine.users import BadAuth, V3Auth
 from pyetcd.v3.messages.history import RevertResponse
 from pyetcd.v3.messages.lease import LeaseRevokeRequest
 from pyetcd.v3.messages.maintenance import AlarmType
@@ -36,12 +40,8 @@ from pyetcd.v3.messages.rpc import (
     TxnRequest,
     TxnResponse,
 )
-from pyetcd.v3.past import Reversion
-from pyetcd.v3.requests import check_delete_range, check_put, check_txn
-from pyetcd.v3.revision_times import RevisionTimes
 from pyetcd.v3.store import Store
 from pyetcd.v3.store.leases import MAX_TTL
-from pyetcd.v3.users import BadAuth, V3Auth
 
 log = logging.getLogger(__name__)
 

@@ -15,9 +15,6 @@ from pyetcd.http.frames import PROTOCOL_ERROR
 from pyetcd.http.hpack import Field
 from pyetcd.http.streams import Stream, Streams
 from pyetcd.scheduler import AHEAD_BYTES, Scheduler, Work, in_pieces
-from pyetcd.v3.call import Methods, Receiver, StreamMethod, UnaryMethod
-from pyetcd.v3.counts import CallCounts
-from pyetcd.v3.deadline import Deadline
 from pyetcd.v3.errors import (
     CANCELED,
     DEADLINE_EXCEEDED,
@@ -27,10 +24,13 @@ from pyetcd.v3.errors import (
     UNIMPLEMENTED,
     V3Error,
 )
+from pyetcd.v3.machine.requests import check_fields
 from pyetcd.v3.messages import SERVICES, DecodeError, Encoded, Message, Method, Parts
 from pyetcd.v3.messages.message import PREFIX_BYTES, prefixed
 from pyetcd.v3.messages.parts import binary_steps
-from pyetcd.v3.requests import check_fields
+from pyetcd.v3.transport.call import Methods, Receiver, StreamMethod, UnaryMethod
+from pyetcd.v3.transport.counts import CallCounts
+from pyetcd.v3.transport.deadline import Deadline
 
 _INTERNAL: Final = 13
 # A stream ends if its client has not taken this size of earlier messages. Watches wait for slow
@@ -127,7 +127,7 @@ class GrpcServer:
 
 
 class GrpcCall(Stream):
-    """The responses to one request; it implements `pyetcd.v3.call.Call`."""
+    """The responses to one request; it implements `pyetcd.v3.transport.call.Call`."""
 
     def __init__(
         self,

@@ -11,7 +11,7 @@ from pyetcd.v3.messages.rpc import (
     ResponseOp,
     TxnResponse,
 )
-from pyetcd.v3.services.division import divided_range, divided_txn
+from pyetcd.v3.services.pagination import divided_range, divided_txn
 from pyetcd.v3.store.ranges import PAGE_BYTES, sort_in_steps
 
 LARGE = PAGE_BYTES // 10

@@ -5,6 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pyetcd.v3.errors import V3Error
+from pyetcd.v3.machine.permissions import ALL_KEYS, Access, KeyRange, KeyRanges
 from pyetcd.v3.messages import Message
 from pyetcd.v3.messages.auth_service import (
     AuthRoleGetRequest,
@@ -37,7 +38,6 @@ from pyetcd.v3.messages.rpc import (
     TxnRequest,
     WatchCreateRequest,
 )
-from pyetcd.v3.permissions import ALL_KEYS, Access, KeyRange, KeyRanges
 from pyetcd.v3.store.leases import Lease, Leases
 
 KEYS = [bytes((first, *rest)) for first in b"\0ab" for rest in ((), b"\0", b"a", b"b")]

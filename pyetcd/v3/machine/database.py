@@ -29,6 +29,7 @@ from pyetcd.bbolt import Database, DatabaseWriter, Row
 from pyetcd.scheduler import finish
 from pyetcd.server.apply import SNAPSHOT_FORMAT
 from pyetcd.server.membership import Membership
+from pyetcd.v3.machine.users import Permission, User, V3Auth
 from pyetcd.v3.messages.auth import Permission as StoredPermission
 from pyetcd.v3.messages.auth import Role, UserAddOptions
 from pyetcd.v3.messages.auth import User as StoredUser
@@ -38,7 +39,6 @@ from pyetcd.v3.messages.wire import read_text
 from pyetcd.v3.store import FrozenStore, Store
 from pyetcd.v3.store.leases import MAX_TTL, NANOSECONDS, Lease
 from pyetcd.v3.store.version import Version
-from pyetcd.v3.users import Permission, User, V3Auth
 from pyetcd.version import CLUSTER_VERSION
 from raft import UnknownFormat
 

@@ -10,6 +10,7 @@ from itertools import islice
 from operator import attrgetter
 from typing import Final
 
+from pyetcd.v3.machine.permissions import KeyRange, KeyRanges
 from pyetcd.v3.messages.browse import (
     Child,
     ChildrenRequest,
@@ -18,7 +19,6 @@ from pyetcd.v3.messages.browse import (
     UsageResponse,
 )
 from pyetcd.v3.messages.kv import KeyValue
-from pyetcd.v3.permissions import KeyRange, KeyRanges
 from pyetcd.v3.store.keys import Keys, end_of_prefix
 from pyetcd.v3.store.version import Version
 

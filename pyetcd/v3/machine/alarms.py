@@ -9,11 +9,11 @@ from typing import Any, Final, NamedTuple
 
 import msgpack
 
-from pyetcd.v3.commands import Compact, GrantLease, Revert, RevokeLease
 from pyetcd.v3.errors import CORRUPT, NO_SPACE, V3Error
+from pyetcd.v3.machine.commands import Compact, GrantLease, Revert, RevokeLease
+from pyetcd.v3.machine.requests import check_txn
 from pyetcd.v3.messages.maintenance import AlarmType
 from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest, TxnRequest
-from pyetcd.v3.requests import check_txn
 
 _CHANGES: Final = (
     PutRequest | DeleteRangeRequest | TxnRequest | Compact | GrantLease | RevokeLease | Revert

@@ -4,12 +4,12 @@ import pytest
 
 from pyetcd.scheduler import finish
 from pyetcd.server.commands import decode, encode
-from pyetcd.v3 import revision_times
-from pyetcd.v3.commands import Compact, SetClock
+from pyetcd.v3.machine import revision_times
+from pyetcd.v3.machine.commands import Compact, SetClock
+from pyetcd.v3.machine.revision_times import MAX_OLD_TIMES, Origin, RevisionTimes
+from pyetcd.v3.machine.runs import MAX_DISTANCE, Runs
+from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.messages.rpc import PutRequest
-from pyetcd.v3.revision_times import MAX_OLD_TIMES, Origin, RevisionTimes
-from pyetcd.v3.runs import MAX_DISTANCE, Runs
-from pyetcd.v3.state import V3State
 from raft.types import LAST_TIME
 from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.services.clients import Client

@@ -11,8 +11,9 @@ from typing import Final, TypeVar
 from pyetcd.errors import EtcdError
 from pyetcd.scheduler import Work
 from pyetcd.server.server import MemberServer
-from pyetcd.v3.call import Call, UnaryMethod
 from pyetcd.v3.errors import OLD_AUTH_REVISION, USER_NAME_EMPTY, V3Error, unavailable
+from pyetcd.v3.machine.permissions import ALL_KEYS, KeyRanges
+from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.messages import Message
 from pyetcd.v3.messages.browse import ChildrenRequest, SearchRequest, UsageRequest
 from pyetcd.v3.messages.candidates import CandidatesRequest
@@ -25,9 +26,8 @@ from pyetcd.v3.messages.rpc import (
     TxnRequest,
     WatchCreateRequest,
 )
-from pyetcd.v3.permissions import ALL_KEYS, KeyRanges
-from pyetcd.v3.state import V3State
-from pyetcd.v3.tokens import Identity, Tokens
+from pyetcd.v3.services.tokens import Identity, Tokens
+from pyetcd.v3.transport.call import Call, UnaryMethod
 
 R = TypeVar("R", bound=Message)
 

@@ -7,8 +7,10 @@ from collections.abc import Callable, Iterator
 from itertools import islice
 from typing import Final
 
-from pyetcd.v3.browse import without_value
-from pyetcd.v3.commands import Revert
+from pyetcd.v3.machine.browse import without_value
+from pyetcd.v3.machine.commands import Revert
+from pyetcd.v3.machine.permissions import KeyRanges
+from pyetcd.v3.machine.revision_times import RevisionTimes
 from pyetcd.v3.messages.history import (
     Change,
     ChangesRequest,
@@ -19,8 +21,6 @@ from pyetcd.v3.messages.history import (
     RevertResponse,
 )
 from pyetcd.v3.messages.kv import EventType
-from pyetcd.v3.permissions import KeyRanges
-from pyetcd.v3.revision_times import RevisionTimes
 from pyetcd.v3.store import Store
 from pyetcd.v3.store.keys import is_between
 from pyetcd.v3.store.version import Version

@@ -1,6 +1,6 @@
 """Shows who owns and who waits for locks and elections, and which other keys block these.
 
-etcd has no such service. `candidate.py` describes the keys. A lock waits for every older key below
+etcd has no such service. `contention.py` describes the keys. A lock waits for every older key below
 its name, also for one that belongs to no candidate, such as a restored key without a lease.
 """
 
@@ -10,16 +10,16 @@ from typing import Final
 
 from pyetcd.config import Config
 from pyetcd.server.server import MemberServer
-from pyetcd.v3.call import Call
-from pyetcd.v3.guard import Guard
+from pyetcd.v3.machine.permissions import KeyRanges
 from pyetcd.v3.messages import Method
 from pyetcd.v3.messages.candidates import Candidate, CandidatesRequest, CandidatesResponse
-from pyetcd.v3.permissions import KeyRanges
+from pyetcd.v3.services.guard import Guard
 from pyetcd.v3.services.lease import LeaseService
 from pyetcd.v3.services.service import Service
 from pyetcd.v3.store import Store
 from pyetcd.v3.store.leases import NANOSECONDS, Leases
 from pyetcd.v3.store.version import Version
+from pyetcd.v3.transport.call import Call
 
 # Only the JSON gateway offers it.
 METHOD: Final = Method(

@@ -10,7 +10,6 @@ from typing import Any, Final
 
 from pyetcd.errors import EtcdError
 from pyetcd.scheduler import Scheduler, Work
-from pyetcd.v3.call import Call, UnaryMethod
 from pyetcd.v3.errors import UNKNOWN, V3Error
 from pyetcd.v3.messages import Message, Parts
 from pyetcd.v3.messages.lease import LeaseGrantRequest
@@ -30,6 +29,7 @@ from pyetcd.v3.services.candidate_queue import CandidateQueues
 from pyetcd.v3.services.kv import KVService
 from pyetcd.v3.services.lease import LeaseService
 from pyetcd.v3.store import Change, RangeWatcher
+from pyetcd.v3.transport.call import Call, UnaryMethod
 
 # Of the leases for requests without one, as in etcd
 _TTL: Final = 60

@@ -8,14 +8,16 @@ from collections.abc import Iterator
 from json.encoder import encode_basestring, encode_basestring_ascii
 from typing import ClassVar, Final
 
+from pyetcd.step_size import StepSize
+
 # Maps each byte that Go escapes to another byte.
 _ESCAPED: Final = bytes(
     byte if 0x20 <= byte < 0x80 and byte not in b'"\\<>&' else 0xFF for byte in range(256)
 )
 # An answer whose strings are longer than this together is rendered in pieces, because some of the
 # characters take 30 ns each.
-SMALL_CHARACTERS: Final = 256 << 10
-_PIECE_CHARACTERS: Final = 64 << 10
+SMALL_CHARACTERS: Final[StepSize] = 256 << 10
+_PIECE_CHARACTERS: Final[StepSize] = 64 << 10
 
 
 def go_json(value: object) -> str:

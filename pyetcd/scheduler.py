@@ -16,6 +16,8 @@ from collections import deque
 from collections.abc import Callable, Generator, Iterator
 from typing import Any, Final, Protocol, TypeAlias, TypeVar
 
+from pyetcd.step_size import StepSize
+
 T = TypeVar("T")
 
 # Calls a function after some seconds
@@ -28,10 +30,10 @@ TURN_SECONDS: Final = 0.002
 LONGEST_SECONDS: Final = 0.1
 
 # A client that has not taken this much of an answer has to read first.
-AHEAD_BYTES: Final = 512 << 10
+AHEAD_BYTES: Final[StepSize] = 512 << 10
 # How often the scheduler looks whether it has, and at how many clients
 LOOK_SECONDS: Final = 0.01
-_LOOKED_AT_ONCE: Final = 1000
+_LOOKED_AT_ONCE: Final[StepSize] = 1000
 # The answer ends after so many looks, because the store keeps old versions until its end.
 PATIENCE: Final = 3000
 

@@ -7,11 +7,15 @@ are tuples, because msgpack encodes tuples directly.
 """
 
 from dataclasses import dataclass
-from typing import Final, NamedTuple
+from typing import Annotated, Final, NamedTuple
 
 from mypy_extensions import mypyc_attr
 
 from raft.errors import show_id
+
+# Marks a constant that divides long work into steps. Any positive value must give the same results,
+# because tests shrink these constants (see `raft/sim/small_steps.py`).
+StepSize = Annotated[int, "step size"]
 
 # The kinds of entries.
 NOOP: Final = 0  # the first entry of a new leader (thesis 3.6.2, 6.4); `data` is empty

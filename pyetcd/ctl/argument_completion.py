@@ -16,11 +16,12 @@ from pyetcd.client.v3.wire import prefix_end
 from pyetcd.ctl.settings import Failed, Settings
 from pyetcd.ctl.v3.arguments import encoded, selected
 from pyetcd.ctl.v3.connection import ClusterClient, connect_directly, find_now, run_directly
+from pyetcd.step_size import StepSize
 from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse, SortOrder
 
 _MAX_KEYS: Final = 200
 # In one answer, of which most can be in one folder
-_PAGE_KEYS: Final = 50
+_PAGE_KEYS: Final[StepSize] = 50
 # A shell waits for the proposals.
 _SECONDS: Final = 1.0
 

@@ -4,6 +4,7 @@ import re
 from typing import Final
 
 from pyetcd.http.request_head import Refused, read_header
+from pyetcd.step_size import StepSize
 
 # The longest line of a chunked body, which is the size of a chunk or a trailer. The limit is Go's.
 _LINE_BYTES: Final = 4096
@@ -13,7 +14,7 @@ _OVERHEAD_BYTES: Final = 16 << 10
 _CHUNK_SIZE = re.compile(rb"0*([0-9A-Fa-f]{1,8})[ \t]*(?:;[\t\x20-\x7e\x80-\xff]*)?\r\n")
 _LINE_END: Final = b"\r\n"
 # Others wait while a body with millions of short chunks is read. So each call reads only some.
-_LINES_AT_ONCE: Final = 128
+_LINES_AT_ONCE: Final[StepSize] = 128
 
 
 class Body:

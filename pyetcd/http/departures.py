@@ -8,8 +8,10 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final
 
+from pyetcd.step_size import StepSize
+
 # A few milliseconds of work, most of it in the kernel
-CLOSED_PER_TURN: Final = 100
+CLOSED_PER_TURN: Final[StepSize] = 100
 
 
 class Departures:

@@ -53,6 +53,7 @@ from pyetcd.http.http2_request import RequestStream
 from pyetcd.http.pipeline import Shared
 from pyetcd.http.protocol import Connections
 from pyetcd.http.streams import MAX_UNREAD_BYTES, Stream, Streams, do_nothing
+from pyetcd.step_size import StepSize
 
 # Creates the stream of a new request. Returns None for an ordinary one.
 OpenStream: TypeAlias = Callable[[Streams, bytes, dict[bytes, bytes]], Stream | None]
@@ -70,14 +71,14 @@ _MAX_ABANDONED: Final = 1000
 _MAX_UNREAD_OF_LARGE: Final = 64 << 20
 _MAX_UNREAD_OF_ALL: Final = 256 << 20
 # The incomplete requests that are refused together. A client can have many thousands.
-_REFUSED_AT_ONCE: Final = 500
+_REFUSED_AT_ONCE: Final[StepSize] = 500
 # DATA frames without data, in one turn of the event loop.
 _MAX_EMPTY_FRAMES: Final = 1000
 # Requests of one connection that start in one turn of the event loop.
-_REQUESTS_PER_TURN: Final = 128
+_REQUESTS_PER_TURN: Final[StepSize] = 128
 # After input of this size, the rest waits for the next turn, because uvloop can read some megabytes
 # in one turn. Applications add the work that the size does not show.
-_READ_BYTES_PER_TURN: Final = 256 << 10
+_READ_BYTES_PER_TURN: Final[StepSize] = 256 << 10
 # What the work for a frame counts as, and that for the head or the cancellation of a request.
 _FRAME_COST: Final = 64
 _HEAD_COST: Final = 1 << 10

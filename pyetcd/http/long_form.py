@@ -16,11 +16,12 @@ from pyetcd.http.form import (
 from pyetcd.http.pipeline import Handler
 from pyetcd.http.request import Request
 from pyetcd.scheduler import Work
+from pyetcd.step_size import StepSize
 
 # Longer bodies are decoded in steps: `if is_long(request): scheduler.add(decode_first(...))`.
-_LONG_BYTES: Final = 1 << 20
+_LONG_BYTES: Final[StepSize] = 1 << 20
 # Some milliseconds of work
-_STEP_BYTES: Final = 512 << 10
+_STEP_BYTES: Final[StepSize] = 512 << 10
 
 
 def is_long(request: Request) -> bool:

@@ -15,10 +15,11 @@ from pyetcd.http.body import Body, ChunkedBody
 from pyetcd.http.pipeline import Pipeline, Shared
 from pyetcd.http.request import Request
 from pyetcd.http.response import refusal
+from pyetcd.step_size import StepSize
 
 # Requests of one connection that start in one turn of the event loop. A read can have thousands
 # of them, and other clients would have to wait.
-REQUESTS_PER_TURN = 8
+REQUESTS_PER_TURN: StepSize = 8
 # HTTP/2 begins with a request that HTTP/1.1 does not know, so that old servers refuse it.
 HTTP2_HEAD = b"PRI * HTTP/2.0\r\n\r\n"
 

@@ -30,17 +30,18 @@ from pyetcd.http.frames import (
     number,
 )
 from pyetcd.http.hpack import Encoder, Field
+from pyetcd.step_size import StepSize
 from raft.transport.addresses import address_text, host_of
 
 # Frames of waiting data in one write. After that, other connections have their turn.
-_FRAMES_PER_TURN: Final = 4
+_FRAMES_PER_TURN: Final[StepSize] = 4
 # Data beyond this size waits for the next turn, even if the client's windows are larger.
-_BYTES_PER_TURN: Final = 16 << 20
+_BYTES_PER_TURN: Final[StepSize] = 16 << 20
 # Large answers begin when the client has taken earlier ones except this size. Until then, only
 # their small requests wait in memory.
 MAX_UNREAD_BYTES: Final = 16 << 20
 # Streams that are cancelled in one turn, when a client with many of them leaves.
-_CANCELLED_PER_TURN: Final = 200
+_CANCELLED_PER_TURN: Final[StepSize] = 200
 # The memory of an incomplete request, in addition to its data.
 _STREAM_BYTES: Final = 1000
 

@@ -14,9 +14,10 @@ from typing import Final
 
 from pyetcd.bootstrap.data_dir import UNFINISHED, flush
 from pyetcd.maintenance.errors import BackupError
+from pyetcd.step_size import StepSize
 from raft import DiskStorage, Entry, HardState, Recovered, StorageConfig, Write
 
-_BATCH_ENTRIES: Final = 1000
+_BATCH_ENTRIES: Final[StepSize] = 1000
 
 
 @dataclass(frozen=True, slots=True)

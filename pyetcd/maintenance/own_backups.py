@@ -24,6 +24,7 @@ from pyetcd.maintenance.errors import BackupError
 from pyetcd.monitoring.metric import Metric, counter, gauge
 from pyetcd.scheduler import Work, in_pieces
 from pyetcd.server.server import MemberServer
+from pyetcd.step_size import StepSize
 from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.services.snapshot import capture, with_digest
 
@@ -39,7 +40,7 @@ _TURNS: Final = 20
 # A backup can take this long, or a whole interval if that is longer.
 _LIMIT_SECONDS: Final = 60.0
 # Each has 32 KiB.
-_WAITING_PIECES: Final = 16
+_WAITING_PIECES: Final[StepSize] = 16
 
 
 class OwnBackups:

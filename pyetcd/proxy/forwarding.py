@@ -21,6 +21,7 @@ from pyetcd.certificates.tls import Certificates
 from pyetcd.http import SAFE_METHODS, Request, Stream
 from pyetcd.http.response import BODYLESS
 from pyetcd.parsers.urls import with_plain_zone
+from pyetcd.step_size import StepSize
 
 # Headers that are only for one connection: those of RFC 9110 7.6.1 and of etcd 2.3.8.
 HOP_HEADERS: Final = frozenset(
@@ -44,7 +45,7 @@ _NOT_SENT_BACK: Final = HOP_HEADERS | {b"content-length", b"date"}
 # Headers that aiohttp must not add to a request.
 _NOT_ADDED: Final = ("Accept", "Accept-Encoding", "Content-Type", "User-Agent")
 # A request body is sent in pieces of this size. `write_seconds` is the limit for each piece.
-PIECE_BYTES: Final = 64 << 10
+PIECE_BYTES: Final[StepSize] = 64 << 10
 # If a client has more unread bytes than this, the proxy stops reading from the server.
 MAX_BUFFERED_BYTES: Final = 1 << 20
 # Interval for checking whether the client has read enough.

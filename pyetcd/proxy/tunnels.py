@@ -13,11 +13,12 @@ from typing import Final, TypeAlias
 from pyetcd.certificates.tls import TlsError
 from pyetcd.http import detect_lost_peer
 from pyetcd.proxy.endpoints import Endpoint, Endpoints
+from pyetcd.step_size import StepSize
 
 log = logging.getLogger(__name__)
 
 # The largest part that is read and written at once.
-PIECE_BYTES: Final = 64 << 10
+PIECE_BYTES: Final[StepSize] = 64 << 10
 
 Connection: TypeAlias = tuple[StreamReader, StreamWriter]
 # Connects to an endpoint. Raises OSError, or TlsError if no endpoint can be used.

@@ -18,14 +18,15 @@ from pyetcd.server.commands import Sync
 from pyetcd.server.interfaces import RaftNode
 from pyetcd.server.proposals import Pending
 from pyetcd.server.waiting import Result
+from pyetcd.step_size import StepSize
 
 CHECK_SECONDS: Final = 0.25
 IDLE_SECONDS: Final = 5.0
 # The keys that one Sync removes at most: a few milliseconds of work for every member. Watchers can
 # multiply that by thousands. So the first Sync removes FIRST_LIMIT keys, and the next one twice as
 # many, or half as many if the last one took longer than SYNC_SECONDS.
-SYNC_LIMIT: Final = 1_000
-FIRST_LIMIT: Final = 32
+SYNC_LIMIT: Final[StepSize] = 1_000
+FIRST_LIMIT: Final[StepSize] = 32
 SYNC_SECONDS: Final = 0.004
 
 

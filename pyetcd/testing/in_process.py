@@ -14,6 +14,7 @@ from pyetcd.server.apply import ApiState
 from pyetcd.server.commands import Command, Sync, encode
 from pyetcd.server.expiry import SYNC_LIMIT
 from pyetcd.server.waiting import Result
+from pyetcd.step_size import StepSize
 from pyetcd.testing import gateway
 from pyetcd.testing.network import Clock, Network, Port, client_flags
 from pyetcd.testing.next_write import NextWrite
@@ -27,7 +28,7 @@ from raft import MemoryFiles, RaftError
 _NOTHING: Final = Sync(0)
 _TRANSFER_SECONDS: Final = 5.0
 # The entries that `advance` proposes at once.
-_BATCH: Final = 1_000
+_BATCH: Final[StepSize] = 1_000
 
 log = logging.getLogger(__name__)
 

@@ -12,9 +12,9 @@ from raft.runtime.replicated_state import decode_urls, encode_urls
 from raft.storage.disk import DiskStorage
 from raft.storage.filesystem import DiskFiles, Files
 from raft.storage.snapshots import Snapshots, read_snapshot
-from raft.types import Configuration
+from raft.types import Configuration, StepSize
 
-_PIECE_BYTES: Final = 1024 * 1024
+_PIECE_BYTES: Final[StepSize] = 1024 * 1024
 
 
 def copy_newest_snapshot(files: Files, directory: Path, target: Path) -> None:

@@ -6,10 +6,11 @@ from collections.abc import Callable, Iterator
 from typing import Final, Self
 
 from raft.errors import CaptureFailed
+from raft.types import StepSize
 
 # Between two steps, the event loop does other work, such as heartbeats.
-_STEP_BYTES: Final = 256 * 1024
-_STEP_CHUNKS: Final = 1_000
+_STEP_BYTES: Final[StepSize] = 256 * 1024
+_STEP_CHUNKS: Final[StepSize] = 1_000
 
 
 class Capture:

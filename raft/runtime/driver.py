@@ -22,7 +22,7 @@ from raft.consensus.core import Core
 from raft.interfaces import Ready, StateMachine, Storage, Transport, Write
 from raft.membership import ConfigChange, decode_change
 from raft.messages import Envelope
-from raft.types import CONFIG, Entry, SnapshotMeta
+from raft.types import CONFIG, Entry, SnapshotMeta, StepSize
 
 # How many entries before a snapshot stay in memory. A follower that is behind by fewer entries gets
 # these instead of the whole state.
@@ -30,7 +30,7 @@ CATCH_UP_ENTRIES = 5_000
 CATCH_UP_BYTES = 16 * 1024 * 1024
 # Entries leave the memory in steps of this size, because freeing tens of thousands at once would
 # block the event loop.
-COMPACTED_ENTRIES = 2_000
+COMPACTED_ENTRIES: StepSize = 2_000
 
 ReadDone = Callable[[], None]
 Step = Callable[[], None]

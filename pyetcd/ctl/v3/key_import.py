@@ -11,11 +11,12 @@ from pyetcd.ctl.v3.connection import ClusterClient, bad_arguments, with_cluster
 from pyetcd.ctl.v3.key_files import from_text
 from pyetcd.ctl.v3.output import text
 from pyetcd.ctl.v3.transactions import change, counted, parts
+from pyetcd.step_size import StepSize
 from pyetcd.v3.messages import rpc
 from pyetcd.v3.messages.kv import KeyValue
 
 # The keys that one request reads. Each can have more than 1 MB.
-_PAGE_KEYS: Final = 100
+_PAGE_KEYS: Final[StepSize] = 100
 
 
 @click.command("import", cls=GoCommand, params=import_snapshot.params[:-1])

@@ -19,6 +19,7 @@ from pyetcd.scheduler import Client, Scheduler
 from pyetcd.server.commands import Command
 from pyetcd.server.proposals import ReadDone
 from pyetcd.server.waiting import Done, PermissionsChanged, Result
+from pyetcd.step_size import StepSize
 from pyetcd.v2.api.authentication import Guard
 from pyetcd.v2.api.long_answer import answer_in_pieces
 from pyetcd.v2.api.parameters import (
@@ -46,7 +47,7 @@ PREFIX: Final = "/v2/keys"
 _PREFIX_BYTES: Final = len(PREFIX)
 _SLASH: Final = 0x2F
 # Requests with a larger body take turns. Each one needs some tenths of a millisecond.
-_LARGE_BYTES: Final = 64 << 10
+_LARGE_BYTES: Final[StepSize] = 64 << 10
 
 
 class Server(Protocol):

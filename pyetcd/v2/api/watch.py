@@ -18,6 +18,7 @@ from typing import Final
 from pyetcd.errors import EtcdError
 from pyetcd.http import LAST_CHUNK, Request, Stream, chunk
 from pyetcd.scheduler import Scheduler, Work
+from pyetcd.step_size import StepSize
 from pyetcd.v2.api.long_answer import send_pieces
 from pyetcd.v2.store import Event, PathWatcher, Store
 from pyetcd.v2.store.history import CAPACITY
@@ -25,9 +26,9 @@ from pyetcd.v2.store.history import CAPACITY
 # The head of a poll waits so long for an event.
 HEAD_SECONDS: Final = 0.01
 # The watchers that are written to in one step: half a millisecond of work
-WATCHERS_PER_STEP: Final = 64
+WATCHERS_PER_STEP: Final[StepSize] = 64
 # Fewer, if their events have more bytes than this: a few milliseconds of work
-BYTES_PER_STEP: Final = 1 << 20
+BYTES_PER_STEP: Final[StepSize] = 1 << 20
 # A stream with more waiting events is written to at once.
 WAITING_BYTES: Final = 1 << 20
 # A stream is dropped if the values of its waiting events have more characters, and its client reads

@@ -10,14 +10,15 @@ from heapq import merge
 from itertools import islice
 
 from pyetcd.errors import SMALL_CHARACTERS
+from pyetcd.step_size import StepSize
 from pyetcd.v2.store.event import GET
 from pyetcd.v2.store.node import KeyNode
 from pyetcd.v2.store.tree import Tree
 
 # About 0.1 ms of work.
-PIECE_BYTES = 65536
+PIECE_BYTES: StepSize = 65536
 # The number of nodes that are sorted without a pause: 2 ms of work.
-_SORT_RUN = 4096
+_SORT_RUN: StepSize = 4096
 
 
 @dataclass(slots=True, eq=False, repr=False)

@@ -21,6 +21,7 @@ from typing import Any
 
 import msgpack
 
+from pyetcd.step_size import StepSize
 from pyetcd.v2.store.event import REMOVALS, WRITES, Event
 from pyetcd.v2.store.history import CAPACITY, EventHistory
 from pyetcd.v2.store.node import Expiration, KeyNode
@@ -28,8 +29,8 @@ from pyetcd.v2.store.stats import WRITE_COUNTERS, StoreStats
 from pyetcd.v2.store.tree import Tree
 
 # The limits of a chunk, unless a single node is larger: about 1 ms of work.
-_CHUNK_BYTES = 131_072
-_CHUNK_NODES = 1024
+_CHUNK_BYTES: StepSize = 131_072
+_CHUNK_NODES: StepSize = 1024
 # The approximate size of a record without its strings.
 _RECORD_BYTES = 32
 

@@ -22,6 +22,7 @@ from pyetcd.errors import (
     RootReadOnly,
 )
 from pyetcd.scheduler import Steps, finish
+from pyetcd.step_size import StepSize
 from pyetcd.v2.store.event import (
     COMPARE_AND_DELETE,
     COMPARE_AND_SWAP,
@@ -44,7 +45,7 @@ from pyetcd.v2.store.watch import PathWatcher, WatcherHub
 # The year 2000. In etcd, `set` and `create` ignore an earlier expiration, which an overflow causes.
 _EARLIEST_EXPIRATION = 946_684_800 * 1_000_000_000
 # It takes some tenths of a millisecond to encode a longer value.
-_LONG_CHARACTERS = 32 << 10
+_LONG_CHARACTERS: StepSize = 32 << 10
 
 
 def _ignore() -> None:

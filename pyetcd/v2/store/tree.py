@@ -12,6 +12,7 @@ from typing import Final
 
 from pyetcd.errors import EtcdError, InvalidField, KeyNotFound, NotDirectory
 from pyetcd.server.expiration_queue import ExpirationQueue
+from pyetcd.step_size import StepSize
 from pyetcd.v2.store.node import KeyNode, parent_path
 
 # Each directory stores its whole path, so memory grows with the square of the depth.
@@ -22,7 +23,7 @@ _NONE: Final[dict[str, KeyNode]] = {}
 _FILES_PER_DIRECTORY: Final = 8
 # A call of `free_removed` frees so many nodes, which is more than one command adds. All those of a
 # large directory at once would block the event loop.
-_FREED_NODES: Final = 1000
+_FREED_NODES: Final[StepSize] = 1000
 
 
 class Tree:

@@ -10,6 +10,7 @@ from itertools import islice
 from operator import attrgetter
 from typing import Final
 
+from pyetcd.step_size import StepSize
 from pyetcd.v3.machine.permissions import KeyRange, KeyRanges
 from pyetcd.v3.messages.browse import (
     Child,
@@ -23,15 +24,15 @@ from pyetcd.v3.store.keys import Keys, end_of_prefix
 from pyetcd.v3.store.version import Version
 
 # The children in a response
-PAGE_CHILDREN: Final = 200
+PAGE_CHILDREN: Final[StepSize] = 200
 # The keys that a search returns
 MAX_FOUND: Final = 1000
 # The children that `Usage` names
 MAX_LARGEST: Final = 20
 # The keys that a search for one word examines in one step: at most two milliseconds of work
-STEP_KEYS: Final = 2000
+STEP_KEYS: Final[StepSize] = 2000
 # The bytes of values that such a search examines in one step
-STEP_BYTES: Final = 1_000_000
+STEP_BYTES: Final[StepSize] = 1_000_000
 
 
 def children(keys: Keys, request: ChildrenRequest, readable: KeyRanges) -> ChildrenResponse:

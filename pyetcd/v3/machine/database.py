@@ -29,6 +29,7 @@ from pyetcd.bbolt import Database, DatabaseWriter, Row
 from pyetcd.scheduler import finish
 from pyetcd.server.apply import SNAPSHOT_FORMAT
 from pyetcd.server.membership import Membership
+from pyetcd.step_size import StepSize
 from pyetcd.v3.machine.users import Permission, User, V3Auth
 from pyetcd.v3.messages.auth import Permission as StoredPermission
 from pyetcd.v3.messages.auth import Role, UserAddOptions
@@ -53,8 +54,8 @@ _MAX_NUMBER: Final = 2**62
 _COMPACTIONS: Final = (b"scheduledCompactRev", b"finishedCompactRev")
 _mod_revision: Final = attrgetter("mod_revision")
 # Each takes about 1 ms.
-_SORTED_KEYS: Final = 2000
-_MERGED_KEYS: Final = 500
+_SORTED_KEYS: Final[StepSize] = 2000
+_MERGED_KEYS: Final[StepSize] = 500
 
 
 class BadDatabase(ValueError):

@@ -4,10 +4,11 @@ from collections.abc import Iterator
 from typing import Final
 from zlib import crc32
 
+from pyetcd.step_size import StepSize
 from pyetcd.v3.store import FrozenStore
 
 # About a millisecond of work
-_STEP_BYTES: Final = 131_072
+_STEP_BYTES: Final[StepSize] = 131_072
 
 
 def hash_keys(store: FrozenStore, revision: int) -> Iterator[int]:

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator
 from itertools import islice
 from typing import Final
 
+from pyetcd.step_size import StepSize
 from pyetcd.v3.machine.browse import without_value
 from pyetcd.v3.machine.commands import Revert
 from pyetcd.v3.machine.permissions import KeyRanges
@@ -26,7 +27,7 @@ from pyetcd.v3.store.keys import is_between
 from pyetcd.v3.store.version import Version
 
 # The changes or keys in one step: about a millisecond of work
-STEP: Final = 2000
+STEP: Final[StepSize] = 2000
 # The items of an answer, whatever its request says
 MAX_ITEMS: Final = 10_000
 # An answer ends before it is much larger.

@@ -4,6 +4,7 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Iterable
 from typing import Final
 
+from pyetcd.step_size import StepSize
 from pyetcd.v3.errors import (
     DUPLICATE_KEY,
     INVALID_SORT_OPTION,
@@ -28,7 +29,7 @@ from pyetcd.v3.messages.rpc import (
 from pyetcd.v3.messages.wire import MAX_DEPTH, read_field
 
 # Smaller requests are decoded in some tenths of a millisecond.
-_SMALL_BYTES: Final = 4 << 10
+_SMALL_BYTES: Final[StepSize] = 4 << 10
 # The fields of a request that is not a transaction
 _SINGLE_FIELDS: Final = 9_000
 # The tags of the operations in a transaction, and of a nested transaction in an operation

@@ -6,11 +6,13 @@ from collections.abc import Iterator, Sequence
 from itertools import accumulate, pairwise
 from typing import Final, TypeAlias
 
+from pyetcd.step_size import StepSize
+
 # The first revision of each run and its number, both as the difference to the run before
 Page: TypeAlias = tuple[list[int], list[int]]
 
 # The runs that are encoded at a time: about a millisecond of work
-_PAGE_RUNS: Final = 10_000
+_PAGE_RUNS: Final[StepSize] = 10_000
 # Runs of revisions that are farther apart do not fit into 32 bits.
 MAX_DISTANCE: Final = 2**32 - 1
 

@@ -11,6 +11,7 @@ import msgpack
 
 from pyetcd.scheduler import Steps
 from pyetcd.server.commands import BadCommand, Command
+from pyetcd.step_size import StepSize
 from pyetcd.v3.errors import V3Error
 from pyetcd.v3.machine.alarms import Alarm, check_alarms, decode_alarms, encode_alarms
 from pyetcd.v3.machine.commands import (
@@ -60,7 +61,7 @@ Result: TypeAlias = (
 
 # The compacted versions that each command frees. One command adds fewer, so memory is freed faster
 # than it is needed, and no command has to free all of it.
-_DISCARDED_VERSIONS: Final = 200
+_DISCARDED_VERSIONS: Final[StepSize] = 200
 # Of a value that was replaced, for the consistency check
 _COMPARED_BYTES: Final = 1000
 

@@ -17,6 +17,7 @@ from typing import Final, Self, TypeAlias, cast
 
 from mypy_extensions import mypyc_attr
 
+from pyetcd.step_size import StepSize
 from pyetcd.v3.messages.wire import MAX_DEPTH, MAX_PACKED, DecodeError, numbered
 
 # The numbers that a field can hold
@@ -38,11 +39,11 @@ _encode_ascii: Final = json.JSONEncoder(separators=(",", ":"), check_circular=Fa
 _encode_unicode: Final = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode
 # These encoders look at each character. So `_LONG` takes the place of longer bytes, whose base64 is
 # inserted into the text afterwards. Base64 never has this sign.
-_LONG_BYTES: Final = 16 << 10
+_LONG_BYTES: Final[StepSize] = 16 << 10
 _LONG: Final = "*"
 _LONG_TEXT: Final = '"*"'
 # The size of the pieces that are encoded, in groups of three bytes: only the last one has padding.
-_PIECE_GROUPS: Final = 64 << 10
+_PIECE_GROUPS: Final[StepSize] = 64 << 10
 # JSON can escape half a character, which has no form in UTF-8.
 _SURROGATE: Final = r"[\ud800-\udfff]"
 _NUMBER: Final = re.compile(r"-?[0-9]+(\.[0-9]+)?([eE][+-]?[0-9]+)?")

@@ -3,11 +3,12 @@
 from bisect import bisect_left, insort
 from weakref import WeakValueDictionary
 
+from pyetcd.step_size import StepSize
 from pyetcd.v3.store import Store
 from pyetcd.v3.store.keys import Keys, is_between
 
 # It takes longer to read more changes than all candidates.
-_CHANGES = 1000
+_CHANGES: StepSize = 1000
 
 
 class CandidateQueue:

@@ -11,6 +11,7 @@ from typing import Final, TypeVar
 from pyetcd.errors import EtcdError
 from pyetcd.scheduler import Work
 from pyetcd.server.server import MemberServer
+from pyetcd.step_size import StepSize
 from pyetcd.v3.errors import OLD_AUTH_REVISION, USER_NAME_EMPTY, V3Error, unavailable
 from pyetcd.v3.machine.permissions import ALL_KEYS, KeyRanges
 from pyetcd.v3.machine.state import V3State
@@ -32,7 +33,7 @@ from pyetcd.v3.transport.call import Call, UnaryMethod
 R = TypeVar("R", bound=Message)
 
 # The streams whose tokens are renewed in one step
-STREAMS_PER_STEP: Final = 100
+STREAMS_PER_STEP: Final[StepSize] = 100
 # As in etcd, most other requests accept the outdated tokens of `JsonWebTokens`.
 ON_KEYS: Final = (RangeRequest, PutRequest, DeleteRangeRequest, TxnRequest, WatchCreateRequest)
 # Those that also read or delete keys. etcd has only the first one.

@@ -10,6 +10,7 @@ from typing import Final
 
 from pyetcd.config import Config
 from pyetcd.server.server import MemberServer
+from pyetcd.step_size import StepSize
 from pyetcd.v3.machine.permissions import KeyRanges
 from pyetcd.v3.messages import Method
 from pyetcd.v3.messages.candidates import Candidate, CandidatesRequest, CandidatesResponse
@@ -30,7 +31,7 @@ METHOD: Final = Method(
 MAX_CANDIDATES: Final = 1000
 _VALUE_BYTES: Final = 200
 # The keys with a lease that are examined in one step: about a millisecond of work
-_STEP_KEYS: Final = 2000
+_STEP_KEYS: Final[StepSize] = 2000
 
 
 class CandidatesService(Service):

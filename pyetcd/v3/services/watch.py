@@ -14,6 +14,7 @@ from pyetcd.config import Config
 from pyetcd.errors import EtcdError
 from pyetcd.scheduler import Work, in_pieces
 from pyetcd.server.server import MemberServer
+from pyetcd.step_size import StepSize
 from pyetcd.v3.errors import (
     COMPACTED,
     INVALID_ARGUMENT,
@@ -38,7 +39,7 @@ from pyetcd.v3.store.readers import Reader
 from pyetcd.v3.transport.call import Call
 
 # The past changes that a watch examines in one turn of the event loop
-HISTORY_LIMIT: Final = 1000
+HISTORY_LIMIT: Final[StepSize] = 1000
 # A watch waits while its client has not received so many bytes. The JSON gateway disconnects a
 # client at twice this size.
 MAX_BUFFERED_BYTES: Final = 2 * 1024**2
@@ -46,17 +47,17 @@ MAX_BUFFERED_BYTES: Final = 2 * 1024**2
 DEFAULT_PROGRESS_SECONDS: Final = 600.0
 MIN_PROGRESS_SECONDS: Final = 0.1
 # A step of a stream whose watches catch up ends after so many of them, or so many bytes.
-WATCHES_PER_STEP: Final = 20
-_BYTES_PER_STEP: Final = 1 << 18
+WATCHES_PER_STEP: Final[StepSize] = 20
+_BYTES_PER_STEP: Final[StepSize] = 1 << 18
 
 # While the watches of a stream catch up, the changes that they need stay for so many steps after a
 # compaction. Not longer, because the history of a member that is always late would fill its memory.
-KEPT_STEPS: Final = 2000
+KEPT_STEPS: Final[StepSize] = 2000
 
 # The watches whose progress is sent in one step
-IDLE_PER_STEP: Final = 200
+IDLE_PER_STEP: Final[StepSize] = 200
 # The watches of an ended stream that are stopped in one step
-STOPPED_PER_STEP: Final = 100
+STOPPED_PER_STEP: Final[StepSize] = 100
 
 # Instead of the id of a watch: the watch was refused, or the response is about all watches.
 NO_WATCH: Final = -1

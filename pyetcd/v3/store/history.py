@@ -5,13 +5,14 @@ from collections.abc import Iterator
 from operator import attrgetter
 from typing import Final
 
+from pyetcd.step_size import StepSize
 from pyetcd.v3.store.version import Version
 from pyetcd.v3.store.watch import RangeWatcher
 
 _mod_revision: Final = attrgetter("mod_revision")
 # The past changes of which a watcher is notified at a time, with the content before them. Many
 # clients of gRPC refuse responses above 4 MiB.
-_NOTIFIED_BYTES: Final = 2 << 20
+_NOTIFIED_BYTES: Final[StepSize] = 2 << 20
 # Takes the place of discarded versions, so that the list need not move each time
 _DISCARDED: Final = Version()
 

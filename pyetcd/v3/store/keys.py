@@ -10,18 +10,19 @@ from itertools import islice
 from typing import Final
 
 from pyetcd.scheduler import Steps
+from pyetcd.step_size import StepSize
 from pyetcd.v3.messages.kv import KeyValue
 from pyetcd.v3.store.sorted_keys import SortedKeys
 from pyetcd.v3.store.version import Version
 
 # About a tenth of a millisecond of work
-PAGE_KEYS: Final = 250
+PAGE_KEYS: Final[StepSize] = 250
 # The later versions that a page goes past: about a millisecond of work
-PAGE_VERSIONS: Final = 20_000
+PAGE_VERSIONS: Final[StepSize] = 20_000
 # How many keys a new store takes over in one step
-_TAKEN_KEYS: Final = 2000
+_TAKEN_KEYS: Final[StepSize] = 2000
 # The size of the groups that it sorts
-_GROUP: Final = 500
+_GROUP: Final[StepSize] = 500
 # It is faster to go through all keys than to find one of so many after the other.
 _REBUILT: Final = 8
 

@@ -7,6 +7,7 @@ from operator import attrgetter
 from typing import Any, Final, TypeAlias, TypeVar
 
 from pyetcd.scheduler import Steps
+from pyetcd.step_size import StepSize
 from pyetcd.v3.messages.kv import KeyValue
 from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse, SortOrder, SortTarget
 from pyetcd.v3.store.keys import PAGE_KEYS, Keys
@@ -24,9 +25,9 @@ _SORT_KEYS: Final = {
 Pages: TypeAlias = Iterator[list[Version] | None]
 
 # Items that are sorted in one step
-_RUN: Final = 1_000
+_RUN: Final[StepSize] = 1_000
 # The keys and values in one page: about a tenth of a millisecond of work
-PAGE_BYTES: Final = 1 << 18
+PAGE_BYTES: Final[StepSize] = 1 << 18
 
 
 def read_key(keys: Keys, request: RangeRequest, revision: int | None) -> RangeResponse:

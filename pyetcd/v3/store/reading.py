@@ -4,6 +4,7 @@ from collections.abc import Iterable, Iterator
 from itertools import chain, islice
 from typing import Final
 
+from pyetcd.step_size import StepSize
 from pyetcd.v3.errors import COMPACTED, FUTURE_REVISION, TOO_LARGE_RANGES, V3Error
 from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse, ResponseHeader
 from pyetcd.v3.store.history import History
@@ -23,7 +24,7 @@ from pyetcd.v3.store.version import OVERHEAD_BYTES, Version
 # What a transaction may read in addition to all keys: at most a tenth of a second of work
 _READ_AGAIN_BYTES: Final = 32 << 20
 # The changes that are examined at once to count the keys of the past: at most a millisecond of work
-_COUNTED_CHANGES: Final = 5000
+_COUNTED_CHANGES: Final[StepSize] = 5000
 
 
 class ReadableStore:

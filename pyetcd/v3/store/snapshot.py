@@ -17,13 +17,14 @@ from typing import Any, Final
 
 import msgpack
 
+from pyetcd.step_size import StepSize
 from pyetcd.v3.store.frozen import FrozenStore
 from pyetcd.v3.store.leases import Lease
 from pyetcd.v3.store.version import Version
 
 # The limits of a chunk, unless a single version is larger: about 1 ms of work
-_CHUNK_BYTES: Final = 131_072
-_CHUNK_VERSIONS: Final = 1024
+_CHUNK_BYTES: Final[StepSize] = 131_072
+_CHUNK_VERSIONS: Final[StepSize] = 1024
 _COLUMN_TYPES: Final = (bytes, int, int, int, bytes, int)
 
 

@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator
 from typing import Final
 
 from pyetcd.scheduler import Steps, finish
+from pyetcd.step_size import StepSize
 from pyetcd.v3.errors import (
     COMPACTED,
     FUTURE_REVISION,
@@ -40,7 +41,7 @@ from pyetcd.v3.store.watchers import Watchers
 from raft import Durations
 
 # The leases, or keys with leases, that a new store takes over in one step
-_ADDED_AT_ONCE: Final = 1000
+_ADDED_AT_ONCE: Final[StepSize] = 1000
 # From a second to three months, as in etcd's metric
 _TTL_BOUNDS: Final = tuple(float(2**step) for step in range(24))
 

@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator
 from itertools import chain
 from typing import Final, TypeAlias
 
+from pyetcd.step_size import StepSize
 from pyetcd.v3.store.keys import common_prefix, end_of_prefix
 from pyetcd.v3.store.prefixes import Prefixes
 from pyetcd.v3.store.version import Version
@@ -16,7 +17,7 @@ from pyetcd.v3.store.watch import Change, RangeWatcher
 
 # Watchers are notified of a revision at once until they have received so many bytes: some
 # milliseconds of work. The others have to catch up.
-AT_ONCE_BYTES: Final = 2 << 20
+AT_ONCE_BYTES: Final[StepSize] = 2 << 20
 # As how many bytes each of them counts, and each change in its list
 WATCHER_BYTES: Final = 2048
 CHANGE_BYTES: Final = 20

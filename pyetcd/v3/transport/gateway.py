@@ -19,6 +19,7 @@ from typing import Final, cast
 
 from pyetcd.http import Handler, Request, Route, Stream, chunk
 from pyetcd.scheduler import AHEAD_BYTES, Scheduler, Work, in_pieces
+from pyetcd.step_size import StepSize
 from pyetcd.v3.errors import (
     CANCELED,
     DEADLINE_EXCEEDED,
@@ -56,9 +57,9 @@ _STATUSES: Final = {
     UNAUTHENTICATED: 401,
 }
 # The messages of one request that are handled in one step
-_MESSAGES_PER_STEP: Final = 20
+_MESSAGES_PER_STEP: Final[StepSize] = 20
 # Larger requests are read in their client's turn, because many can come at once.
-_SMALL_BYTES: Final = 4 << 10
+_SMALL_BYTES: Final[StepSize] = 4 << 10
 # Streams that end by themselves. They are sent to their end if the client closes its side of the
 # connection; all others end then.
 _FINITE_STREAMS: Final = ("Maintenance.Snapshot", "Lease.LeaseKeepAlive")

@@ -6,10 +6,12 @@ import grpc
 import pytest
 
 from pyetcd.client import Client
+from pyetcd.server import consistency_check
 from pyetcd.testing import Server
 from pyetcd.v3.messages.lease import LeaseLeasesRequest
 from pyetcd.v3.messages.maintenance import HashKVRequest
 from pyetcd.v3.messages.rpc import DeleteRangeRequest, RangeRequest, RequestOp, TxnRequest
+from pyetcd.v3.store import keys, ranges
 from raft.sim import Options
 from raft.sim.small_steps import limits_of
 from tests.pyetcd.v3.transport.test_grpc import call
@@ -38,3 +40,10 @@ def test_clients_get_complete_answers(server: Server) -> None:
         assert call(channel, "Lease.LeaseLeases", LeaseLeasesRequest()).leases == []
         read, deleted = call(channel, "KV.Txn", TxnRequest(success=operations)).responses
         assert len(read.response_range.kvs) == len(deleted.response_delete_range.prev_kvs) == 10
+
+
+def test_only_marked_constants_and_their_imported_copies_shrink() -> None:
+    digested = consistency_check._LONG_BYTES
+    with limits_of(Options(1, small_steps=True)):
+        assert keys.PAGE_KEYS == vars(ranges)["PAGE_KEYS"] <= 3
+        assert digested == consistency_check._LONG_BYTES

@@ -14,6 +14,7 @@ from pyetcd.ctl.v3.connection import ClusterClient, failure, receive
 from pyetcd.ctl.v3.mirror.changes import PROGRESS_KEYS, Progress, Step, joined
 from pyetcd.ctl.v3.output import text
 from pyetcd.ctl.v3.transactions import nested
+from pyetcd.step_size import StepSize
 from pyetcd.v3.messages import rpc
 from pyetcd.v3.messages.kv import Event, EventType, KeyValue
 from pyetcd.v3.messages.lease import (
@@ -26,7 +27,7 @@ from pyetcd.v3.messages.lease import (
 )
 
 # The keys that one request reads. Each can have more than 1 MB.
-_PAGE_KEYS: Final = 100
+_PAGE_KEYS: Final[StepSize] = 100
 # The pause before the mirror connects again
 _RETRY_SECONDS: Final = 1.0
 # The TTL of the lease that shows whether both clusters are the same

@@ -1,57 +1,89 @@
-"""Reads moments of the past as people write them, such as 7:17, 2026-12-24 7:17 or 10m ago."""
+"""Parses and formats points in time, such as 7:17, 2026-12-24 7:17 or "10 minutes ago"."""
 
 import re
 import time
 from datetime import datetime, timedelta
 from typing import Final
 
-from pyetcd.parsers.go_duration import to_seconds
+EXAMPLES: Final = 'a time such as 07:17 or "2026-12-24 07:17", or a duration such as "10m ago"'
 
-EXAMPLES: Final = '"2026-12-24 07:17", 07:17, or 10m for ten minutes ago'
-
-_TIME_OF_DAY: Final = re.compile(r"(yesterday )? *(\d{1,2}):(\d\d)(?::(\d\d))?")
-# "2 hours 5 min ago": the first letters are the units of Go, except those of days and weeks.
-_WORDS: Final = re.compile(r"(\d{1,9}) ?(second|sec|minute|min|hour|day|week|[smhdw])s?\b *")
-_HOURS: Final = {"d": 24, "w": 7 * 24}
+_TIME_OF_DAY: Final = re.compile(r"(yesterday )? *(\d{1,2}):(\d\d)(?::(\d\d))?", re.IGNORECASE)
 _DATE_WITH_SHORT_HOUR: Final = re.compile(r"(\d{4}-\d\d-\d\d[T ])(\d:.*)")
+_DURATION_PART: Final = re.compile(r"([0-9]{1,15}(?:\.[0-9]*)?|\.[0-9]+) ?([^\W\d]+) *")
+_UNIT_SECONDS: Final = {
+    unit: seconds
+    for units, seconds in {
+        "ns": 1e-9,
+        "us µs μs": 1e-6,
+        "ms": 1e-3,
+        "s sec secs second seconds": 1,
+        "m min mins minute minutes": 60,
+        "h hs hour hours": 3600,
+        "d ds day days": 86_400,
+        "w ws week weeks": 7 * 86_400,
+    }.items()
+    for unit in units.split()
+}
+
+
+class _UnclearTime(ValueError):
+    """A change of daylight saving time repeats or skips this local time."""
 
 
 def parse_moment(text: str, now: float | None = None) -> float:
-    """Return the seconds since 1970 of a moment in the past.
+    """Return the Unix time of a point in the past.
 
-    This can be a date with or without a time, the last moment with a time of the day, a duration
-    before now, or the seconds with an @ before them. Times without a zone are those of this
-    machine. Raises ValueError, which says what to write.
+    Accepts a date with or without a time, a time of day (its most recent occurrence), a duration
+    before now, or a Unix time prefixed with @. Times without an offset are in the local time zone.
+    Raises ValueError.
     """
     now = time.time() if now is None else now
     text = text.strip()
     try:
         moment = _parse(text, now)
-        if not moment >= 0:  # also if it is not a number
+        if not moment >= 1:  # also NaN; the API takes 0 to mean "now"
             raise ValueError
+    except _UnclearTime as error:
+        raise ValueError(f'"{text}" {error}') from None
     except (ValueError, OverflowError, OSError):
-        raise ValueError(f'"{text}" is no time; write {EXAMPLES}') from None
+        raise ValueError(f'invalid time "{text}": expected {EXAMPLES}') from None
     if moment > now:
-        raise ValueError(f'"{text}" is in the future; write {EXAMPLES}')
+        raise ValueError(f'"{text}" is in the future: expected {EXAMPLES}')
     return moment
 
 
 def seconds_ago(text: str) -> float | None:
-    """Return the seconds of a duration before now, such as "10m" or "4 seconds ago".
+    """Return the length of a duration such as "1h30m" or "1.5 days ago"; None for anything else."""
+    rest = re.sub(r"^[-+]| +ago$", "", text.strip(), flags=re.IGNORECASE)
+    if rest == "0":
+        return 0.0
+    total, position = 0.0, 0
+    while found := _DURATION_PART.match(rest, position):
+        # A single letter keeps its case, because M often stands for months.
+        unit = found[2].lower() if len(found[2]) > 2 else found[2]
+        if unit not in _UNIT_SECONDS:
+            return None
+        total += float(found[1]) * _UNIT_SECONDS[unit]
+        position = found.end()
+    return total if rest and position == len(rest) else None
 
-    None for other moments.
+
+def show_moment(seconds: float) -> str:
+    """Format a Unix time as local time, in a form that `parse_moment` reads back.
+
+    The UTC offset is appended only in the hour that repeats when daylight saving time ends.
     """
-    if re.match(r"\d{4}-|\d{8}T", text):
-        return None
+    local = _local(seconds).replace(tzinfo=None)
+    return show_with_offset(seconds) if len(_occurrences(local)) > 1 else local.isoformat(" ")
 
-    def shorten(found: re.Match[str]) -> str:
-        number, unit = int(found[1]), found[2][0]
-        return f"{number * _HOURS[unit]}h" if unit in _HOURS else f"{number}{unit}"
 
-    try:
-        return abs(to_seconds(_WORDS.sub(shorten, text.strip().removesuffix(" ago"))))
-    except ValueError:
-        return None
+def show_with_offset(seconds: float) -> str:
+    """Format a Unix time as local time with its UTC offset: 2026-12-24 07:17:00+01:00."""
+    return _local(seconds).isoformat(" ")
+
+
+def _local(seconds: float) -> datetime:
+    return datetime.fromtimestamp(int(seconds)).astimezone()
 
 
 def _parse(text: str, now: float) -> float:
@@ -59,16 +91,31 @@ def _parse(text: str, now: float) -> float:
         return float(text[1:])
     if (found := _TIME_OF_DAY.fullmatch(text)) is not None:
         hour, minute, second = (int(it or 0) for it in found.groups()[1:])
-        today = datetime.fromtimestamp(now).astimezone()
-        moment = today.replace(tzinfo=None, hour=hour, minute=minute, second=second, microsecond=0)
-        if found[1] or moment.timestamp() > now:
-            moment -= timedelta(days=1)
-        return moment.timestamp()
+        today = _local(now).replace(tzinfo=None, hour=hour, minute=minute, second=second)
+        if not found[1] and _resolve(today, now, most_recent=True) <= now:
+            return _resolve(today, now, most_recent=True)
+        return _resolve(today - timedelta(days=1), now, most_recent=not found[1])
     if (ago := seconds_ago(text)) is not None:
         return now - ago
-    return datetime.fromisoformat(_DATE_WITH_SHORT_HOUR.sub(r"\g<1>0\2", text)).timestamp()
+    moment = datetime.fromisoformat(_DATE_WITH_SHORT_HOUR.sub(r"\g<1>0\2", text))
+    return moment.timestamp() if moment.tzinfo else _resolve(moment, now, most_recent=False)
 
 
-def show_moment(seconds: float) -> str:
-    """Return a moment in the time zone of this machine, as `parse_moment` reads it."""
-    return time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(seconds))
+def _resolve(local: datetime, now: float, *, most_recent: bool) -> float:
+    """Return the Unix time of a local time, which can be after `now`."""
+    past = [it for it in _occurrences(local) if it <= now]
+    if len(past) == 1 or (past and most_recent):
+        return past[-1]
+    if past:
+        choices = " or ".join(f'"{show_with_offset(it)}"' for it in past)
+        raise _UnclearTime(f"is ambiguous because daylight saving time ended: use {choices}")
+    if local.timestamp() <= now:
+        raise _UnclearTime("does not exist in this time zone because daylight saving time began")
+    return local.timestamp()
+
+
+def _occurrences(local: datetime) -> list[float]:
+    """Return the Unix times at which the local clock shows a time: usually one, or two, or none."""
+    candidates = sorted({local.replace(fold=fold).timestamp() for fold in (0, 1)})
+    shown = local.replace(microsecond=0)
+    return [it for it in candidates if _local(it).replace(tzinfo=None) == shown]

@@ -4,11 +4,15 @@ import time
 from collections.abc import Iterator
 
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 
-from pyetcd.parsers.moment import parse_moment, show_moment
+from pyetcd.parsers.moment import parse_moment, seconds_ago, show_moment, show_with_offset
 
 # 2025-12-24 08:18:40 in Berlin
 NOW = 1_766_560_720
+# 2025-10-26 02:10 in Berlin, for the second time that night
+REPEATED = 1_761_441_000
 
 
 @pytest.fixture(autouse=True)
@@ -44,12 +48,82 @@ def test_moment_is_read_in_the_zone_of_this_machine(text: str, shown: str) -> No
     assert parse_moment(shown, NOW) == moment
 
 
-@pytest.mark.parametrize("text", ["", "monday", "25:00", "nan", "@nan", "99999999h", "2025-13-01"])
+@pytest.mark.parametrize(
+    "text",
+    [
+        "",
+        "monday",
+        "25:00",
+        "nan",
+        "@nan",
+        "@0",
+        "99999999h",
+        "2025-13-01",
+        "1,5 days",
+        "1M",
+        "1 month ago",
+        "1.5.5d",
+        "1h30",
+        "ago",
+    ],
+)
 def test_text_without_a_time_is_refused_with_examples(text: str) -> None:
-    with pytest.raises(ValueError, match=r"is no time; write .*07:17"):
+    with pytest.raises(ValueError, match=r"invalid time .*07:17"):
         parse_moment(text, NOW)
 
 
 def test_moment_in_the_future_is_refused() -> None:
     with pytest.raises(ValueError, match="in the future"):
         parse_moment("2026-01-01", NOW)
+
+
+@pytest.mark.parametrize(
+    ("text", "seconds"),
+    [
+        ("1.5 days ago", 36 * 3600),
+        ("0.5d", 12 * 3600),
+        (".5w", 84 * 3600),
+        ("2.5 weeks ago", 420 * 3600),
+        ("1.05 hours", 3780),
+        ("1d12h", 36 * 3600),
+        ("500ms", 0.5),
+        ("1m500ms", 60.5),
+        ("-10m", 600),
+        ("10 Minutes Ago", 600),
+        ("1234567890d", 1234567890 * 86400),
+    ],
+)
+def test_duration_has_fractions_and_several_units(text: str, seconds: float) -> None:
+    assert seconds_ago(text) == pytest.approx(seconds)
+
+
+@given(st.text("0123456789.,:-+@T dhmswago", max_size=24))
+def test_any_text_is_in_the_past_or_refused(text: str) -> None:
+    try:
+        moment = parse_moment(text, NOW)
+    except ValueError:
+        return
+    assert 0 < moment <= NOW
+
+
+def test_time_of_day_in_the_repeated_hour_is_its_most_recent_occurrence() -> None:
+    assert parse_moment("02:05", REPEATED) == REPEATED - 5 * 60
+    assert parse_moment("02:15", REPEATED) == REPEATED - 55 * 60
+
+
+@pytest.mark.parametrize("text", ["2025-10-26 02:10", "yesterday 2:10"])
+def test_date_in_the_repeated_hour_needs_an_offset(text: str) -> None:
+    choices = r'use "2025-10-26 02:10:00\+02:00" or "2025-10-26 02:10:00\+01:00"'
+    with pytest.raises(ValueError, match=choices):
+        parse_moment(text, REPEATED + 86400)
+
+
+def test_time_in_the_skipped_hour_is_refused() -> None:
+    with pytest.raises(ValueError, match="does not exist in this time zone"):
+        parse_moment("2025-03-30 02:30", NOW)
+
+
+def test_printed_times_are_read_back_around_the_repeated_hour() -> None:
+    for moment in range(REPEATED - 3 * 3600, REPEATED + 3 * 3600, 300):
+        assert parse_moment(show_moment(moment), NOW) == moment
+    assert show_with_offset(NOW) == "2025-12-24 08:18:40+01:00"

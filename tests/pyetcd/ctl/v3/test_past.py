@@ -37,7 +37,7 @@ def test_moment_is_a_revision_a_time_or_a_duration(typed: str, expected: Moment)
 def test_other_moments_are_refused_with_an_example(typed: str) -> None:
     with pytest.raises(Failed) as raised:
         parse(typed, NOW)
-    assert "ago, or a revision" in raised.value.args[1]
+    assert 'ago", or a revision' in raised.value.args[1]
 
 
 @pytest.fixture

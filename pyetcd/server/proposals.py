@@ -347,7 +347,10 @@ class Pending:
         self._sample_due = True
         for waiter in _take_due(self._waiters, self.sweeps):
             self.failed += 1
-            waiter.answer(self._timeouts.error())
+            error = self._timeouts.error()
+            # Clients retry after NotSent, so it is only for a proposal that is in no log.
+            is_unsent = waiter.place is Place.QUEUED and not self._node.core.leader
+            waiter.answer(NotSent(error.cause) if is_unsent else error)
         for reader in _take_due(self._readers, self.sweeps):
             self.failed_reads += 1
             reader.answer(self._timeouts.error())

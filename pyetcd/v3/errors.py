@@ -101,9 +101,9 @@ TRANSFER_TIMED_OUT: Final = (
 )
 NO_LEADER: Final = (UNAVAILABLE, "etcdserver: no leader")
 TIMED_OUT: Final = (UNAVAILABLE, "etcdserver: request timed out")
-# The write has had no effect. For this text only, the clients of etcd repeat it at another member.
+# Only for writes that can never be applied, because etcd's Go client retries a write after this
+# text, and after any error with the code DEADLINE_EXCEEDED or CANCELED.
 NOT_SENT: Final = (UNAVAILABLE, "there is no connection available")
-# A write that no leader has received
 PROPOSAL_TIMED_OUT: Final = (DEADLINE_EXCEEDED, "context deadline exceeded")
 UNKNOWN_SERVICE: Final = (NOT_FOUND, "unknown service")
 

@@ -91,11 +91,10 @@ class Service:
         if not isinstance(result, EtcdError):
             return None
         if isinstance(result, NotSent):
-            return V3Error(*NOT_SENT)
+            return V3Error(*(PROPOSAL_TIMED_OUT if has_timed_out(result) else NOT_SENT))
         if NO_ROOM in result.cause:
             return V3Error(RESOURCE_EXHAUSTED, result.cause)
-        if has_timed_out(result) and not self.server.leader:
-            return V3Error(*PROPOSAL_TIMED_OUT)
+        # The command may still be applied, and clients do not retry a write after this error.
         return V3Error(UNAVAILABLE, result.cause)
 
     def read(self, request: R, call: Call, respond: Callable[[R], Message]) -> None:

@@ -2,12 +2,16 @@ from typing import Any
 
 import pytest
 
+from pyetcd.server import proposals
 from pyetcd.v3.errors import (
     INVALID_ARGUMENT,
     NO_LEADER,
     NOT_SENT,
+    PROPOSAL_TIMED_OUT,
     REQUEST_TOO_LARGE,
+    TIMED_OUT,
     TOO_LARGE_RANGES,
+    UNAVAILABLE,
 )
 from pyetcd.v3.messages import Parts
 from pyetcd.v3.messages.cluster import MemberListRequest
@@ -318,3 +322,31 @@ def test_transaction_with_many_nested_results_is_answered_in_parts():
     assert b"".join(parts) == encoded
     assert max(map(len, parts)) < len(encoded) / 6
     assert b"".join(json_steps(divided_txn(answer(depth=3)))).decode() == text
+
+
+def test_proposed_write_times_out_with_an_error_that_no_client_retries():
+    cluster = SimulatedCluster(3)
+    client = Client(cluster, cluster.leader)
+    last_index = client.member.process.core.log.last_index
+    cluster.isolate(client.member)
+    call = client.begin("KV.Put", PutRequest(b"a"))
+    cluster.run(9)
+    assert not client.member.server.leader
+    assert client.member.process.core.log.last_index > last_index
+    assert call.ended == (UNAVAILABLE, f"{TIMED_OUT[1]}, possibly due to connection lost")
+
+
+@pytest.mark.sources_only("changes constants")
+def test_write_that_reached_no_leader_times_out_with_an_error_that_clients_retry(monkeypatch):
+    cluster = SimulatedCluster(3)
+    client = Client(cluster, cluster.followers[0])
+    cluster.isolate(client.member)
+    # As during endless elections: there is no leader, although the others are reachable.
+    monkeypatch.setattr(proposals, "PATIENCE_SECONDS", 60.0)
+    cluster.run(3)
+    call = client.begin("KV.Put", PutRequest(b"a"))
+    cluster.run(9)
+    assert call.ended == PROPOSAL_TIMED_OUT
+    cluster.heal()
+    cluster.run(3)
+    assert client.ask("KV.Range", RangeRequest(b"a")).count == 0

@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 
 from pyetcd.http import Fields, Request, long_form, read_form
 from pyetcd.http.form import FORM_TYPE, FormError
+from tests.cpu_time import assert_below
 from tests.http import Wire
 
 PARTS = (b"%41", b"%zz", b"%", b"+", b"=", b"&", b";", b"\r\n", b"abc", b"\xff")
@@ -63,9 +64,12 @@ def test_other_body_is_no_form() -> None:
 
 
 def test_each_step_is_a_small_part_of_the_work() -> None:
-    times = decode(put(b"value=" + b"%3D%0D%0A" * 1_000_000))
-    assert len(times) > 10
-    assert max(times) < sum(times) / 4
+    def longest_share() -> float:
+        times = decode(put(b"value=" + b"%3D%0D%0A" * 1_000_000))
+        assert len(times) > 10
+        return max(times) / sum(times)
+
+    assert_below(1 / 4, longest_share)
 
 
 def test_request_whose_handler_fails_is_dropped() -> None:

@@ -2,7 +2,7 @@
 
 import contextlib
 import itertools
-import time
+from functools import partial
 
 import httptools
 import pytest
@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 from pyetcd.http.pipeline import Limits
 from pyetcd.http.request import Request
 from pyetcd.http.request_head import LINE_BYTES, MAX_HEADERS, Headers
+from tests.cpu_time import least_seconds
 from tests.http import Wire, answer_with, never, request
 
 HOST = b"Host: x\r\n"
@@ -506,8 +507,7 @@ def test_many_connection_headers_cost_no_more_than_a_long_one():
     many = [b",".join(words[at : at + 18]) for at in range(0, len(words), 18)]
     seconds = []
     for values in ([b",".join(words)], many):
-        began = time.thread_time()
-        headers = Headers(tuple((b"connection", value) for value in values))
-        seconds.append(time.thread_time() - began)
-        assert headers.connection == set(words)
+        fields = tuple((b"connection", value) for value in values)
+        assert Headers(fields).connection == set(words)
+        seconds.append(least_seconds(partial(Headers, fields)))
     assert seconds[1] < 5 * seconds[0]

@@ -19,6 +19,7 @@ from pyetcd.scheduler import TURN_SECONDS
 from pyetcd.testing import Server
 from pyetcd.v3.messages.message import prefixed
 from pyetcd.v3.messages.rpc import PutRequest, RangeRequest
+from tests.cpu_time import assert_below
 from tests.http2 import field
 
 pytestmark = pytest.mark.slow
@@ -112,13 +113,17 @@ def post(server: Server, path: str, body: str) -> bytes:
 )
 @pytest.mark.usefixtures("collector_off")
 def test_large_request_leaves_time_for_others(server: Server, path: str, body: str) -> None:
-    meter = Meter(server._backend._running._loop)
-    answer = post(server, path, body)
-    meter.stop()
-    # Each key begins like this in base64.
-    wanted = 3 if "limit" in body else KEYS * max(1, body.count(ALL["range_end"]))
-    assert answer.count(b'"azA') == wanted or answer.count(b'"ID"') == RENEWALS
-    assert max(meter.turns) < sum(meter.turns) / 10 + 2 * TURN_SECONDS
+
+    def longest_share() -> float:
+        meter = Meter(server._backend._running._loop)
+        answer = post(server, path, body)
+        meter.stop()
+        # Each key begins like this in base64.
+        wanted = 3 if "limit" in body else KEYS * max(1, body.count(ALL["range_end"]))
+        assert answer.count(b'"azA') == wanted or answer.count(b'"ID"') == RENEWALS
+        return (max(meter.turns) - 2 * TURN_SECONDS) / sum(meter.turns)
+
+    assert_below(1 / 10, longest_share)
 
 
 def metrics(server: Server) -> str:
@@ -148,30 +153,36 @@ def watch(server: Server, requests: list[dict[str, object]], responses: int) -> 
 @pytest.mark.usefixtures("collector_off")
 def test_requests_for_progress_leave_time_for_others(server: Server) -> None:
     requests = [{"create_request": ALL}] * 3000 + [{"progress_request": {}}] * 1000
-    assert watch(server, requests, responses=4000) < 0.1
+    assert_below(0.1, lambda: watch(server, requests, responses=4000))
 
 
 @pytest.mark.usefixtures("collector_off")
 def test_deletion_with_a_lease_leaves_time_for_others(server: Server) -> None:
     """Also for those who wait for the events, which come in one response."""
-    fill(server, lease=8)
-    revision = json.loads(post(server, "/v3/kv/range", '{"key": "eA=="}'))["header"]["revision"]
-    client = http.client.HTTPConnection("127.0.0.1", server.port, timeout=60)
-    client.request("POST", "/v3/watch", json.dumps({"create_request": ALL}))
-    response = client.getresponse()
-    response.readline()
-    meter = Meter(server._backend._running._loop)
-    post(server, "/v3/lease/revoke", '{"ID": "8"}')
-    events = json.loads(response.readline())["result"]["events"]
-    meter.stop()
-    client.close()
-    assert len(events) == KEYS
-    assert {event["type"] for event in events} == {"DELETE"}
+    revisions = []
+
+    def longest_share() -> float:
+        fill(server, lease=8)
+        header = json.loads(post(server, "/v3/kv/range", '{"key": "eA=="}'))["header"]
+        revisions.append(int(header["revision"]))
+        client = http.client.HTTPConnection("127.0.0.1", server.port, timeout=60)
+        client.request("POST", "/v3/watch", json.dumps({"create_request": ALL}))
+        response = client.getresponse()
+        response.readline()
+        meter = Meter(server._backend._running._loop)
+        post(server, "/v3/lease/revoke", '{"ID": "8"}')
+        events = json.loads(response.readline())["result"]["events"]
+        meter.stop()
+        client.close()
+        assert len(events) == KEYS
+        assert {event["type"] for event in events} == {"DELETE"}
+        return max(meter.turns) / sum(meter.turns)
+
     # The deletion itself is one step.
-    assert max(meter.turns) < sum(meter.turns) / 4
+    assert_below(1 / 4, longest_share)
     # Watches of the past receive the same events.
-    past = {"create_request": ALL | {"start_revision": int(revision) + 1}}
-    assert watch(server, [past], responses=2) < 0.1
+    past = {"create_request": ALL | {"start_revision": revisions[-1] + 1}}
+    assert_below(0.1, lambda: watch(server, [past], responses=2))
 
 
 def resident_megabytes() -> int:

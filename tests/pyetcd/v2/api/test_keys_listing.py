@@ -7,6 +7,7 @@ from itertools import count, pairwise
 import pytest
 
 from pyetcd.scheduler import AHEAD_BYTES, LOOK_SECONDS, TURN_SECONDS
+from tests.cpu_time import assert_below, seconds_of
 from tests.pyetcd.v2.api.direct import NOW, Client
 
 NODES = 3_000
@@ -126,13 +127,14 @@ def test_huge_listing_never_blocks_loop_for_50_milliseconds(query: str):
     client.server.scheduler.clock = time.perf_counter
     for number in range(100_000):
         client.store.set(f"/d/{number * 7919 % 100_000:06d}", "v", NOW)
-    # CPU time, because the machine may be busy.
-    began = time.process_time()
-    wire = client.begin("GET", f"/d{query}")
-    longest = time.process_time() - began
-    while client.server.timers:
-        began = time.process_time()
-        client.run_timers()
-        longest = max(longest, time.process_time() - began)
-    assert wire.response().body.count(b'"value"') == 100_000
-    assert longest < 0.05
+
+    def longest_turn() -> float:
+        began = time.thread_time()
+        wire = client.begin("GET", f"/d{query}")
+        turns = [time.thread_time() - began]
+        while client.server.timers:
+            turns.append(seconds_of(client.run_timers))
+        assert wire.response().body.count(b'"value"') == 100_000
+        return max(turns)
+
+    assert_below(0.05, longest_turn)

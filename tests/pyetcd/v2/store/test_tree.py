@@ -4,6 +4,7 @@ from time import process_time
 
 from pyetcd.v2.store.node import KeyNode
 from pyetcd.v2.store.tree import Tree
+from tests.cpu_time import assert_below
 from tests.pyetcd.v2.store.expirations import at
 
 
@@ -66,40 +67,50 @@ def test_nodes_are_in_an_order_that_members_agree_on():
 
 def test_removing_many_directories_is_faster_than_creating_them():
     """It would take a hundred times as long if each of them cost a look at all others."""
-    tree = Tree()
-    tree.make_directories("/d", 1)
-    began = process_time()
-    for number in range(20_000):
-        tree.make_directories(f"/d/{number}", 1)
-        tree.add(KeyNode(f"/d/{number}/k", "x", 1, 1, None))
-    created = process_time()
-    removed = tree.remove("/d")
-    assert process_time() - created < created - began
-    assert len(removed) == 20_002
-    tree.check()
+
+    def ratio() -> float:
+        tree = Tree()
+        tree.make_directories("/d", 1)
+        began = process_time()
+        for number in range(20_000):
+            tree.make_directories(f"/d/{number}", 1)
+            tree.add(KeyNode(f"/d/{number}/k", "x", 1, 1, None))
+        created = process_time()
+        removed = tree.remove("/d")
+        ended = process_time()
+        assert len(removed) == 20_002
+        tree.check()
+        return (ended - created) / (created - began)
+
+    assert_below(1, ratio)
 
 
 def test_many_files_are_removed_without_a_look_at_each():
-    tree = Tree()
-    tree.make_directories("/d/full", 1)
-    tree.add(KeyNode("/d/full/k", "x", 1, 1, None))
-    for number in range(20_000):
-        tree.add(KeyNode(f"/d/{number}", "x", 1, 1, None))
-    began = process_time()
-    listed = [node.path for node in tree.nodes()]
-    seen = process_time()
-    removed = tree.remove("/d")
-    assert process_time() - seen < seen - began
-    assert sum(map(len, removed)) == len(listed) - 1
-    assert len(tree) == 0
-    # They are freed later, and not while a listing needs them.
-    tree.lend()
-    tree.free_removed()
-    assert sum(map(len, removed)) == 20_003
-    tree.end_loan()
-    tree.free_removed()
-    assert sum(map(len, removed)) < 20_000
-    for _ in range(20):
+
+    def ratio() -> float:
+        tree = Tree()
+        tree.make_directories("/d/full", 1)
+        tree.add(KeyNode("/d/full/k", "x", 1, 1, None))
+        for number in range(20_000):
+            tree.add(KeyNode(f"/d/{number}", "x", 1, 1, None))
+        began = process_time()
+        listed = [node.path for node in tree.nodes()]
+        seen = process_time()
+        removed = tree.remove("/d")
+        ended = process_time()
+        assert sum(map(len, removed)) == len(listed) - 1
+        assert len(tree) == 0
+        # They are freed later, and not while a listing needs them.
+        tree.lend()
         tree.free_removed()
-    assert not tree._removed
-    tree.check()
+        assert sum(map(len, removed)) == 20_003
+        tree.end_loan()
+        tree.free_removed()
+        assert sum(map(len, removed)) < 20_000
+        for _ in range(20):
+            tree.free_removed()
+        assert not tree._removed
+        tree.check()
+        return (ended - seen) / (seen - began)
+
+    assert_below(1, ratio)

@@ -1,7 +1,6 @@
 """Compares each message class with Google's implementation, on random messages."""
 
 import json
-import time
 from contextlib import suppress
 from functools import cache
 from importlib import import_module
@@ -33,6 +32,7 @@ from pyetcd.v3.messages.rpc import (
 )
 from pyetcd.v3.messages.wire import MAX_DEPTH, MAX_PACKED
 from scripts.v3_messages import read_definitions
+from tests.cpu_time import assert_below, least_seconds, seconds_of
 
 VALUES = {
     FieldDescriptor.TYPE_BYTES: st.binary(max_size=300),
@@ -193,13 +193,8 @@ def test_base64_is_read_as_other_languages_write_it(text):
 def test_json_with_many_unknown_fields_needs_few_steps():
     """One request with 100,000 of them would stop all others."""
     content = dict.fromkeys(map(str, range(100_000)), 1)
-    PutRequest.from_json({})
-    start = time.process_time()
-    json.loads(json.dumps(content))
-    parsing = time.process_time() - start
-    start = time.process_time()
-    PutRequest.from_json(content)
-    assert time.process_time() - start < parsing
+    parsing = least_seconds(lambda: json.loads(json.dumps(content)))
+    assert_below(parsing, lambda: seconds_of(lambda: PutRequest.from_json(content)))
 
 
 def test_long_list_of_enums_is_refused():

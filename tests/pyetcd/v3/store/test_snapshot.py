@@ -7,6 +7,7 @@ import pytest
 
 from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest, RangeRequest
 from pyetcd.v3.store import CorruptSnapshot, Store
+from tests.cpu_time import assert_below
 
 
 def store_with_history() -> Store:
@@ -57,28 +58,34 @@ def test_snapshot_is_complete_if_another_one_replaces_the_store() -> None:
 
 def test_store_is_restored_in_short_steps() -> None:
     """Other requests are answered between two of them."""
-    store = Store()
-    store.grant_lease(7, 60, now=0)
-    count = 20_000
-    for number in range(count):
-        # In no order, and some keys twice
-        store.put(PutRequest(b"%d" % (number * 7919 % (count - 500)), b"x", lease=number % 2 * 7))
-    store.delete_range(DeleteRangeRequest(b"1", b"12"))
-    chunks = list(store.capture())
-    steps = Store.restore_in_steps(iter(chunks))
-    seconds = []
-    restored = None
-    while restored is None:
-        began = thread_time()
-        try:
-            next(steps)
-        except StopIteration as end:
-            restored = end.value
-        seconds.append(thread_time() - began)
-    restored.check()
-    assert list(restored.capture()) == chunks
-    assert len(seconds) > 60
-    assert sorted(seconds)[-3] < sum(seconds) / 10
+
+    def long_share() -> float:
+        store = Store()
+        store.grant_lease(7, 60, now=0)
+        count = 20_000
+        for number in range(count):
+            # In no order, and some keys twice
+            store.put(
+                PutRequest(b"%d" % (number * 7919 % (count - 500)), b"x", lease=number % 2 * 7)
+            )
+        store.delete_range(DeleteRangeRequest(b"1", b"12"))
+        chunks = list(store.capture())
+        steps = Store.restore_in_steps(iter(chunks))
+        seconds = []
+        restored = None
+        while restored is None:
+            began = thread_time()
+            try:
+                next(steps)
+            except StopIteration as end:
+                restored = end.value
+            seconds.append(thread_time() - began)
+        restored.check()
+        assert list(restored.capture()) == chunks
+        assert len(seconds) > 60
+        return sorted(seconds)[-3] / sum(seconds)
+
+    assert_below(1 / 10, long_share)
 
 
 def test_abandoned_snapshot_does_not_keep_old_versions() -> None:

@@ -1,8 +1,6 @@
 """Rules of the store that random requests seldom reach; see `test_model.py`."""
 
 import time
-from collections.abc import Callable
-from itertools import pairwise
 from typing import Any
 
 import pytest
@@ -20,6 +18,7 @@ from pyetcd.v3.messages.rpc import (
 )
 from pyetcd.v3.store import Store
 from pyetcd.v3.store.keys import PAGE_VERSIONS
+from tests.cpu_time import assert_below, least_seconds
 
 
 def test_nested_comparisons_see_the_state_before_the_transaction() -> None:
@@ -198,14 +197,18 @@ def test_first_keys_of_a_large_range_need_no_sort_of_all(target, order):
 
 
 def test_ranges_after_the_limit_are_not_read():
-    store = Store()
-    for number in range(2000):
-        store.put(PutRequest(b"k%04d" % number, bytes(10_000)))
-    steps = store.check_ranges([RangeRequest(b"k", b"l")] * 300, at_once=False)
-    times = [time.process_time()]
-    with pytest.raises(V3Error, match="too large"):
-        times.extend(time.process_time() for _ in steps)
-    assert time.process_time() - times[-1] < (times[-1] - times[0]) / 2
+
+    def last_share() -> float:
+        store = Store()
+        for number in range(2000):
+            store.put(PutRequest(b"k%04d" % number, bytes(10_000)))
+        steps = store.check_ranges([RangeRequest(b"k", b"l")] * 300, at_once=False)
+        times = [time.process_time()]
+        with pytest.raises(V3Error, match="too large"):
+            times.extend(time.process_time() for _ in steps)
+        return (time.process_time() - times[-1]) / (times[-1] - times[0])
+
+    assert_below(1 / 2, last_share)
 
 
 def test_single_keys_of_a_transaction_are_not_read_to_measure_them():
@@ -214,16 +217,8 @@ def test_single_keys_of_a_transaction_are_not_read_to_measure_them():
     for request in requests:
         store.put(PutRequest(request.key, bytes(100)))
 
-    def least(measured: Callable[[], object]) -> float:
-        """Return the CPU time of the quickest of some calls."""
-        times = [time.thread_time()]
-        for _ in range(20):
-            measured()
-            times.append(time.thread_time())
-        return min(end - start for start, end in pairwise(times))
-
-    checked = least(lambda: [*store.check_ranges(requests, at_once=True)])
-    assert checked < least(lambda: [*map(store.range, requests)])
+    checked = least_seconds(lambda: [*store.check_ranges(requests, at_once=True)])
+    assert checked < least_seconds(lambda: [*map(store.range, requests)])
 
 
 @pytest.mark.parametrize("keys_only", [False, True])

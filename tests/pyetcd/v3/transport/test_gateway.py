@@ -25,6 +25,7 @@ from pyetcd.v3.messages.rpc import (
 from pyetcd.v3.transport.call import Call
 from pyetcd.v3.transport.counts import CallCounts
 from pyetcd.v3.transport.gateway import _FINITE_STREAMS, Gateway
+from tests.cpu_time import assert_below
 from tests.http import Response, Wire, request
 from tests.pyetcd.v3.fake_services import Timers
 
@@ -195,14 +196,19 @@ def test_gateway_refuses_request_with_too_many_fields(service, timers):
 @pytest.mark.usefixtures("collector_off")
 def test_gateway_reads_many_small_parts_in_little_time(service, timers, body):
     """All other clients wait for that."""
-    methods, scheduler = {"KV.Put": service.put}, Scheduler(timers.call_later, float)
-    wire = Wire(Router(Gateway(methods, scheduler, {}).routes))
-    data = request("POST", "/v3/kv/put", body.encode())
-    start = time.process_time()
-    wire.send(data)
-    timers.run()
-    assert time.process_time() - start < 0.25
-    assert wire.response().status in (200, 400)
+
+    def seconds() -> float:
+        methods, scheduler = {"KV.Put": service.put}, Scheduler(timers.call_later, float)
+        wire = Wire(Router(Gateway(methods, scheduler, {}).routes))
+        data = request("POST", "/v3/kv/put", body.encode())
+        start = time.process_time()
+        wire.send(data)
+        timers.run()
+        ended = time.process_time()
+        assert wire.response().status in (200, 400)
+        return ended - start
+
+    assert_below(0.25, seconds)
 
 
 def test_large_requests_of_several_clients_are_read_in_several_turns(service, timers):

@@ -200,16 +200,21 @@ class KVService(Service):
 
 
 def _streamed(parts: Iterator[Message | None]) -> Iterator[Message | None]:
-    """Turn the parts of a range into messages of a stream. Only the last one has no keys."""
-    last = None
+    """Turn the parts of a range into the messages of a stream.
+
+    The header, `count` and `more` travel with the last keys, because Kubernetes stops reading as
+    soon as it has a full page. So each page is held back until the next one exists.
+    """
+    last: RangeResponse | None = None
     for part in parts:
         if part is None:
             yield None
         elif last is None:
-            last = part
+            last = cast(RangeResponse, part)
         else:
-            yield RangeStreamResponse(cast(RangeResponse, part))
-    yield RangeStreamResponse(cast(RangeResponse, last))
+            yield RangeStreamResponse(RangeResponse(kvs=last.kvs)) if last.kvs else None
+            last.kvs = cast(RangeResponse, part).kvs
+    yield RangeStreamResponse(last)
 
 
 def _is_serializable(request: TxnRequest) -> bool:

@@ -34,7 +34,7 @@ from pyetcd.v3.messages.rpc import (
 )
 from pyetcd.v3.services.pagination import divided_txn
 from tests.pyetcd.server.cluster import SimulatedCluster
-from tests.pyetcd.v3.services.clients import Client, RecordedCall, cut_off
+from tests.pyetcd.v3.services.clients import Client, cut_off
 
 
 def test_write_is_answered_with_its_revision_and_term():
@@ -244,30 +244,75 @@ def test_transaction_that_compares_too_much_is_refused():
     assert client.ask("KV.Txn", TxnRequest([compare] * 100)) == TOO_LARGE_RANGES
 
 
-def test_range_is_a_stream_that_ends_with_its_count():
+def client_with_keys(count: int, value_bytes: int = 0) -> tuple[Client, list[bytes]]:
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader)
-    keys = [b"k%04d" % number for number in range(600)]
-    for first in range(0, 600, 100):
-        puts = [RequestOp(request_put=PutRequest(key)) for key in keys[first : first + 100]]
-        client.ask("KV.Txn", TxnRequest(success=puts))
+    keys = [b"k%04d" % number for number in range(count)]
+    for key in keys:
+        client.store.put(PutRequest(key, bytes(value_bytes)))
+    return client, keys
 
-    def stream(request: RangeRequest) -> RecordedCall:
-        call = client.begin("KV.RangeStream", request)
-        cluster.run(0.1)
-        return call
 
-    call = stream(RangeRequest(b"k", b"l", limit=550))
-    *parts, last = [message.range_response for message in call.messages]
-    assert [kv.key for part in parts for kv in part.kvs] == keys[:550]
-    assert all(part.header is None and len(part.kvs) <= 250 for part in parts)
-    assert (last.header.revision, last.more, last.count, last.kvs) == (7, True, 600, [])
-    (whole,) = stream(RangeRequest(b"k0001")).messages
-    assert whole.range_response == client.ask("KV.Range", RangeRequest(b"k0001"))
-    call = stream(RangeRequest(b"k", b"l", min_mod_revision=3, sort_order=SortOrder.DESCEND))
-    *parts, last = [message.range_response for message in call.messages]
-    assert [kv.key for part in parts for kv in part.kvs] == keys[:99:-1]
-    assert (last.header.revision, last.more, last.count, last.kvs) == (7, False, 600, [])
+def stream(client: Client, request: RangeRequest) -> list[RangeResponse]:
+    call = client.begin("KV.RangeStream", request)
+    while call.ended is None:
+        client.cluster.run(0.01)
+    assert call.ended == "OK"
+    return [message.range_response for message in call.messages]
+
+
+@pytest.mark.parametrize(
+    "request_",
+    [
+        RangeRequest(b"k", b"l", limit=550),
+        RangeRequest(b"k", b"l", min_mod_revision=100, sort_order=SortOrder.DESCEND),
+        RangeRequest(b"k", b"l", min_mod_revision=10_000),
+        RangeRequest(b"k", b"l", count_only=True, revision=300),
+        RangeRequest(b"k0001"),
+        RangeRequest(b"missing"),
+    ],
+)
+def test_range_stream_sends_header_and_count_with_the_last_keys(request_):
+    client, _ = client_with_keys(600)
+    whole = client.ask("KV.Range", request_)
+    *earlier, last = parts = stream(client, request_)
+    assert [kv for part in parts for kv in part.kvs] == whole.kvs
+    assert all(part == RangeResponse(kvs=part.kvs) for part in earlier)
+    assert all(0 < len(part.kvs) <= 250 for part in parts) or parts == [whole]
+    assert (last.header, last.more, last.count) == (whole.header, whole.more, whole.count)
+
+
+def read_page_like_kubernetes(client: Client, request: RangeRequest) -> RangeResponse:
+    """Stop at the key that fills the page, and take everything else from its message."""
+    kvs = []
+    for part in stream(client, request):
+        kvs += part.kvs
+        if len(kvs) >= request.limit:
+            break
+    return RangeResponse(part.header, kvs, part.more, part.count)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("count", "value_bytes", "limits"),
+    [
+        (600, 10, (100, 249, 250, 251, 300, 499, 500, 501, 599, 600, 601)),
+        (60, 8_000, range(1, 62)),
+        (3, 300_000, range(1, 5)),
+    ],
+)
+def test_kubernetes_lists_all_keys_in_pages_of_any_size(count, value_bytes, limits):
+    client, keys = client_with_keys(count, value_bytes)
+    for limit in limits:
+        listed, request = [], RangeRequest(b"k", b"l", limit=limit)
+        while len(listed) < count:
+            page = read_page_like_kubernetes(client, request)
+            assert page.header.revision == client.store.revision
+            assert page.count == count - len(listed)
+            listed += [kv.key for kv in page.kvs]
+            assert page.more == (len(listed) < count)
+            request.key, request.revision = listed[-1] + b"\0", page.header.revision
+        assert listed == keys
 
 
 def test_large_answer_to_a_transaction_is_complete():

@@ -337,9 +337,10 @@ def _grpc_metrics(routes: Mapping[bytes, Route]) -> Iterator[Metric | Histogram]
         "Calls that have ended, by method and result.",
         (*labels, "grpc_code"),
         (
-            ((*names, codes[code]), count)
+            # Zeros too, because `rate` misses the first failures of a series that starts above 0.
+            ((*names, code_name), counts.ended.get(code, 0))
             for names, counts in rows.items()
-            for code, count in counts.ended.items()
+            for code, code_name in enumerate(codes)
         ),
     )
     yield Histogram(

@@ -79,6 +79,10 @@ def test_metrics_have_the_names_of_etcd_3():
         ("grpc_server_handled_total", "OK", "Watch", "bidi_stream", "etcdserverpb.Watch"): 0,
     }
     assert {name: figures.get(name) for name in expected} == expected
+    # A query cannot see the first failures in a series that begins above zero.
+    for code in ("Unavailable", "DeadlineExceeded", "NotFound", "Unauthenticated"):
+        labels = sorted([code, "LeaseKeepAlive", "bidi_stream", "etcdserverpb.Lease"])
+        assert figures["grpc_server_handled_total", *labels] == 0
     # This name does not end with "_total", although it is a counter.
     name = "etcd_server_learner_promote_successes"
     assert f"# TYPE {name} counter\n{name} 0\n" in body.decode()

@@ -11,6 +11,7 @@ from operator import attrgetter
 from typing import Final
 
 from pyetcd.step_size import StepSize
+from pyetcd.v3.errors import INVALID_ARGUMENT, V3Error
 from pyetcd.v3.machine.permissions import KeyRange, KeyRanges
 from pyetcd.v3.messages.browse import (
     Child,
@@ -31,8 +32,11 @@ MAX_FOUND: Final = 1000
 MAX_LARGEST: Final = 20
 # The keys that a search for one word examines in one step: at most two milliseconds of work
 STEP_KEYS: Final[StepSize] = 2000
-# The bytes of values that such a search examines in one step
+# The bytes of names and values that such a search examines in one step
 STEP_BYTES: Final[StepSize] = 1_000_000
+# A step scans at least one whole value for every word, so the search text must be limited.
+MAX_SEARCH_WORDS: Final = 16
+MAX_SEARCH_BYTES: Final = 4096
 
 
 def children(keys: Keys, request: ChildrenRequest, readable: KeyRanges) -> ChildrenResponse:
@@ -145,14 +149,16 @@ class Search:
     ) -> None:
         """Search in these ranges; with `values`, each word can also be in the value.
 
-        `has_lease` tells whether a lease has not ended.
+        `has_lease` tells whether a lease has not ended. Raises V3Error if the text is too long.
         """
+        _check_search_size(len(text), MAX_SEARCH_BYTES, "bytes")
         # Those that remain, the next one at the end
         self._ranges = ranges[::-1]
-        words = dict.fromkeys(text.lower().split())
+        words = dict.fromkeys(word for word in text.lower().split() if word.strip(b"*"))
         # The parts of each word between its asterisks
         self._words = [[part for part in word.split(b"*") if part] for word in words]
         number = max(1, sum(map(len, self._words)))
+        _check_search_size(number, MAX_SEARCH_WORDS, "words")
         self._step_keys = max(1, STEP_KEYS // number)
         self._step_bytes = STEP_BYTES // number
         self._deleted = deleted
@@ -168,7 +174,7 @@ class Search:
             return False
         start, end = self._ranges.pop()
         names = list(islice(keys.names(start, end, deleted=self._deleted), self._step_keys))
-        texts = self._with_values(keys, names) if self._values else names
+        texts = self._texts(keys, names)
         if len(texts) == self._step_keys or len(texts) < len(names):
             self._ranges.append((names[len(texts) - 1] + b"\0", end))
         matching = [
@@ -181,12 +187,12 @@ class Search:
             self.found += [without_value(it) for it in versions if it]
         return True
 
-    def _with_values(self, keys: Keys, names: list[bytes]) -> list[bytes]:
-        """Return the names with their values, for as many as one step can examine."""
+    def _texts(self, keys: Keys, names: list[bytes]) -> list[bytes]:
+        """Return the text to search for each name, for as many as one step can examine."""
         texts: list[bytes] = []
         size = 0
         for name in names:
-            version = keys.newest(name)
+            version = keys.newest(name) if self._values else None
             if version and version.is_deletion:
                 version = version.previous
             texts.append(name + b"\0" + version.value if version else name)
@@ -219,6 +225,12 @@ class Search:
                     deletion.lease = 0 if self._has_lease(last.lease) else last.lease
                     self.found.append(deletion)
         self.found = nlargest(MAX_FOUND, self.found, lambda it: (not it.lease, it.mod_revision))
+
+
+def _check_search_size(size: int, limit: int, unit: str) -> None:
+    if size > limit:
+        text = f"etcdserver: the search text has {size} {unit}; shorten it to at most {limit}"
+        raise V3Error(INVALID_ARGUMENT, text)
 
 
 def history(keys: Keys, key: bytes, compact_revision: int) -> list[KeyValue]:

@@ -6,7 +6,7 @@ The methods answer from the state of this member, so the page works without a le
 from typing import Final
 
 from pyetcd.v3.machine import browse
-from pyetcd.v3.messages import Method
+from pyetcd.v3.messages import Message, Method
 from pyetcd.v3.messages.browse import (
     ChildrenRequest,
     ChildrenResponse,
@@ -18,6 +18,7 @@ from pyetcd.v3.messages.browse import (
     Writing,
 )
 from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse
+from pyetcd.v3.services.pagination import divided_listing
 from pyetcd.v3.services.service import Service
 from pyetcd.v3.transport.call import Call
 
@@ -36,7 +37,8 @@ class BrowseService(Service):
 
     def children(self, request: ChildrenRequest, call: Call) -> None:
         """Return the first children of a folder."""
-        call.answer(browse.children(self.store.keys, request, self.guard.readable(call)))
+        response = browse.children(self.store.keys, request, self.guard.readable(call))
+        call.answer(divided_listing(response, "children"))
 
     def outline(self, request: ChildrenRequest, call: Call) -> None:
         """Return the places of all children in a folder."""
@@ -69,13 +71,13 @@ class BrowseService(Service):
         def step() -> bool:
             return search.step(self.store.keys, self.store.compact_revision)
 
-        def respond() -> SearchResponse:
+        def respond() -> Message:
             revisions = {it.mod_revision for it in search.found} if request.deleted else ()
             writings = []
             for revision in sorted(revisions, reverse=True):
                 time, user = self.guard.state.revision_times.origin_of(revision)
                 writings.append(Writing(revision, time, user or ""))
-            return SearchResponse(self.header(), search.found, writings)
+            return divided_listing(SearchResponse(self.header(), search.found, writings), "kvs")
 
         self.answer_after(iter(step, False), call, respond)
 
@@ -83,4 +85,4 @@ class BrowseService(Service):
         """Return the versions of a key without their values, the newest first."""
         store = self.store
         versions = browse.history(store.keys, request.key, store.compact_revision)
-        call.answer(RangeResponse(self.header(), versions))
+        call.answer(divided_listing(RangeResponse(self.header(), versions), "kvs"))

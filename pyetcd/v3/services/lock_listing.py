@@ -53,8 +53,7 @@ class CandidatesService(Service):
         found: dict[tuple[bytes, bytes], Candidate] = {}
 
         def respond() -> CandidatesResponse:
-            candidates = sorted(found.values(), key=lambda it: it.create_revision)
-            return CandidatesResponse(candidates[:MAX_CANDIDATES])
+            return CandidatesResponse(_oldest_first(found)[:MAX_CANDIDATES])
 
         self.answer_after(self._find(self.guard.readable(call), found), call, respond)
 
@@ -75,6 +74,9 @@ class CandidatesService(Service):
                 if version.create_revision <= newest.get(name, 0):
                     found[name, key] = self._describe(name, version)
             if count % _STEP_KEYS == 0:
+                # Names can be nested, so each key can block thousands of locks.
+                for it in _oldest_first(found)[MAX_CANDIDATES:]:
+                    del found[it.name, it.key]
                 yield None
 
     def _keys_below(self, names: dict[bytes, int]) -> Iterator[tuple[bytes, bytes]]:
@@ -101,6 +103,10 @@ class CandidatesService(Service):
             client=self._leases.holders.get(lease, ""),
             seconds=None if age is None else age // NANOSECONDS,
         )
+
+
+def _oldest_first(found: dict[tuple[bytes, bytes], Candidate]) -> list[Candidate]:
+    return sorted(found.values(), key=lambda it: it.create_revision)
 
 
 def _leased_keys(leases: Leases) -> Iterator[tuple[bytes, bytes]]:

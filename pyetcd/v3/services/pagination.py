@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 from itertools import chain
-from typing import Final
+from typing import Any, Final
 
 from pyetcd.v3.messages import Message, Outer, Parts
 from pyetcd.v3.messages.kv import KeyValue
@@ -57,6 +57,20 @@ def divided_deletion(response: DeleteRangeResponse) -> Message:
         return response
     response.prev_kvs = []
     return Parts("prev_kvs", chain([response], map(_deletion_with, in_pages(kvs, size_of))))
+
+
+def divided_listing(response: Message, name: str) -> Message:
+    """Return the response, in parts if the keys of the items in its list `name` are long."""
+    items = getattr(response, name)
+    if sum(map(_key_size, items)) <= PAGE_BYTES:
+        return response
+    setattr(response, name, [])
+    pages = [type(response)(**{name: page}) for page in in_pages(items, _key_size)]
+    return Parts(name, chain([response], pages))
+
+
+def _key_size(item: Any) -> int:
+    return len(item.key)
 
 
 def divided_txn(response: TxnResponse) -> Message:

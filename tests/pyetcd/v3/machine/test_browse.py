@@ -116,12 +116,12 @@ def test_search_in_values_examines_as_many_bytes_as_a_step_may() -> None:
 
 def test_search_for_many_words_examines_fewer_keys_in_a_step() -> None:
     key = bytes(range(ord("a"), ord("z")))
-    words = [key[first:last] for last in range(len(key) + 1) for first in range(last)]
-    store = store_of(*(key + b"%04d" % number for number in range(100)))
+    words = [key[first:] for first in range(browse.MAX_SEARCH_WORDS)]
+    store = store_of(*(key + b"%04d" % number for number in range(200)))
     found = browse.Search([(b"", b"\0")], b" ".join(words), deleted=False)
     assert found.step(store.keys, store.compact_revision)
     assert len(found.found) * len(words) <= browse.STEP_KEYS
-    assert len(search(store, b" ".join(words))) == 100
+    assert len(search(store, b" ".join(words))) == 200
 
 
 def test_search_finds_newest_deletions_that_can_be_undone() -> None:

@@ -1,9 +1,13 @@
 """The keys as the web page shows them."""
 
+import json
 from typing import Any
 
-from pyetcd.v3.errors import INVALID_TOKEN, PERMISSION_REFUSED
-from pyetcd.v3.messages import Message
+import pytest
+
+from pyetcd.v3.errors import INVALID_ARGUMENT, INVALID_TOKEN, PERMISSION_REFUSED
+from pyetcd.v3.machine.browse import MAX_SEARCH_BYTES, MAX_SEARCH_WORDS, STEP_BYTES, Search
+from pyetcd.v3.messages import Message, Parts
 from pyetcd.v3.messages.auth import Permission, Type
 from pyetcd.v3.messages.auth_service import (
     AuthEnableRequest,
@@ -19,9 +23,13 @@ from pyetcd.v3.messages.browse import (
     SearchRequest,
     UsageRequest,
 )
+from pyetcd.v3.messages.parts import json_steps
 from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest, RangeRequest
+from pyetcd.v3.store import Store
 from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.services.clients import Client, RecordedCall
+
+LONG_KEY = b"k" * 200_000
 
 
 class JsonCall(RecordedCall):
@@ -116,3 +124,48 @@ def test_search_ends_when_its_client_leaves() -> None:
     call.cancel()
     cluster.run(1)
     assert call.ended is None
+
+
+@pytest.mark.parametrize(
+    ("text", "reason"),
+    [
+        (b" ".join(b"%d" % number for number in range(MAX_SEARCH_WORDS + 1)), "17 words"),
+        (b"a*" * (MAX_SEARCH_WORDS + 1), "17 words"),
+        (b"a" * (MAX_SEARCH_BYTES + 1), "4097 bytes"),
+    ],
+)
+def test_search_for_a_long_text_is_rejected(text: bytes, reason: str) -> None:
+    cluster = SimulatedCluster(1)
+    client = Client(cluster, cluster.leader)
+    code, message = client.ask("Browse.Search", SearchRequest(text, values=True))
+    assert code == INVALID_ARGUMENT
+    assert reason in message
+
+
+def test_search_step_is_limited_by_the_size_of_key_names() -> None:
+    store = Store()
+    for number in range(10):
+        store.put(PutRequest(b"%d" % number + b"x" * STEP_BYTES))
+    search = Search([(b"", b"\0")], b"x", deleted=False)
+    assert search.step(store.keys, store.compact_revision)
+    assert len(search.found) == 1
+
+
+@pytest.mark.parametrize(
+    ("name", "request_", "field"),
+    [
+        ("History", RangeRequest(LONG_KEY + b"0"), "kvs"),
+        ("Search", SearchRequest(b"k"), "kvs"),
+        ("Children", ChildrenRequest(), "children"),
+    ],
+)
+def test_response_with_long_keys_is_encoded_in_steps(name: str, request_: Any, field: str) -> None:
+    cluster = SimulatedCluster(1)
+    client = Client(cluster, cluster.leader)
+    for suffix in b"0000123":
+        client.store.put(PutRequest(LONG_KEY + bytes([suffix])))
+    call = JsonCall(ChildrenResponse, {})
+    client.methods[f"Browse.{name}"](request_, call)
+    cluster.run(0.5)
+    assert isinstance(call.messages[0], Parts)
+    assert len(json.loads(b"".join(json_steps(call.messages[0])))[field]) == 4

@@ -81,3 +81,27 @@ def test_restarted_member_knows_the_age_of_revisions_in_its_log():
     state, now = cluster.leader.v3_state, cluster.leader.server.cluster_time()
     ages = [state.revision_times.age_of(revision, now) for revision in (2, 3)]
     assert ages[0] - ages[1] > 50 * 10**9
+
+
+@pytest.mark.sources_only("changes constants")
+def test_keys_below_nested_locks_do_not_pile_up(monkeypatch):
+    """Each key blocks each of the locks, but no step may sort the product of both."""
+    monkeypatch.setattr(lock_listing, "_STEP_KEYS", 10)
+    monkeypatch.setattr(lock_listing, "MAX_CANDIDATES", 20)
+    sizes, oldest_first = [], lock_listing._oldest_first
+    monkeypatch.setattr(
+        lock_listing, "_oldest_first", lambda it: sizes.append(len(it)) or oldest_first(it)
+    )
+    cluster = SimulatedCluster(1)
+    client = Client(cluster, cluster.leader)
+    client.ask("Lease.LeaseGrant", LeaseGrantRequest(60, 1))
+    blockers = [b"x/" * 20 + b"key%d" % number for number in range(20)]
+    for key in blockers:
+        client.store.put(PutRequest(key))
+    for depth in range(1, 21):
+        client.store.put(PutRequest(b"x/" * depth + b"1", lease=1))
+    call = JsonCall(CandidatesRequest, {})
+    client.methods["Candidates.List"](CandidatesRequest(), call)
+    cluster.run(1)
+    assert [it.key for it in call.messages[0].candidates] == [blockers[0]] * 20
+    assert max(sizes) <= 30

@@ -29,8 +29,8 @@ FUTURE_REVISION: Final = (
 )
 CLOCKS_DISAGREE: Final = (
     FAILED_PRECONDITION,
-    "etcdserver: the clocks of the members disagree about this time; write a revision instead, as"
-    " the history shows it",
+    "etcdserver: the clocks of the members disagree about this time; use a revision from the"
+    " history instead",
 )
 KEY_NOT_PROVIDED: Final = (INVALID_ARGUMENT, "etcdserver: key is not provided")
 KEY_NOT_FOUND: Final = (INVALID_ARGUMENT, "etcdserver: key not found")

@@ -4,12 +4,15 @@ from typing import Final
 
 from pyetcd.server.commands import version_of
 from pyetcd.server.server import MemberServer
+from pyetcd.v3.machine.clocks import MAX_SKEW_SECONDS, SECOND
 from pyetcd.v3.machine.commands import SetClock
 from pyetcd.v3.machine.state import V3State
 
 CHECK_SECONDS: Final = 0.25
 # A clock that was set, or a computer that was suspended
-_JUMP_NANOSECONDS: Final = 1_000_000_000
+_JUMP_NANOSECONDS: Final = SECOND
+# A clock that dates nothing
+_UNKNOWN: Final = 0
 
 
 class LeaderClock:
@@ -20,10 +23,10 @@ class LeaderClock:
         self._state = state
         # The last term in which this member led and knew all earlier entries
         self._term = 0
-        # The newest revision when this member began to lead, or when its clock last jumped forward
+        # The newest revision that the previous clock dates
         self._since = 0
-        # How far the clock went back since then
-        self._set_back = 0
+        # The newest revision when the clock last agreed with the replicated one
+        self._checked = 0
         self._is_set = False
         self._is_waiting = False
         state.on_members = self.check
@@ -37,7 +40,7 @@ class LeaderClock:
     def _begin(self) -> None:
         """Set the clock again, because cluster time stood still without a leader."""
         self._term = self._server.term
-        self._since, self._set_back = self._state.store.revision, 0
+        self._since = self._checked = self._state.store.revision
         self._is_set = False
         self.check()
 
@@ -49,18 +52,16 @@ class LeaderClock:
         is_leading = server.is_leader and server.term == self._term
         if self._is_waiting or not is_leading or not is_known:
             return
-        offset = self._state.revision_times.offset
+        offset, revision = self._state.revision_times.offset, self._state.store.revision
         if self._is_set and offset is not None:
             jump = server.wall_clock() - server.node.core.cluster_time() - offset
             if abs(jump) < _JUMP_NANOSECONDS:
+                self._checked = revision
                 return
-            self._set_back -= jump
-            if jump > 0:
-                # A clock that goes back was wrong before, unless it returns to the same time. After
-                # a suspension, the earlier times are still right.
-                if abs(self._set_back) >= _JUMP_NANOSECONDS:
-                    self._since = self._state.store.revision
-                self._set_back = 0
+            if jump > MAX_SKEW_SECONDS * SECOND and self._checked < revision:
+                # If the machine was suspended, these revisions may be from before or after that.
+                server.propose(SetClock(_UNKNOWN, self._checked), lambda _: None)
+            self._since = self._checked = revision
         self._is_waiting = True
         server.propose(SetClock(server.wall_clock(), self._since), self._on_set)
 

@@ -45,7 +45,7 @@ CONTENTS = {
     "v3.permissions": "KeyRanges",
     "v3.quota": "Quota",
     "v3.requests": "TxnContent",
-    "v3.revision_times": "Clock",
+    "v3.revision_times": "Clock RevisionTimes",
     "v3.runs": "Runs",
     "v3.services.candidate": "Candidate",
     "v3.services.candidates": "CandidatesService",

@@ -1,8 +1,8 @@
 """Remembers when each revision was written, and by whom.
 
-The log has the cluster time of each change. People need the time of day, so each leader tells all
-members what its clock shows (`SetClock`). No other command needs a time, and all members know the
-same.
+The log has the cluster time of each change. People need the time of day, so each leader replicates
+what its clock shows (`SetClock`), and all members derive the same timestamps from that. A timestamp
+is unknown if the clocks of the leaders contradict each other (`clocks.py`).
 """
 
 from bisect import bisect_left, bisect_right
@@ -11,28 +11,20 @@ from typing import Any, Final, NamedTuple
 
 import msgpack
 
+from pyetcd.v3.machine.clocks import SECOND, Clock, trusted
 from pyetcd.v3.machine.runs import Runs
 
-# The times that are kept of compacted revisions, for the age of locks
-MAX_OLD_TIMES: Final = 20_000
+# The timestamps of compacted revisions that are kept, for old keys and the age of locks
+MAX_OLD_TIMES: Final = 10_000
 # Each leader sets one. Before the oldest one, times are unknown.
 _MAX_CLOCKS: Final = 1000
 # With more, those who wrote none of the kept revisions are forgotten.
 _MAX_USERS: Final = 1000
-_SECOND: Final = 1_000_000_000
-# How far the clocks of two members may differ
-MAX_SKEW_SECONDS: Final = 5
 _LAST_SECOND: Final = 2**32 - 1
 
 
-class Clock(NamedTuple):
-    """Turns cluster time into the time of day, for all revisions after one."""
-
-    revision: int
-    # Nanoseconds
-    offset: int
-    # A change is never shown earlier than those before it. In seconds since 1970
-    earliest: int
+class UncertainTime(Exception):
+    """The revisions around this time have no timestamps that can be trusted."""
 
 
 class Origin(NamedTuple):
@@ -59,6 +51,7 @@ class RevisionTimes:
         self._users: list[str | None] = []
         self._places: dict[str | None, int] = {}
         self._clocks: list[Clock] = []
+        self._trusted: list[bool] = []
 
     def clear(self) -> None:
         """Forget everything."""
@@ -67,7 +60,11 @@ class RevisionTimes:
     def install(self, other: "RevisionTimes") -> None:
         """Take over the content of another object."""
         self._seconds, self._writers = other._seconds, other._writers
-        self._users, self._places, self._clocks = other._users, other._places, other._clocks
+        self._users, self._places = other._users, other._places
+        self._set_clocks(other._clocks)
+
+    def _set_clocks(self, clocks: list[Clock]) -> None:
+        self._clocks, self._trusted = clocks, trusted(clocks)
 
     # --------------------------------------------------------------------------------- changes
 
@@ -85,7 +82,7 @@ class RevisionTimes:
     def _second_of(self, now: int) -> int:
         offset = self._clocks[-1].offset if self._clocks else 0
         # Raft accepts later cluster times, but `Runs` has 32 bits.
-        return min((now + offset % _SECOND) // _SECOND, _LAST_SECOND)
+        return min((now + offset % SECOND) // SECOND, _LAST_SECOND)
 
     def set_clock(self, now: int, clock: int, since: int, newest: int) -> None:
         """Let the clock show `clock` at a cluster time, both in nanoseconds.
@@ -96,7 +93,7 @@ class RevisionTimes:
         clocks, offset = self._clocks, clock - now
         if not clocks:
             self.clear()
-            self._clocks = [Clock(newest, offset, clock // _SECOND)]
+            self._set_clocks([Clock(newest, offset, clock // SECOND)])
             self._seconds.add(newest, self._second_of(now))
             return
         first = clocks[0]
@@ -105,19 +102,25 @@ class RevisionTimes:
         if since == first.revision:
             # No earlier change has a time. A clock that goes back was wrong from the beginning.
             second = self._seconds.at(since) or 0
-            earliest = min(first.earliest, second + offset // _SECOND)
-        while clocks and clocks[-1].revision >= since:
-            clocks.pop()
-        clocks.append(Clock(since, offset, earliest))
-        del clocks[:-_MAX_CLOCKS]
+            earliest = min(first.earliest, second + offset // SECOND)
+        kept = [it for it in clocks[1 - _MAX_CLOCKS :] if it.revision < since]
+        self._set_clocks([*kept, Clock(since, offset, earliest)])
 
     def compact(self, revision: int) -> None:
         """Forget the users of all revisions before this one, and most of the times."""
-        self._seconds.thin_out(revision, MAX_OLD_TIMES)
-        self._writers.thin_out(revision, 0)
+        self._seconds.drop_before(revision, keep=MAX_OLD_TIMES)
+        self._writers.drop_before(revision, keep=0)
         if len(self._users) > _MAX_USERS:
             self._users = [self._users[place] for place in self._writers.renumber()]
             self._places = {user: place for place, user in enumerate(self._users)}
+
+    def drop_sampled_times(self, compact_revision: int) -> None:
+        """Forget old timestamps that a snapshot of release 1.1 has only a sample of.
+
+        They cannot be told from exact ones, but a sample always exceeds `MAX_OLD_TIMES`.
+        """
+        if self._seconds.count_before(compact_revision) > MAX_OLD_TIMES:
+            self._seconds.drop_before(compact_revision, keep=0)
 
     # ----------------------------------------------------------------------------------- reads
 
@@ -130,17 +133,16 @@ class RevisionTimes:
         """Return when a revision was written, in seconds since 1970; 0 if unknown."""
         position = bisect_left(self._clocks, revision, key=_revision_of) - 1
         second = self._seconds.at(revision)
-        if position < 0 or second is None:
+        if position < 0 or second is None or not self._trusted[position]:
             return 0
-        clock = self._clocks[position]
-        return max(second + clock.offset // _SECOND, clock.earliest)
+        return self._clocks[position].unix_time(second)
 
     def origin_of(self, revision: int) -> Origin:
         """Return what is known about a revision."""
         writer = self._writers.at(revision)
         return Origin(self.time_of(revision), "" if writer is None else self._users[writer])
 
-    def known_since(self, oldest: int) -> tuple[int, int]:
+    def known_since(self, oldest: int, newest: int) -> tuple[int, int]:
         """Return the first revision from `oldest` on that `newest_at` can find, and its time.
 
         The time is 0 if no time is known.
@@ -148,31 +150,37 @@ class RevisionTimes:
         if not self._clocks:
             return oldest, 0
         first = self._clocks[0]
-        if oldest <= first.revision:
+        if oldest <= first.revision and first.earliest and self._trusted[0]:
             return first.revision, first.earliest
-        return oldest, self.time_of(oldest)
+        spans = self._dated(oldest, newest)
+        return (spans[0][0], self.time_of(spans[0][0])) if spans else (oldest, 0)
 
     def newest_at(self, time: int, oldest: int, newest: int) -> int:
-        """Return the newest revision that was written up to a time in seconds since 1970.
+        """Return the newest revision at a Unix time, or 0 if that is before `known_since`.
 
-        `oldest` comes from `known_since`, and is the answer for all earlier times.
+        Raises UncertainTime if the answer depends on a revision without a timestamp.
         """
-        later = range(oldest + 1, newest + 1)
-        return oldest + bisect_right(later, time, key=self.time_of)
+        found, first_time = self.known_since(oldest, newest)
+        if not 0 < first_time <= time:
+            if self._clocks and not self.time_of(max(oldest, self._clocks[0].revision + 1)):
+                raise UncertainTime
+            return 0
+        for span in self._dated(found, newest):
+            if count := bisect_right(span, time, key=self.time_of):
+                found = span[count - 1]
+        if found < newest and not self.time_of(found + 1):
+            raise UncertainTime
+        return found
 
-    def is_disputed(self, time: int, revision: int, newest: int) -> bool:
-        """Tell whether some leader has written later revisions than `revision` before a time.
-
-        `revision` comes from `newest_at`. The clocks of two leaders differed, so either can be
-        wrong.
-        """
-        ends = [clock.revision for clock in self._clocks[1:]]
-        for clock, end in zip(self._clocks, [*ends, newest], strict=False):
-            first = max(clock.revision, revision) + 1
-            second = self._seconds.at(first) if first <= end else None
-            if second is not None and second + clock.offset // _SECOND + MAX_SKEW_SECONDS <= time:
-                return True
-        return False
+    def _dated(self, oldest: int, newest: int) -> list[range]:
+        """Return the revisions between two that have timestamps, one range for each clock."""
+        ends = [*(clock.revision for clock in self._clocks[1:]), newest]
+        spans = [
+            range(max(clock.revision + 1, oldest), end + 1)
+            for clock, end, is_trusted in zip(self._clocks, ends, self._trusted, strict=False)
+            if is_trusted
+        ]
+        return [span for span in spans if span]
 
     def revision_at(self, time: int) -> int:
         """Return a revision that was written before a cluster time; 0 if none is known."""
@@ -181,7 +189,7 @@ class RevisionTimes:
     def age_of(self, revision: int, now: int) -> int | None:
         """Return for how many nanoseconds a revision exists; None if it is older than all notes."""
         second = self._seconds.at(revision)
-        return None if second is None else max(self._second_of(now) - second, 0) * _SECOND
+        return None if second is None else max(self._second_of(now) - second, 0) * SECOND
 
     # ------------------------------------------------------------------------------- snapshots
 
@@ -203,7 +211,7 @@ class RevisionTimes:
         """
         match record:
             case ["times", [*clocks], [*users]]:
-                self._clocks = [_decode_clock(clock) for clock in clocks]
+                self._set_clocks([_decode_clock(clock) for clock in clocks])
                 self._users = [user if user is None else str(user) for user in users]
                 self._places = {user: place for place, user in enumerate(self._users)}
             case ["seconds", [*_], [*_]]:

@@ -72,13 +72,15 @@ class Runs:
         position = bisect_right(self._numbers, number) - 1
         return 0 if position < 0 else self._first + self._revisions[position]
 
-    def thin_out(self, revision: int, kept: int) -> None:
-        """Keep at most `kept` of the runs that end before a revision."""
-        old = bisect_right(self._revisions, revision - self._first) - 1
-        if old > kept:
-            chosen = slice(0, old, -(-old // kept)) if kept else slice(0, 0)
-            self._revisions = self._revisions[chosen] + self._revisions[old:]
-            self._numbers = self._numbers[chosen] + self._numbers[old:]
+    def count_before(self, revision: int) -> int:
+        """Return how many runs end before a revision."""
+        return max(bisect_right(self._revisions, revision - self._first) - 1, 0)
+
+    def drop_before(self, revision: int, *, keep: int) -> None:
+        """Forget the runs that end before a revision, except for the newest `keep`."""
+        if (dropped := self.count_before(revision) - keep) > 0:
+            self._revisions = self._revisions[dropped:]
+            self._numbers = self._numbers[dropped:]
 
     def renumber(self) -> list[int]:
         """Replace the numbers by 0, 1, 2, ...; return the old ones in this order."""

@@ -242,6 +242,7 @@ class V3State:
         auth = V3Auth.decode(value)
         alarms = decode_alarms(next(chunks, b""))
         store = yield from Store.restore_in_steps(chunks)
+        times.drop_sampled_times(store.compact_revision)
 
         def install() -> None:
             self.auth.install(auth)

@@ -13,7 +13,7 @@ from pyetcd.v3.messages.rpc import ResponseHeader
 
 
 class MomentRequest(RareMessage):
-    """Asks for the newest revision at a time, or so many seconds ago by the member's clock."""
+    """Asks for the newest revision at a time, or so many seconds ago by the leader's clock."""
 
     time: int = field(1, INT64)
     seconds_ago: int = field(2, INT64)

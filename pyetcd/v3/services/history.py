@@ -9,6 +9,7 @@ from typing import Any, Final, TypeAlias, TypeVar
 
 from pyetcd.config import Config
 from pyetcd.errors import EtcdError
+from pyetcd.server.commands import Sync
 from pyetcd.server.server import MemberServer
 from pyetcd.v3.errors import (
     CLOCKS_DISAGREE,
@@ -17,9 +18,10 @@ from pyetcd.v3.errors import (
     V3Error,
     unavailable,
 )
+from pyetcd.v3.machine.clocks import SECOND
 from pyetcd.v3.machine.commands import Revert
 from pyetcd.v3.machine.past import Changes, Comparison, Reversion, count_examined
-from pyetcd.v3.machine.revision_times import MAX_SKEW_SECONDS, RevisionTimes
+from pyetcd.v3.machine.revision_times import RevisionTimes, UncertainTime
 from pyetcd.v3.messages import Message, Method
 from pyetcd.v3.messages.history import (
     ChangesRequest,
@@ -70,20 +72,40 @@ class HistoryService(Service):
 
     def moment(self, request: MomentRequest, call: Call) -> None:
         """Return the newest revision at a time."""
-        self._begin_after_read(request, call, lambda: call.answer(self._moment(request)))
+
+        def respond() -> None:
+            call.answer(self._moment(request))
+
+        def on_synced(result: object) -> None:
+            if isinstance(result, EtcdError):
+                call.fail(unavailable(result))
+            else:
+                self._begin_after_read(request, call, respond)
+
+        if request.serializable or self.server.is_leader:
+            self._begin_after_read(request, call, respond)
+        else:
+            # An idle follower has no recent entry from which to tell the leader's time.
+            self.server.propose(Sync(1), on_synced)
+
+    def _now(self, request: MomentRequest) -> int:
+        """Return the Unix time by the clock that dates the revisions, which is the leader's."""
+        server, offset = self.server, self._times.offset
+        if offset is None or offset <= 0 or server.is_leader or request.serializable:
+            return server.wall_clock() // SECOND
+        return (server.cluster_time() + offset) // SECOND
 
     def _moment(self, request: MomentRequest) -> MomentResponse:
-        store, now = self.store, self.server.wall_clock() // 1_000_000_000
-        first, first_time = self._times.known_since(max(store.compact_revision, 1))
+        store, now = self.store, self._now(request)
+        kept = max(store.compact_revision, 1), store.revision
+        first, first_time = self._times.known_since(*kept)
         time = request.time or now - request.seconds_ago
-        is_known = 0 < first_time <= time
-        revision = self._times.newest_at(time, first, store.revision) if is_known else 0
-        if 0 < revision < store.revision:
-            # Durations before now are wrong if the clock of this member is behind.
-            later = revision + 1 if request.time else store.revision
-            is_future = self._times.time_of(later) > now + MAX_SKEW_SECONDS
-            if is_future or self._times.is_disputed(time, revision, store.revision):
-                raise V3Error(*CLOCKS_DISAGREE)
+        try:
+            revision = self._times.newest_at(time, *kept)
+        except UncertainTime:
+            if time < now:
+                raise V3Error(*CLOCKS_DISAGREE) from None
+            revision = store.revision
         return MomentResponse(self.header(), revision, first, first_time, now)
 
     def changes(self, request: ChangesRequest, call: Call) -> None:

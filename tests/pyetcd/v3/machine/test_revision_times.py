@@ -1,12 +1,14 @@
 """The times and users of revisions, and the clock of the leader that dates them."""
 
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 
 from pyetcd.scheduler import finish
 from pyetcd.server.commands import decode, encode
 from pyetcd.v3.machine import revision_times
 from pyetcd.v3.machine.commands import Compact, SetClock
-from pyetcd.v3.machine.revision_times import MAX_OLD_TIMES, Origin, RevisionTimes
+from pyetcd.v3.machine.revision_times import MAX_OLD_TIMES, Origin, RevisionTimes, UncertainTime
 from pyetcd.v3.machine.runs import MAX_DISTANCE, Runs
 from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.messages.rpc import PutRequest
@@ -32,11 +34,28 @@ def dated(now: int = 0) -> V3State:
     return state
 
 
-def times(state: V3State) -> list[int]:
-    """Return the times of all revisions but the first, in seconds after noon."""
-    noon = NOON // SECOND
-    revisions = range(2, state.store.revision + 1)
-    return [state.revision_times.time_of(it) - noon for it in revisions]
+def times(state: V3State) -> list[int | None]:
+    """Return the times of all revisions but the first, in seconds after noon; None if unknown."""
+    found = map(state.revision_times.time_of, range(2, state.store.revision + 1))
+    return [time - NOON // SECOND if time else None for time in found]
+
+
+def written_under(*errors: int) -> V3State:
+    """Return a state with a revision at 10, 20, ... seconds, each under a clock with an error."""
+    state = V3State()
+    for number, error in enumerate(errors):
+        now = (10 * number + 5) * SECOND
+        state.execute(SetClock(NOON + now + error * SECOND, state.store.revision), now)
+        write(state, now + 5 * SECOND)
+    return state
+
+
+def revision_at(state: V3State, seconds: int) -> int | None:
+    """Return the newest revision so many seconds after noon; None if that is uncertain."""
+    try:
+        return state.revision_times.newest_at(NOON // SECOND + seconds, 1, state.store.revision)
+    except UncertainTime:
+        return None
 
 
 def test_revision_has_the_second_of_the_clock_and_the_user():
@@ -58,7 +77,7 @@ def test_revisions_before_the_first_clock_have_no_time():
     known = state.revision_times
     assert known.time_of(2) == 0
     assert known.time_of(3) == NOON // SECOND + 1
-    assert known.known_since(-1) == (2, NOON // SECOND)
+    assert known.known_since(-1, 3) == (2, NOON // SECOND)
 
 
 def test_next_leader_dates_the_changes_since_its_election():
@@ -71,41 +90,57 @@ def test_next_leader_dates_the_changes_since_its_election():
     assert times(state) == [1, 3602, 3604]
 
 
-def test_times_never_decrease_after_a_clock_that_is_behind():
+def test_times_do_not_decrease_after_a_clock_that_is_slightly_behind():
     state = dated()
     last = write(state, 100 * SECOND)
-    state.execute(SetClock(NOON, last), 101 * SECOND)
-    for seconds in (102, 150, 202):
+    state.execute(SetClock(NOON + 96 * SECOND, last), 101 * SECOND)
+    for seconds in (102, 104, 106):
         write(state, seconds * SECOND)
     assert times(state) == [100, 100, 100, 101]
 
 
-def test_moment_is_disputed_if_the_next_leader_dates_later_changes_before_it():
-    """The clock of the first leader was an hour ahead, or that of the second one is behind."""
-    state = dated()
-    write(state, SECOND)
-    state.execute(SetClock(NOON + 3610 * SECOND, 2), 10 * SECOND)
-    last = write(state, 11 * SECOND)
-    state.execute(SetClock(NOON + 20 * SECOND, last), 20 * SECOND)
-    newest = write(state, 30 * SECOND)
-    known, noon = state.revision_times, NOON // SECOND
-    moments = [5, 25, 60, 3600, 3700]
-    found = [known.newest_at(noon + it, 1, newest) for it in moments]
-    assert found == [2, 2, 2, 2, newest]
-    disputed = [
-        known.is_disputed(noon + it, revision, newest)
-        for it, revision in zip(moments, found, strict=True)
-    ]
-    assert disputed == [False, False, True, True, False]
+@pytest.mark.parametrize(
+    ("errors", "expected"),
+    [
+        ((0, 86400, 0, 0), [10, None, 30, 40]),
+        ((86400, 0, 0), [None, 20, 30]),
+        ((0, 6, 0), [10, None, 30]),
+        ((0, 5, 0), [10, 25, 30]),
+        # The first clock may also have been ahead, with an hour of downtime after the second.
+        ((0, -3600, 0), [None, None, 30]),
+        ((0, -6, 0), [None, None, 30]),
+        ((0, -5, 0), [10, 15, 30]),
+    ],
+)
+def test_revisions_of_contradicting_clocks_have_no_time(errors, expected):
+    assert times(written_under(*errors)) == expected
 
 
-def test_leader_that_sets_its_clock_back_corrects_its_changes():
-    state = dated()
-    last = write(state, SECOND)
-    state.execute(SetClock(NOON + 10**6 * SECOND, last), 2 * SECOND)
-    write(state, 3 * SECOND)
-    state.execute(SetClock(NOON + 4 * SECOND, last), 4 * SECOND)
-    assert times(state) == [1, 3]
+def test_only_moments_next_to_undated_revisions_are_uncertain():
+    state = written_under(0, 0, 86400, 0, 0)
+    found = [revision_at(state, it) for it in (0, 5, 10, 19, 20, 35, 40, 50, 86430)]
+    assert found == [0, 1, 2, 2, None, None, 5, 6, 6]
+    assert revision_at(written_under(86400, 0), 15) is None
+
+
+@given(st.lists(st.sampled_from([0, 0, 0, -86400, -60, 60, 86400]), max_size=8))
+def test_time_is_right_or_unknown_between_two_right_clocks(errors: list[int]):
+    state = written_under(0, *errors, 0)
+    found = times(state)
+    assert all(time in (None, 10 * number) for number, time in enumerate(found, start=1))
+    assert found[-1] is not None
+    for seconds in range(5, 10 * len(found) + 10, 5):
+        assert revision_at(state, seconds) in (None, 1 + seconds // 10)
+
+
+def test_times_that_release_1_1_froze_are_corrected():
+    """It passed the time of the newest revision on from clock to clock, as a lower bound."""
+    known, noon = RevisionTimes(), NOON // SECOND
+    year = 365 * 86400
+    clocks = [[1, NOON + year * SECOND, noon + year], [2, NOON, noon + year + 10]]
+    assert known.take(["times", clocks, []])
+    assert known.take(["seconds", [2, 1], [10, 10]])
+    assert [known.time_of(2), known.time_of(3)] == [0, noon + 20]
 
 
 @pytest.mark.parametrize("clock", [3600, -3600])
@@ -116,7 +151,7 @@ def test_moments_stay_known_if_the_clock_is_set_again_before_a_write(clock: int)
     write(state, 2 * SECOND)
     known, noon = state.revision_times, NOON // SECOND
     assert times(state) == [clock + 1]
-    assert known.known_since(1) == (1, noon + min(0, clock - 1))
+    assert known.known_since(1, 2) == (1, noon + min(0, clock - 1))
     assert known.newest_at(noon + clock, 1, 2) == 1
 
 
@@ -131,9 +166,8 @@ def test_state_at_a_time_has_all_changes_up_to_it():
     for seconds in (1, 1, 5, 9):
         write(state, seconds * SECOND)
     known, noon = state.revision_times, NOON // SECOND
-    oldest, _ = known.known_since(-1)
-    found = [known.newest_at(noon + it, oldest, 5) for it in (-9, 0, 1, 4, 5, 8, 9, 10)]
-    assert found == [1, 1, 3, 3, 4, 4, 5, 5]
+    found = [known.newest_at(noon + it, 1, 5) for it in (-9, 0, 1, 4, 5, 8, 9, 10)]
+    assert found == [0, 1, 3, 3, 4, 4, 5, 5]
 
 
 def test_snapshot_keeps_times_and_users():
@@ -191,16 +225,29 @@ def test_runs_forget_revisions_that_are_too_far_apart():
     assert runs.at(5) is None
 
 
-def test_compaction_keeps_few_old_times_for_the_age_of_locks():
+def test_compaction_keeps_exact_times_of_the_latest_old_revisions_only():
     known = RevisionTimes()
+    known.set_clock(0, NOON, 1, 1)
     last = 3 * MAX_OLD_TIMES
     for number in range(1, last):
         known.note_change(number * SECOND, number)
     known.compact(last)
-    assert len(known._seconds) <= MAX_OLD_TIMES + 1
-    for revision in (2, 500, last // 2, last):
-        exact = last - revision + 1
-        assert 0 <= known.age_of(revision, last * SECOND) // SECOND - exact <= 5
+    known.drop_sampled_times(last)
+    oldest = last - MAX_OLD_TIMES
+    assert known.time_of(oldest) == NOON // SECOND + oldest - 1
+    assert known.age_of(oldest, last * SECOND) == (MAX_OLD_TIMES + 1) * SECOND
+    assert (known.time_of(oldest - 1), known.age_of(oldest - 1, last * SECOND)) == (0, None)
+
+
+def test_sampled_times_in_a_snapshot_of_release_1_1_are_dropped(monkeypatch: pytest.MonkeyPatch):
+    state = dated()
+    for second in range(1, 10):
+        write(state, second * SECOND)
+    state.execute(Compact(8), 10 * SECOND)
+    monkeypatch.setattr(revision_times, "MAX_OLD_TIMES", 3)
+    copy = V3State()
+    finish(copy.restore_in_steps(iter([*state.capture()])))()
+    assert times(copy) == [*[None] * 6, 7, 8, 9]
 
 
 def test_compaction_forgets_users_that_wrote_nothing_since(monkeypatch: pytest.MonkeyPatch):
@@ -276,4 +323,36 @@ def test_clock_that_is_wrong_for_a_moment_changes_no_dates(monkeypatch: pytest.M
     for hours in (-1, 0, 1, 0, 2):
         monkeypatch.setattr(server, "wall_clock", lambda add=hours: right() + add * 3600 * SECOND)
         cluster.run(2)
-        assert known.time_of(2) == before + min(hours, 0) * 3600
+        assert known.time_of(2) == (0 if hours < 0 else before)
+
+
+def test_clock_that_is_behind_until_a_restart_changes_no_dates():
+    cluster = SimulatedCluster(1)
+    member = cluster.leader
+    Client(cluster, member).ask("KV.Put", PutRequest(b"a"))
+    before = member.v3_state.revision_times.time_of(2)
+    member.clock.jump(-3600 * SECOND)
+    cluster.run(2)
+    cluster.kill(member)
+    member.clock.jump(3600 * SECOND)
+    cluster.restart()
+    cluster.run(5)
+    assert cluster.leader.v3_state.revision_times.time_of(2) == before > 0
+
+
+def test_write_right_after_a_suspension_does_not_get_the_time_before_it():
+    cluster = SimulatedCluster(1)
+    member = cluster.leader
+    client, known = Client(cluster, member), member.v3_state.revision_times
+    client.ask("KV.Put", PutRequest(b"a"))
+    cluster.run(1)
+    before = known.time_of(2)
+    member.clock.jump(3600 * SECOND)
+    member.v3_state.execute(PutRequest(b"a"), member.server.node.core.cluster_time())
+    cluster.run(1)
+    client.ask("KV.Put", PutRequest(b"a"))
+    assert [known.time_of(it) for it in (2, 3, 4)] == [
+        before,
+        0,
+        pytest.approx(before + 3602, abs=2),
+    ]

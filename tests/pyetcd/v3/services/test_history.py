@@ -169,17 +169,28 @@ def test_moment_has_its_revision():
     assert compacted.now - compacted.first_time == pytest.approx(3, abs=1)
 
 
-def test_moment_is_refused_if_the_clocks_of_members_differ():
-    """Otherwise, `revert --to "3 seconds ago"` would take back an hour."""
+@pytest.mark.parametrize("skew", [-3600, -15, 15, 3600])
+def test_duration_does_not_depend_on_the_clock_of_the_member_that_is_asked(skew: int):
     cluster = SimulatedCluster()
     client = Client(cluster, cluster.followers[0])
     put(client, "a", "1")
     cluster.run(20)
     put(client, "a", "2")
-    cluster.run(4)
-    assert ask(client, MomentRequest(seconds_ago=10)).revision == 2
-    client.member.clock.jump(-15 * 10**9)
-    assert ask(client, MomentRequest(seconds_ago=3)) == CLOCKS_DISAGREE
+    cluster.run(20)
+    client.member.clock.jump(skew * 10**9)
+    found = [ask(client, MomentRequest(seconds_ago=ago)).revision for ago in (30, 15)]
+    assert found == [2, 3]
+
+
+def test_moment_among_revisions_of_a_wrong_clock_is_refused():
+    client = start(a="right")
+    client.member.clock.jump(3600 * 10**9)
+    client.cluster.run(10)
+    put(client, "a", "ahead")
+    client.member.clock.jump(-3600 * 10**9)
+    client.cluster.run(10)
+    assert ask(client, MomentRequest(seconds_ago=5)) == CLOCKS_DISAGREE
+    assert ask(client, MomentRequest()).revision == 3
 
 
 # -------------------------------------------------------------------------------- comparison

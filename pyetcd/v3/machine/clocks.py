@@ -1,0 +1,49 @@
+"""The wall clocks of successive leaders, and which of them can be trusted.
+
+Cluster time never runs faster than real time, so the offset between the two can only grow. When a
+clock has a smaller offset than an earlier one, one of the two is wrong, and the log cannot tell
+which. The revisions of such clocks have no timestamp rather than a possibly wrong one.
+"""
+
+from collections.abc import Sequence
+from math import inf
+from typing import Final, NamedTuple
+
+SECOND: Final = 1_000_000_000
+# How far the clocks of two members may differ before they count as contradicting each other
+MAX_SKEW_SECONDS: Final = 5
+_MAX_SKEW: Final = MAX_SKEW_SECONDS * SECOND
+
+
+class Clock(NamedTuple):
+    """Converts cluster time to Unix time for all revisions after `revision`."""
+
+    revision: int
+    # Unix time minus cluster time, in nanoseconds. Not positive if the time is unknown.
+    offset: int
+    # The Unix time of `revision`, so that a little skew does not make timestamps decrease
+    earliest: int
+
+    def unix_time(self, cluster_second: int) -> int:
+        """Return the Unix time of a second of cluster time."""
+        time = cluster_second + self.offset // SECOND
+        return self.earliest if 0 < self.earliest - time <= MAX_SKEW_SECONDS + 1 else time
+
+
+def trusted(clocks: Sequence[Clock]) -> list[bool]:
+    """Tell for each clock, oldest first, whether its timestamps can be shown.
+
+    The current clock is the reference, because users compare timestamps with it. A clock that is
+    ahead of it is wrong. If two of the remaining clocks contradict each other, neither is trusted.
+    """
+    limit = clocks[-1].offset + _MAX_SKEW if clocks else 0
+    result = [0 < clock.offset <= limit for clock in clocks]
+    plausible = [(index, clock.offset) for index, clock in enumerate(clocks) if result[index]]
+    highest, lowest = -inf, inf
+    for index, offset in plausible:
+        result[index] &= offset >= highest - _MAX_SKEW
+        highest = max(highest, offset)
+    for index, offset in reversed(plausible):
+        result[index] &= offset <= lowest + _MAX_SKEW
+        lowest = min(lowest, offset)
+    return result

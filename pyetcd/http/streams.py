@@ -120,7 +120,7 @@ class Stream:
 
     def send_data(self, data: bytes) -> None:
         """Send a part of the answer as soon as the client can take it."""
-        if self.is_closed or not data:
+        if self.is_closed or self._trailers is not None or not data:
             return
         size = len(data)
         streams = self.streams
@@ -162,7 +162,8 @@ class Stream:
             self._end_abandoned()
             return
         if self._unsent is not None:
-            self._trailers = trailers
+            if self._trailers is None:
+                self._trailers = trailers
             return
         if trailers:
             block = self.streams.encoder.encode(trailers)
@@ -173,18 +174,6 @@ class Stream:
             # The client need not send the rest of its request.
             self.streams.send(frame(RST_STREAM, 0, self.id, number(NO_ERROR)))
         self.close()
-
-    def discard_unsent(self) -> None:
-        """Discard what the client has not taken yet, except the rest of a partly sent item."""
-        unsent = self._unsent
-        if unsent is None:
-            return
-        while len(unsent) > (1 if self._position else 0):
-            size = len(unsent.pop())
-            self.buffered_bytes -= size
-            self.streams.buffered_bytes -= size
-        if not unsent:
-            self._unsent = None
 
     # --- called by `Streams` and the connection ---
 

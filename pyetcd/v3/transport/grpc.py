@@ -162,7 +162,7 @@ class GrpcCall(Stream):
     def has_room(self) -> bool:
         """Whether the client has taken most of the messages, or has left."""
         has_room = self.buffered_bytes <= AHEAD_BYTES and self.streams.has_room
-        return has_room or self.is_closed
+        return has_room or self.is_closed or self._has_ended
 
     def metadata(self, name: str) -> str:
         """Return a header of the request; "" if it is missing."""
@@ -249,7 +249,6 @@ class GrpcCall(Stream):
 
     def drop(self) -> None:
         # The client can continue with a new call, for example a watch at the next revision.
-        self.discard_unsent()
         self.on_reset()
         self.fail(V3Error(UNAVAILABLE, "the client reads too slowly"))
 

@@ -513,30 +513,41 @@ def test_connection_keeps_the_last_sixteen_reminders() -> None:
     assert names == [f"token {number}" for number in range(1, 17)]
 
 
-def test_client_that_reads_too_slowly_learns_why_its_stream_ends() -> None:
+def read_everything(connection: OneConnection) -> tuple[list[bytes], bytes]:
+    """Open the windows; return the messages of stream 1, which must be whole, and its trailers."""
+    size = f.number(1 << 30)
+    connection.receive(b"".join(f.frame(f.WINDOW_UPDATE, 0, f.number(n), size) for n in (0, 1)))
+    frames = connection.frames()
+    data = b"".join(frame.payload for frame in frames if frame.kind == f.DATA)
+    messages = []
+    while data:
+        end = 5 + int.from_bytes(data[:5], "big")
+        assert end <= len(data), "a truncated message"
+        messages.append(data[5:end])
+        data = data[end:]
+    last = [it.payload for it in frames if it.kind == f.HEADERS and it.flags & f.END_STREAM]
+    return messages, b"".join(last)
+
+
+def event(revision: int, size: int) -> WatchResponse:
+    return WatchResponse(events=[Event(kv=KeyValue(mod_revision=revision, value=bytes(size)))])
+
+
+def test_nothing_follows_the_error_for_a_slow_client() -> None:
     services = FakeServices()
     connection = open_stream("Watch.Watch", services=services)
     connection.receive(f.frame(f.DATA, 0, f.number(1), prefixed(WatchRequest())))
-    value = bytes(1_000_000)
     (watch,) = services.watches
-    count = 0
-    while services.watches:
-        watch.call.send(WatchResponse(events=[Event(kv=KeyValue(value=value))]))
-        connection.turn()
-        count += 1
-    # The next event after 16 MiB
-    assert count == 18
-    assert connection.connection._streams.buffered_bytes < 1_100_000
-    connection.receive(f.frame(f.WINDOW_UPDATE, 0, f.CONNECTION, f.number(1 << 30)))
-    connection.receive(f.frame(f.WINDOW_UPDATE, 0, f.number(1), f.number(1 << 30)))
-    *frames, trailers, _ = connection.frames()
-    data = b"".join(frame.payload for frame in frames if frame.kind == f.DATA)
-    size = int.from_bytes(data[:5], "big")
-    assert WatchResponse.decode(data[5 : 5 + size]).created
-    # The event that was partly sent is complete.
-    event = data[5 + size :]
-    assert len(event) == 5 + int.from_bytes(event[:5], "big")
-    assert trailers.payload.endswith(b"the client reads too slowly")
+    sent = [event(revision, 100_000) for revision in (1, 2, 3)]
+    for message in sent:
+        watch.call.send(message)
+    connection.turn()
+    watch.call.drop()
+    watch.call.send(event(4, 10))
+    watch.call.end()
+    messages, trailers = read_everything(connection)
+    assert messages[1:] == [message.encode() for message in sent]
+    assert trailers.endswith(b"the client reads too slowly")
 
 
 @pytest.mark.parametrize(

@@ -25,6 +25,7 @@ from pyetcd.v3.errors import (
 )
 from pyetcd.v3.messages import Encoded
 from pyetcd.v3.messages.rpc import (
+    ResponseHeader,
     WatchCancelRequest,
     WatchCreateRequest,
     WatchRequest,
@@ -86,21 +87,33 @@ class WatchService(Service):
         self.leader_check = leader_check
         # The newest changes, and the responses with them. Watches with equal ids share these.
         self._changes: list[Change] = []
+        self._revision = 0
         self._responses: dict[int, Encoded] = {}
 
     def watch(self, call: Call) -> "WatchStream":
         """Begin a stream of watches."""
         return WatchStream(self, call)
 
-    def response(self, watch_id: int, changes: list[Change], *, with_prev_kv: bool) -> Encoded:
-        """Return the response that tells a watch of some changes."""
-        if changes is not self._changes:
-            self._changes, self._responses = changes, {}
+    def header_at(self, revision: int) -> ResponseHeader:
+        """Return the header for a watch that has all events up to `revision`.
+
+        Clients resume after the revision in a header, so it must not be ahead of the events.
+        """
+        header = self.header()
+        header.revision = revision
+        return header
+
+    def response(
+        self, watch_id: int, revision: int, changes: list[Change], *, with_prev_kv: bool
+    ) -> Encoded:
+        """Return the response that tells a watch of its changes up to `revision`."""
+        if changes is not self._changes or revision != self._revision:
+            self._changes, self._revision, self._responses = changes, revision, {}
         # A number, because thousands of watches look for the same response.
         key = 2 * watch_id + with_prev_kv
         response = self._responses.get(key)
         if response is None:
-            head = WatchResponse(self.header(), watch_id).encode()
+            head = WatchResponse(self.header_at(revision), watch_id).encode()
             events = [change.encode(with_prev_kv=with_prev_kv) for change in changes]
             response = Encoded(b"".join([head, *events]))
             self._responses[key] = response
@@ -465,22 +478,26 @@ class OneWatch:
         self.is_idle = False
         self._store.event_count += len(changes)
         if len(changes) > 1 and events.are_large(changes):
-            self._send_in_steps(changes)
+            self._send_in_steps(revision, changes)
         else:
             service = self._stream.service
-            response = service.response(self._id, changes, with_prev_kv=events.with_prev_kv)
+            response = service.response(
+                self._id, revision, changes, with_prev_kv=events.with_prev_kv
+            )
             self._stream.send_events(response)
 
-    def _send_in_steps(self, changes: list[Change]) -> None:
+    def _send_in_steps(self, revision: int, changes: list[Change]) -> None:
         """Send many changes, and continue with those that come meanwhile."""
         self._is_sending = True
         self._store.suspend(self._watcher)
         service, call = self._stream.service, self._stream.call
         if self._events.fragment_bytes:
-            fragments = self._events.fragments(service.header(), changes)
+            fragments = self._events.fragments(service.header_at(revision), changes)
             service.scheduler.add(in_pieces(fragments, call, call.send, self._on_sent), call)
         else:
-            call.send_in_steps(self._events.parts(service.header(), changes), self._on_sent)
+            call.send_in_steps(
+                self._events.parts(service.header_at(revision), changes), self._on_sent
+            )
 
     def _on_sent(self) -> None:
         self._is_sending = False

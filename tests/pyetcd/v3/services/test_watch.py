@@ -75,6 +75,21 @@ def test_long_history_is_sent_in_several_turns():
     assert (progress.watch_id, progress.header.revision) == (-1, count + 1)
 
 
+@pytest.mark.parametrize(("size", "fragment"), [(1, False), (600, False), (600, True)])
+def test_header_of_a_resumed_watch_is_never_ahead_of_its_events(size, fragment):
+    cluster = SimulatedCluster(1)
+    client = Client(cluster, cluster.leader)
+    for _ in range(HISTORY_LIMIT + 10):
+        client.store.put(PutRequest(b"a", bytes(size)))
+    call, requests = client.open("Watch.Watch")
+    create(requests, start_revision=2, fragment=fragment)
+    cluster.run(0.1)
+    _, *responses = call.take()
+    assert len(responses) > 1
+    headers = [it.header.revision for it in responses]
+    assert headers == [it.events[-1].kv.mod_revision for it in responses]
+
+
 def test_thousands_of_watches_resume_on_one_stream():
     cluster = SimulatedCluster(1)
     put(cluster, 3)

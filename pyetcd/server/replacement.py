@@ -4,18 +4,19 @@ The member starts with an empty directory and a new ID. It asks the leader for t
 self. One entry of the log removes the old ID and adds the new one as a learner, so no crash can
 leave the change half done. The learner copies the data, and then asks for its vote.
 
-docs/members.md explains why this loses no acknowledged write.
+docs/decisions.md explains why this loses no acknowledged write.
 """
 
 import logging
-from typing import TYPE_CHECKING, Final, NamedTuple
+from collections.abc import Callable
+from typing import Final, NamedTuple, Protocol
 
+from pyetcd.config import Config
+from pyetcd.server.apply import Applier
 from pyetcd.server.commands import ReplaceMember
-from pyetcd.server.membership import IdNotFound, LearnerNotReady, member_id
-from pyetcd.server.waiting import Result
-
-if TYPE_CHECKING:
-    from pyetcd.server.server import MemberServer
+from pyetcd.server.interfaces import Peers
+from pyetcd.server.membership import IdNotFound, LearnerNotReady, Membership, member_id
+from pyetcd.server.waiting import Done, Result
 
 log = logging.getLogger(__name__)
 
@@ -66,10 +67,33 @@ def hash_token(token: str) -> int:
     return member_id((), token)
 
 
+class LocalMember(Protocol):
+    """The part of `MemberServer` that a replacement uses, on the leader and on the learner."""
+
+    config: Config
+    member_id: int
+    cluster_id: int
+    applier: Applier
+    transport: Peers
+    is_learner: bool
+
+    @property
+    def cluster(self) -> Membership: ...
+    @property
+    def is_leader(self) -> bool: ...
+    @property
+    def leader_problem(self) -> str: ...
+    @property
+    def was_removed(self) -> bool: ...
+    def replace_member(self, change: ReplaceMember, done: Done) -> None: ...
+    def promote_member(self, member: int, done: Done) -> None: ...
+    def call_later(self, seconds: float, callback: Callable[[], object]) -> None: ...
+
+
 class Replacements:
     """Answers the requests of members without data. Only the leader accepts them."""
 
-    def __init__(self, server: "MemberServer") -> None:
+    def __init__(self, server: LocalMember) -> None:
         self._server = server
         # The new member whose change is in flight; 0 without one.
         self._adding = 0
@@ -136,7 +160,7 @@ class Replacements:
 class OwnVote:
     """Asks for the vote of this member, if it is a learner that has the data."""
 
-    def __init__(self, server: "MemberServer") -> None:
+    def __init__(self, server: LocalMember) -> None:
         self._server = server
 
     def ask(self) -> None:

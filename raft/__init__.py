@@ -82,7 +82,10 @@ from raft.durations import BOUNDS, DiskDurations, Durations
 from raft.errors import (
     CommandFailed,
     CorruptRecord,
+    DirectoryLost,
+    DirectoryOutdated,
     InvalidRequest,
+    LogLost,
     NotLeader,
     OutcomeUnknown,
     PeerRejected,
@@ -123,6 +126,7 @@ from raft.storage.inspection import (
     truncate_log,
 )
 from raft.storage.memory import MemoryFiles
+from raft.storage.recovery import Unrecoverable
 from raft.storage.snapshots import encode_snapshot, read_snapshot
 from raft.transport import MemberRemoved
 from raft.types import (
@@ -198,7 +202,11 @@ __all__ = [
     "PeerRejected",
     "MemberRemoved",
     "DirectoryInUse",
+    "DirectoryLost",
+    "DirectoryOutdated",
+    "LogLost",
     "CorruptRecord",
+    "Unrecoverable",
     "UnknownFormat",
     # Tools for the files of a stopped server.
     "Inspection",
@@ -223,11 +231,9 @@ if not TYPE_CHECKING:  # Otherwise type checkers would accept any name.
         "Compacted": "raft.RaftError",
         "Driver": "raft.runtime.driver.Driver",
         "EntryID": "raft.Entry",
-        "LogLost": "raft.errors.LogLost",
         "MemoryStorage": "raft.DiskStorage with raft.MemoryFiles",
         "StateMachine": "raft.interfaces.StateMachine",
         "Storage": "raft.interfaces.Storage",
-        "Unrecoverable": "raft.storage.recovery.Unrecoverable",
         "cut": "raft.truncate_log",
         "found_cluster": "raft.bootstrap",
         "hold": "raft.lock_storage",

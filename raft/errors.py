@@ -95,12 +95,24 @@ class LogLost(RaftError):
 
     def __init__(self, server_id: int, commit: int, last_index: int) -> None:
         noun = noun_for(server_id)
-        new = "it again" if noun == "member" else "one with a new ID"
+        advice = (
+            "Start this member with --initial-cluster-state=auto, or remove it and add it again"
+            if noun == "member"
+            else "Remove this server and add one with a new ID"
+        )
         super().__init__(
             f"the leader knows that this server has acknowledged entry {commit}, but its log ends "
-            f"at {last_index}: it was truncated, or replaced by an old copy. Remove this {noun} "
-            f"and add {new} with an empty data directory"
+            f"at {last_index}: it was truncated, or replaced by an old copy. {advice} "
+            "with an empty data directory"
         )
+
+
+class DirectoryLost(RaftError):
+    """The directory of a running server was deleted, moved or replaced."""
+
+
+class DirectoryOutdated(RaftError):
+    """An earlier run found that the directory lacks acknowledged entries, so it must not vote."""
 
 
 class PeerRejected(RaftError):

@@ -39,6 +39,8 @@ async def open_log(
     Raises BootstrapError, RaftError or OSError.
     """
     if raft.DiskStorage.exists(storage, files):
+        if config.force_new_cluster:
+            raft.DiskStorage.clear_outdated(storage, files)
         disk, recovered = raft.DiskStorage.open(storage, files)
         closing.callback(disk.close)
         way = await plan(config, recovered.metadata, network)

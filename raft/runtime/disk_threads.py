@@ -32,6 +32,11 @@ from raft.types import SnapshotMeta
 ROOM_SECONDS = 1.0
 # How often the log says that a disk is full.
 COMPLAINT_SECONDS = 30.0
+# How often an idle server checks that its files are still in place.
+IDLE_CHECK_SECONDS = 1.0
+# A write includes that check unless the last one is more recent than this. Checking every write
+# would add four system calls to each.
+WRITE_CHECK_SECONDS = 0.05
 
 log = logging.getLogger(__name__)
 
@@ -118,6 +123,9 @@ class ThreadedStorage:
         self._lacks_room = False
         self._next_look = 0.0
         self._room_timer: asyncio.TimerHandle | None = None
+        # Set by the log's thread: from when on a write checks the location of the files again.
+        self._next_check = 0.0
+        self._check_timer: asyncio.TimerHandle | None = None
         self._disk = disk
         self._loop = loop
         # When to say again that a disk is full
@@ -131,7 +139,9 @@ class ThreadedStorage:
         self._stopping = False
 
     def start(self) -> None:
-        """Find out whether the disk is full before the first write."""
+        """Find out whether the disk is full before the first write, and watch its files."""
+        if self._disk.has_location:
+            self._schedule_check()
         if self._disk.wants_room:
             self._wal_thread.submit(self._make_room, self._room_known)
 
@@ -140,6 +150,13 @@ class ThreadedStorage:
         if write.snapshot is not None:
             # The leader's snapshot is durable, so it replaces all earlier files.
             self._release(write.snapshot)
+
+    def record_log_lost(self) -> None:
+        """Keep a restart from using this log. Blocks, because the process may exit next."""
+        try:
+            self._disk.record_log_lost()
+        except OSError as error:
+            log.error("cannot mark %s as outdated; do not reuse it: %s", self._disk.wal_path, error)
 
     def wait_for_log(self, done: Callable[[], None]) -> None:
         """Call `done` when the log's thread has done all that it has to do now."""
@@ -162,8 +179,9 @@ class ThreadedStorage:
     async def stop(self) -> None:
         """Finish the writes in flight, and give up an incomplete snapshot."""
         self._stopping = True
-        if self._room_timer is not None:
-            self._room_timer.cancel()
+        for timer in (self._room_timer, self._check_timer):
+            if timer is not None:
+                timer.cancel()
         if self._saving is not None:
             await self._saving
         await self._loop.run_in_executor(None, self._wal_thread.stop)
@@ -179,10 +197,23 @@ class ThreadedStorage:
             self._make_room()
             return
         ended = time.perf_counter()
+        if ended >= self._next_check:
+            self._next_check = ended + WRITE_CHECK_SECONDS
+            self._disk.check_location()
         self.durations.writes.add(ended - started)
         self.durations.written_bytes += sum([len(entry.data) for entry in write.entries])
         if self._disk.wants_room and (ended >= self._next_look or self._disk.is_short):
             self._wal_thread.submit(self._make_room, self._room_known)
+
+    def _schedule_check(self) -> None:
+        """Check the location of the files soon, and again after each success."""
+        if not self._stopping:
+            self._check_timer = self._loop.call_later(
+                IDLE_CHECK_SECONDS,
+                self._wal_thread.submit,
+                self._disk.check_location,
+                self._schedule_check,
+            )
 
     def _make_room(self) -> None:
         self._lacks_room = not self._disk.make_room()

@@ -35,6 +35,7 @@ def force_new_cluster(directory: str | os.PathLike[str], files: Files | None = N
     config = StorageConfig(Path(directory))
     if not DiskStorage.exists(config, files):
         raise InvalidRequest(f"{directory} has no data of a server")
+    DiskStorage.clear_outdated(config, files)
     disk, recovered = DiskStorage.open(config, files)
     try:
         server_id = int(recovered.metadata.split()[1])

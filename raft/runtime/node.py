@@ -16,7 +16,7 @@ from raft.consensus.config import CoreConfig
 from raft.consensus.core import Core
 from raft.consensus.state import CheckProposal, accept_proposal
 from raft.durations import DiskDurations
-from raft.errors import RaftError, Stopped, show_id
+from raft.errors import LogLost, RaftError, Stopped, show_id
 from raft.interfaces import Recovered, StateMachine, Transport
 from raft.membership import ConfigChange
 from raft.messages import Envelope
@@ -217,6 +217,8 @@ class Node:
         try:
             self._driver.step(envelopes)
         except Exception as error:
+            if isinstance(error, LogLost):
+                self._storage.record_log_lost()
             self._fail(error)
             return
         if not self._armed:

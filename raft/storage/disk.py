@@ -3,9 +3,10 @@
     DIRECTORY/LOCK              locked by the process that uses the directory
     DIRECTORY/member/snap/      snapshots, see `raft.storage.snapshots`
     DIRECTORY/member/wal/       the log, see `raft.storage.wal`; it has a LOCK too
+    DIRECTORY/member/wal/OUTDATED   exists if the log is known to lack acknowledged entries
 
-The log can be in another directory. All methods of `DiskStorage` block. Call `write_blocking` and
-`make_room` in one thread. `release` and the methods for snapshots work in any thread.
+The log can be in another directory. All methods of `DiskStorage` block. Call `write_blocking`,
+`make_room` and `check_location` in one thread. The other methods work in any thread.
 
 When the disk is full, old files that `StorageConfig` would keep are removed at once.
 """
@@ -18,10 +19,11 @@ from threading import Lock
 from typing import Final
 
 from raft.codec import Batch
-from raft.errors import RaftError, UnknownFormat, describe_format
+from raft.errors import DirectoryOutdated, RaftError, UnknownFormat, describe_format
 from raft.interfaces import Recovered, Write
 from raft.membership import ADD_VOTER, Change, ConfigChange, encode_change
 from raft.storage.filesystem import TEMPORARY, DiskFiles, Files, NoRoom
+from raft.storage.location import Location
 from raft.storage.recovery import recover
 from raft.storage.segment import MAGIC
 from raft.storage.snapshots import MAGIC as SNAPSHOT_MAGIC
@@ -30,6 +32,8 @@ from raft.storage.wal import SEGMENT_BYTES, Wal, list_segments
 from raft.types import CONFIG, Entry, HardState, SnapshotMeta
 
 LOCK: Final = "LOCK"
+# An empty file, so that it can be created on a full disk.
+OUTDATED: Final = "OUTDATED"
 # What each log file of etcd has at offset 8: the type and the checksum of its first record.
 _ETCD: Final = b"\x08\x04\x10"
 
@@ -82,8 +86,10 @@ class DiskStorage:
         wal: Wal,
         snapshots: Snapshots,
         newest: SnapshotMeta | None = None,
+        files: Files | None = None,
     ) -> None:
         """For `create` and `open` only."""
+        self._files = files
         self._config = config
         self._locks = locks
         self._snapshots = snapshots
@@ -92,6 +98,10 @@ class DiskStorage:
         self._newest = newest
         self._removing = Lock()
         snapshots.on_full = self._remove_old_files
+        self._location: Location | None = None
+        if isinstance(files, DiskFiles):
+            self._location = Location(config.wal_path, config.snapshot_path)
+            locks.callback(self._location.close)
 
     @staticmethod
     def exists(config: StorageConfig, files: Files | None = None) -> bool:
@@ -116,8 +126,9 @@ class DiskStorage:
             snapshots = Snapshots(files, config.snapshot_path)
             _remove_incomplete(files, config.snapshot_path)
             _remove_incomplete(files, config.wal_path)
+            cls.clear_outdated(config, files)
             wal = Wal.create(files, config.wal_path, metadata, config.segment_bytes)
-            return cls(config, locks.pop_all(), wal, snapshots)
+            return cls(config, locks.pop_all(), wal, snapshots, None, files)
 
     @classmethod
     def open(
@@ -125,10 +136,16 @@ class DiskStorage:
     ) -> "tuple[DiskStorage, Recovered]":
         """Open the storage of an existing server, and return its state.
 
-        Raises UnknownFormat, DirectoryInUse, CorruptRecord, Unrecoverable or OSError.
+        Raises UnknownFormat, DirectoryInUse, DirectoryOutdated, CorruptRecord, Unrecoverable or
+        OSError.
         """
         files = files or DiskFiles()
         with lock_directories(files, config) as locks:
+            if _is_outdated(files, config):
+                raise DirectoryOutdated(
+                    f"{config.directory} is an old copy that lacks acknowledged entries, so it must"
+                    " not vote again; replace it as if its disk were lost"
+                )
             _make_directories(files, config.snapshot_path)
             snapshots = Snapshots(files, config.snapshot_path)
             _remove_incomplete(files, config.snapshot_path)
@@ -149,7 +166,23 @@ class DiskStorage:
             except BaseException:
                 wal.close()
                 raise
-            return cls(config, locks.pop_all(), wal, snapshots, snapshot), recovered
+            return cls(config, locks.pop_all(), wal, snapshots, snapshot, files), recovered
+
+    @staticmethod
+    def mark_outdated(config: StorageConfig, files: Files | None = None) -> None:
+        """Make `open` refuse this log from now on. Raises OSError."""
+        files = files or DiskFiles()
+        if not _is_outdated(files, config):
+            files.close(files.create(config.wal_path / OUTDATED))
+        files.flush_directory(config.wal_path)
+
+    @staticmethod
+    def clear_outdated(config: StorageConfig, files: Files | None = None) -> None:
+        """Undo `mark_outdated`, in order to force a new cluster from this log. Raises OSError."""
+        files = files or DiskFiles()
+        if _is_outdated(files, config):
+            files.remove(config.wal_path / OUTDATED)
+            files.flush_directory(config.wal_path)
 
     @property
     def wal_path(self) -> Path:
@@ -173,6 +206,20 @@ class DiskStorage:
         except NoRoom:
             self._remove_old_files()
             self._wal.write(batch)
+
+    @property
+    def has_location(self) -> bool:
+        """Whether the files are on a real disk, where other programs can delete or move them."""
+        return self._location is not None
+
+    def check_location(self) -> None:
+        """Raise DirectoryLost if the files were deleted, moved or replaced. Raises OSError."""
+        if self._location is not None:
+            self._location.check(*self._wal.open_segment)
+
+    def record_log_lost(self) -> None:
+        """Call `mark_outdated` for this storage. Raises OSError."""
+        self.mark_outdated(self._config, self._files)
 
     @property
     def wants_room(self) -> bool:
@@ -316,6 +363,10 @@ def _check_snapshots(files: Files, config: StorageConfig) -> None:
                 magic = file.read(len(SNAPSHOT_MAGIC))
             if magic != SNAPSHOT_MAGIC and magic[:-1] == SNAPSHOT_MAGIC[:-1]:
                 raise UnknownFormat(f"{path} {describe_format(magic, SNAPSHOT_MAGIC)}")
+
+
+def _is_outdated(files: Files, config: StorageConfig) -> bool:
+    return config.wal_path / OUTDATED in files.list_directory(config.wal_path)
 
 
 def _check_new(files: Files, config: StorageConfig) -> None:

@@ -182,6 +182,11 @@ class Wal:
         self._is_unsure = False
 
     @property
+    def open_segment(self) -> tuple[str, int]:
+        """The name and the descriptor of the file that receives the writes."""
+        return self._segments[-1].path.name, self._descriptor
+
+    @property
     def wants_room(self) -> bool:
         """Whether `make_room` should be called now."""
         is_half_full = 2 * self._offset >= self._file_bytes

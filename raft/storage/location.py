@@ -1,0 +1,45 @@
+"""Detects that the files of a running server were deleted, moved or replaced.
+
+Writes to an open file keep succeeding after that, although a restart would not find them.
+"""
+
+import os
+from pathlib import Path
+
+from raft.errors import DirectoryLost
+
+
+class Location:
+    """The directories in which a server found its files when it started."""
+
+    def __init__(self, wal_directory: Path, snapshot_directory: Path) -> None:
+        """Raises OSError."""
+        # Absolute, because the program may change its working directory.
+        self._wal_directory = wal_directory.absolute()
+        self._snapshot_directory = snapshot_directory.absolute()
+        # While it is open, a new directory at the same path cannot reuse its inode number.
+        self._snapshots = os.open(snapshot_directory, os.O_RDONLY | os.O_CLOEXEC)
+
+    def check(self, segment_name: str, segment_descriptor: int) -> None:
+        """Raise DirectoryLost unless a restart would find the open log file and the snapshots.
+
+        Raises OSError if the disk fails.
+        """
+        _check(self._wal_directory / segment_name, segment_descriptor)
+        _check(self._snapshot_directory, self._snapshots)
+
+    def close(self) -> None:
+        """Release the directories."""
+        os.close(self._snapshots)
+
+
+def _check(path: Path, descriptor: int) -> None:
+    try:
+        is_in_place = os.path.samestat(path.stat(), os.fstat(descriptor))
+    except (FileNotFoundError, NotADirectoryError):
+        is_in_place = False
+    if not is_in_place:
+        raise DirectoryLost(
+            f"{path} was deleted, moved or replaced while in use, so a restart would not find new"
+            " writes; move the original directory back, or treat its disk as lost"
+        )

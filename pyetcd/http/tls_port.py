@@ -1,7 +1,8 @@
-"""Accepts TLS connections, a few in each turn of the event loop.
+"""Accepts TLS connections, and starts only a few handshakes in each event-loop iteration.
 
-A handshake is a millisecond of computation. After a network was restarted, a thousand clients can
-connect at once. asyncio would begin all handshakes together, and serve nobody else meanwhile.
+A handshake costs about a millisecond of CPU time, and after a network outage a thousand clients may
+reconnect at once. asyncio would compute all their handshakes together and serve nobody else
+meanwhile. So a connection waits in a queue once its first bytes have arrived.
 
 A port can also accept connections without TLS, so that old clients can use `http` while a cluster
 changes to `https`.
@@ -12,6 +13,7 @@ import logging
 import socket
 import ssl as tls
 from collections.abc import Callable
+from functools import partial
 from typing import Final, cast
 
 from pyetcd.certificates.checks import remote_address
@@ -22,8 +24,9 @@ log = logging.getLogger(__name__)
 
 # All members dial at once when a large cluster starts.
 _PEER_BACKLOG: Final = 1024
-# New connections in one turn
-_PER_TURN: Final = 2
+# The most connections that one event-loop iteration accepts, and the most handshakes it starts.
+_ACCEPTS_PER_ITERATION: Final = 16
+_HANDSHAKES_PER_ITERATION: Final = 4
 # The pause after an error, such as too many open files
 _RETRY_SECONDS: Final = 0.1
 # The type of the first record of a TLS connection. No HTTP request begins with it.
@@ -51,43 +54,65 @@ class TlsPort:
         self._requires_tls = requires_tls
         self._seconds = handshake_seconds, shutdown_seconds
         self._handshakes: set[asyncio.Task[None]] = set()
+        self._slots = asyncio.Semaphore(_HANDSHAKES_PER_ITERATION)
+        self._loop = asyncio.get_running_loop()
+        self._retry: asyncio.TimerHandle | None = None
         bound.setblocking(False)
         bound.listen(backlog)
-        self._accepting = asyncio.create_task(self._accept())
+        self._listen()
+
+    def stop(self) -> None:
+        """Release the address immediately, and cancel the incomplete handshakes."""
+        if self._retry is not None:
+            self._retry.cancel()
+        if self._bound.fileno() >= 0:
+            self._loop.remove_reader(self._bound)
+            self._bound.close()
+        for task in self._handshakes:
+            task.cancel()
 
     async def close(self) -> None:
-        """Accept no more connections, and drop those without a complete handshake."""
-        tasks = [self._accepting, *self._handshakes]
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
-        self._bound.close()
+        """Stop, and wait until the connections without a complete handshake are closed."""
+        self.stop()
+        await asyncio.gather(*self._handshakes, return_exceptions=True)
 
-    async def _accept(self) -> None:
-        loop = asyncio.get_running_loop()
-        while True:
-            for _ in range(_PER_TURN):
-                try:
-                    accepted, address = await loop.sock_accept(self._bound)
-                except OSError as error:
-                    log.warning("cannot accept a connection: %s", error)
-                    await asyncio.sleep(_RETRY_SECONDS)
-                    continue
-                task = asyncio.create_task(self._shake_hands(accepted, address))
-                self._handshakes.add(task)
-                task.add_done_callback(self._handshakes.discard)
-            await asyncio.sleep(0)
+    def _listen(self) -> None:
+        self._loop.add_reader(self._bound, self._accept)
+
+    def _accept(self) -> None:
+        for _ in range(_ACCEPTS_PER_ITERATION):
+            try:
+                accepted, address = self._bound.accept()
+            except (BlockingIOError, ConnectionAbortedError):
+                return
+            except OSError as error:
+                log.warning("cannot accept a connection: %s", error)
+                self._loop.remove_reader(self._bound)
+                self._retry = self._loop.call_later(_RETRY_SECONDS, self._listen)
+                return
+            accepted.setblocking(False)
+            task = self._loop.create_task(self._shake_hands(accepted, address))
+            self._handshakes.add(task)
+            task.add_done_callback(partial(self._finish, accepted))
+
+    def _finish(self, accepted: socket.socket, task: asyncio.Task[None]) -> None:
+        self._handshakes.discard(task)
+        # Not in the task, because it may be cancelled before its first step.
+        if task.cancelled():
+            accepted.close()
 
     async def _shake_hands(self, accepted: socket.socket, address: object) -> None:
         if isinstance(address, tuple):
             remote_address.set(address_text(*address[:2]))
         handshake_seconds, shutdown_seconds = self._seconds
         try:
-            has_tls = self._requires_tls
-            if not has_tls:
-                async with asyncio.timeout(handshake_seconds):
-                    has_tls = await _first_byte(accepted) == _HANDSHAKE
-            await asyncio.get_running_loop().connect_accepted_socket(
+            async with asyncio.timeout(handshake_seconds):
+                has_tls = await _first_byte(accepted) == _HANDSHAKE or self._requires_tls
+            if has_tls:
+                # The slot is held for one iteration only, so a slow client delays nobody.
+                async with self._slots:
+                    await asyncio.sleep(0)
+            await self._loop.connect_accepted_socket(
                 self._connect,
                 accepted,
                 ssl=self._ssl if has_tls else None,
@@ -98,9 +123,6 @@ class TlsPort:
             # Also for a wrong certificate, and after the timeout
             log.debug("a TLS handshake failed: %s", error)
             accepted.close()
-        except asyncio.CancelledError:
-            accepted.close()
-            raise
 
 
 class PeerNetwork(Tcp):
@@ -139,7 +161,7 @@ class _PeerPort:
         self._port = port
 
     def close(self) -> None:
-        self._closing = asyncio.ensure_future(self._port.close())
+        self._port.stop()
 
 
 async def _first_byte(accepted: socket.socket) -> bytes:

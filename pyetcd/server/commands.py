@@ -55,7 +55,7 @@ Command: TypeAlias = tuple[Any, ...] | Binary
 # The latest version of commands that this release understands. Raise it if you add a command, or
 # change the fields or the effect of one. A changed command is another command with a number of its
 # own, because members of two releases must come to the same state.
-COMMAND_VERSION: Final = 2
+COMMAND_VERSION: Final = 3
 
 # The command version that knows the users of commands
 USERS_VERSION: Final = 2

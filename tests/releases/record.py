@@ -147,6 +147,7 @@ def _v3_commands(half: int) -> Iterator[Command]:
     put = RequestOp(request_put=PutRequest(key + b"c", b"1"))
     yield TxnRequest([is_new], [put])
     yield v3.Revert(key, key + b"\xff", 2 + half, True)
+    yield v3.Undo(key, key + b"\xff", (3 + half,), False)
     yield v3.Compact(3 + half)
     yield v3.GrantLease(1, 1)
     yield PutRequest(key + b"d", b"expires", lease=1)

@@ -44,11 +44,11 @@ def test_folder_goes_back_to_a_moment_and_forth(etcd, page):
         "the keys as they were before",
     )
     page.wait_for_function("!document.querySelector('.versions summary')")
-    # A change by somebody else is not undone unseen.
+    # Undo keeps a later change by somebody else.
     put(etcd, "/shop/price", "5")
     page.get_by_role("button", name="Undo").click()
-    page.get_by_text("3 keys changed since revision").wait_for()
-    assert get(etcd, "/shop/price") == "5"
+    page.get_by_text("/shop/price was left out: it has been changed since.").wait_for()
+    assert [get(etcd, f"/shop/{key}") for key in ("price", "old", "new")] == ["5", "x", None]
 
 
 def test_moment_before_the_history_is_explained(etcd, page):

@@ -37,7 +37,7 @@ class Change:
 class Reverted:
     """What a revert has changed."""
 
-    # That of the change. The one before it undoes the revert.
+    # The revision of the revert. Reverting to the one before also reverts all later changes.
     revision: int
     # The numbers of keys
     put: int

@@ -4,13 +4,16 @@ import re
 import time
 from typing import Final, NamedTuple
 
+import click
+
 from pyetcd.client.errors import NotEtcd, Refused
 from pyetcd.ctl.settings import Failed
 from pyetcd.ctl.v3.connection import ClusterClient, bad_arguments, failure
-from pyetcd.parsers.moment import parse_moment, seconds_ago, show_moment
+from pyetcd.parsers.moment import parse_moment, seconds_ago, show_moment, show_with_offset
 from pyetcd.v3.messages.history import Change, MomentRequest, MomentResponse
 
 EXAMPLES: Final = '14:30, "yesterday 14:30", 2026-05-01T12:00, "10 minutes ago" or a revision'
+_TOLERATED_SKEW_SECONDS: Final = 5
 _REVISION: Final = re.compile(r"(?:rev(?:ision)?\s+)?([1-9]\d{,17})")
 
 
@@ -38,15 +41,24 @@ def parse(typed: str, now: float) -> Moment:
     return Moment(time=int(moment)) if ago is None else Moment(seconds_ago=round(ago))
 
 
-async def find_revision(cluster: ClusterClient, typed: str) -> int:
-    """Return the newest revision at a moment that the user has typed; 0 for now. Raises Failed."""
+async def find_revision(cluster: ClusterClient, typed: str, *, is_reported: bool = False) -> int:
+    """Return the newest revision at a time that the user has typed; 0 for now. Raises Failed.
+
+    With `is_reported`, the resolved time and revision are printed on stderr.
+    """
     moment = parse(typed, time.time())
     if moment.revision or moment == Moment():
         return moment.revision
+    sent_at = time.time()
     try:
         found = await cluster.call(MomentRequest(moment.time, moment.seconds_ago), MomentResponse)
     except (Refused, NotEtcd) as error:
-        raise not_offered(error, "knows no times", "write a revision instead") from error
+        raise not_offered(error, "knows no times", "pass a revision instead") from error
+    skew = found.now - min(max(found.now, sent_at), time.time())
+    if moment.time and abs(skew) > _TOLERATED_SKEW_SECONDS:
+        direction = "ahead of" if skew > 0 else "behind"
+        warning = f"the cluster's clock is {abs(skew):.0f} seconds {direction} this machine's"
+        click.echo(f"Warning: {warning}; times refer to the cluster's clock", err=True)
     if not found.first_time:
         hint = "they are known for changes since all members run this version"
         raise failure("the cluster knows no times yet", hint=hint)
@@ -54,6 +66,9 @@ async def find_revision(cluster: ClusterClient, typed: str) -> int:
         since = f"{show_time(found.first_time)}, revision {found.first_revision}"
         hint = "to keep more, start all members with a higher -auto-compaction-retention"
         raise failure(f"the cluster knows its history since {since}", hint=hint)
+    if is_reported:
+        resolved = show_with_offset(moment.time or found.now - moment.seconds_ago)
+        click.echo(f'"{typed}" is {resolved}, revision {found.revision}', err=True)
     return found.revision
 
 

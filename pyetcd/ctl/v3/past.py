@@ -10,10 +10,11 @@ from pyetcd.client.errors import NotEtcd, Refused
 from pyetcd.ctl.grammar import GoCommand, past_time, switch
 from pyetcd.ctl.v3.arguments import encoded, selected
 from pyetcd.ctl.v3.command import cluster_command
-from pyetcd.ctl.v3.connection import ClusterClient, bad_arguments
+from pyetcd.ctl.v3.connection import ClusterClient, bad_arguments, failure
 from pyetcd.ctl.v3.keys import PREFIX
 from pyetcd.ctl.v3.moment import EXAMPLES, find_revision, not_offered, origin_text
 from pyetcd.ctl.v3.output import show, text
+from pyetcd.ctl.v3.undo import parse_revisions, undo_command
 from pyetcd.v3.messages.history import (
     Change,
     CompareRequest,
@@ -32,6 +33,7 @@ _REASONS: Final = {
     Outcome.IN_USE: "a program has put it with a lease since then",
     Outcome.LOCK: "it would block a lock or an election",
     Outcome.NOT_PERMITTED: "you may not write all keys of its lease",
+    Outcome.CHANGED_SINCE: "it has been changed since",
 }
 
 
@@ -83,7 +85,12 @@ def _compared(difference: Difference, as_hex: bool) -> Iterator[str]:
 
 @click.command("revert", cls=GoCommand)
 @PREFIX
-@past_time("--to", "moment", text=f"when the keys were right: {EXAMPLES}")
+@past_time("--to", "moment", text=f"time or revision to revert to: {EXAMPLES}")
+@click.option(
+    "--only",
+    metavar="REVISIONS",
+    help="reverse only the changes of these revisions, such as 7,9-12",
+)
 @switch("--dry-run", text="only show what would change")
 @switch("--without-lease", text="also restore keys whose lease has ended")
 @cluster_command("<key>", "revert command needs one key, or --prefix and the beginning of some")
@@ -92,24 +99,35 @@ async def revert(
     name: str,
     prefix: bool,
     moment: str,
+    only: str | None,
     dry_run: bool,
     without_lease: bool,
 ) -> None:
-    """Give keys the values that they had at a moment, in one change.
+    """Restore keys to their values at an earlier time, in one atomic change.
 
-    Keys that did not exist then are deleted. Keys that running programs have put with a lease stay
-    as they are. The last line says how to undo the change.
+    Keys that did not exist then are deleted. Keys that running programs have put with a lease are
+    left alone. The last line of the output is a command that undoes the revert.
     """
-    if not moment:
-        raise bad_arguments("--to is missing", f"write {EXAMPLES}")
+    if not moment and only is None:
+        raise bad_arguments("--to is missing", f"pass {EXAMPLES}")
     key, range_end = selected(encoded(name), b"", prefix, False)
-    revision = await find_revision(cluster, moment)
-    if not revision:
+    request = RevertRequest(key, range_end, dry_run=dry_run, without_lease=without_lease)
+    revision = await find_revision(cluster, moment, is_reported=True) if moment else 0
+    if only is not None:
+        request.only = parse_revisions(only)
+        if request.only[0] <= revision:
+            raise bad_arguments(
+                f"--only {only} includes revisions that are not after --to {moment}"
+            )
+    elif revision:
+        request.revision = revision
+    else:
         raise bad_arguments("the keys are as they are now")
-    request = RevertRequest(key, range_end, revision, dry_run, without_lease)
     try:
         answer = await cluster.call(request, RevertResponse)
     except (Refused, NotEtcd) as error:
+        if request.only and "a revision is missing" in str(error):
+            raise failure("--only requires pyetcd 1.2 or later on all members") from error
         raise not_offered(error, *_NO_PAST) from error
     show(cluster.settings, answer, _reverted(answer, request, name, cluster.settings.hex))
 
@@ -129,14 +147,8 @@ def _reverted(
         return
     yield f"changed: {changes}"
     if answer.put or answer.deleted:
-        from shlex import quote
-
-        before = (answer.header or ResponseHeader()).revision - 1
-        flag = "--prefix " if request.range_end else ""
-        key = f"{quote(name)} --to {before}"
-        if name.startswith("-"):
-            key = f"--to {before} -- {quote(name)}"
-        yield f"to undo this: pyetcdctl revert {flag}{key}"
+        revision = (answer.header or ResponseHeader()).revision
+        yield f"to undo this: {undo_command(name, [revision], is_prefix=bool(request.range_end))}"
 
 
 COMMANDS: Final = (diff, revert)

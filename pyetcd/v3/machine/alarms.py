@@ -10,13 +10,20 @@ from typing import Any, Final, NamedTuple
 import msgpack
 
 from pyetcd.v3.errors import CORRUPT, NO_SPACE, V3Error
-from pyetcd.v3.machine.commands import Compact, GrantLease, Revert, RevokeLease
+from pyetcd.v3.machine.commands import Compact, GrantLease, Revert, RevokeLease, Undo
 from pyetcd.v3.machine.requests import check_txn
 from pyetcd.v3.messages.maintenance import AlarmType
 from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest, TxnRequest
 
 _CHANGES: Final = (
-    PutRequest | DeleteRangeRequest | TxnRequest | Compact | GrantLease | RevokeLease | Revert
+    PutRequest
+    | DeleteRangeRequest
+    | TxnRequest
+    | Compact
+    | GrantLease
+    | RevokeLease
+    | Revert
+    | Undo
 )
 
 
@@ -44,7 +51,7 @@ def check_alarms(alarms: Iterable[Alarm], command: Any) -> None:
 def _needs_space(command: Any) -> bool:
     if isinstance(command, TxnRequest):
         return check_txn(command, max_operations=sys.maxsize).put_bytes > 0
-    return isinstance(command, PutRequest | GrantLease | Revert)
+    return isinstance(command, PutRequest | GrantLease | Revert | Undo)
 
 
 def encode_alarms(alarms: Iterable[Alarm]) -> bytes:

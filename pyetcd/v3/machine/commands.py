@@ -77,6 +77,21 @@ class Revert(NamedTuple):
     without_lease: bool
 
 
+@command(63, version=3)
+class Undo(NamedTuple):
+    """Reverse what certain revisions did to a range, except for keys that have changed since."""
+
+    key: bytes
+    range_end: bytes
+    revisions: tuple[int, ...]
+    without_lease: bool
+
+    @property
+    def revision(self) -> int:
+        """The oldest revision whose content is restored."""
+        return min(self.revisions) - 1
+
+
 @command(50)
 class AddUser(NamedTuple):
     """Create a user."""

@@ -9,7 +9,7 @@ from typing import Final
 
 from pyetcd.step_size import StepSize
 from pyetcd.v3.machine.browse import without_value
-from pyetcd.v3.machine.commands import Revert
+from pyetcd.v3.machine.commands import Revert, Undo
 from pyetcd.v3.machine.permissions import KeyRanges
 from pyetcd.v3.machine.revision_times import RevisionTimes
 from pyetcd.v3.messages.history import (
@@ -192,9 +192,9 @@ def are_equal(one: Version | None, other: Version | None) -> bool:
 
 
 class Reversion:
-    """What gives the keys of a range the content that they had at a revision."""
+    """The changes that a `Revert` or an `Undo` makes."""
 
-    def __init__(self, store: Store, command: Revert, writable: KeyRanges) -> None:
+    def __init__(self, store: Store, command: Revert | Undo, writable: KeyRanges) -> None:
         """Keys get a lease back only if its other keys are `writable`, too.
 
         Raises V3Error if the store does not have the revision.
@@ -202,7 +202,10 @@ class Reversion:
         self._store = store
         self._command = command
         self._writable = writable
-        store.check_revision(command.revision)
+        self._undone = frozenset(command.revisions if isinstance(command, Undo) else ())
+        self._revision = command.revision
+        store.check_revision(self._revision)
+        store.check_revision(max(self._undone, default=self._revision))
         # Past versions, and the leases that they get
         self._puts: list[tuple[Version, int]] = []
         self._deleted: list[bytes] = []
@@ -217,19 +220,25 @@ class Reversion:
 
     def steps(self) -> Iterator[None]:
         """Find out what changes."""
-        return examine_changed(self._store, *self._command[:3], self._examine)
+        key, range_end = self._command[:2]
+        return examine_changed(self._store, key, range_end, self._revision, self._examine)
 
     def _examine(self, key: bytes) -> None:
         newest = self._store.keys.newest(key)
         if newest is None:
             return
         now = None if newest.is_deletion else newest
-        old = newest.at(self._command.revision)
+        old = self._before_undone(newest) if self._undone else newest.at(self._revision)
         if are_equal(now, old):
             return
-        if now is not None and now.lease and (old is None or now.lease != old.lease):
-            self._left_out.append(Reverted(key, Outcome.IN_USE))
+        if self._undone and newest.mod_revision not in self._undone:
+            self._left_out.append(Reverted(key, Outcome.CHANGED_SINCE))
             return
+        if now is not None and now.lease and (old is None or now.lease != old.lease):
+            # An undo may detach a lease, because no program has written the key since.
+            if not self._undone or key.endswith(b"/%x" % now.lease):
+                self._left_out.append(Reverted(key, Outcome.IN_USE))
+                return
         self.growth += (old.size if old else 0) - (now.size if now else 0)
         if old is None:
             self._deleted.append(key)
@@ -244,6 +253,18 @@ class Reversion:
             self._left_out.append(Reverted(key, Outcome.NOT_PERMITTED))
         else:
             self._puts.append((old, lease_id if lease else 0))
+
+    def _before_undone(self, newest: Version) -> Version | None:
+        """Return the content of a key before its latest uninterrupted series of undone changes."""
+        first = 0
+        version: Version | None = newest
+        while version is not None and version.mod_revision > self._revision:
+            if version.mod_revision in self._undone:
+                first = version.mod_revision
+            elif first:
+                break
+            version = version.previous
+        return newest.at(first - 1 if first else newest.mod_revision)
 
     def apply(self) -> None:
         """Change the keys in one revision."""

@@ -24,6 +24,7 @@ from pyetcd.v3.machine.commands import (
     RevokeLease,
     SetAlarm,
     SetClock,
+    Undo,
 )
 from pyetcd.v3.machine.compaction_times import CompactionTimes
 from pyetcd.v3.machine.past import Reversion
@@ -89,6 +90,7 @@ class V3State:
                 SetAlarm,
                 SetClock,
                 Revert,
+                Undo,
                 *get_args(AuthCommand),
             )
         )
@@ -111,6 +113,8 @@ class V3State:
                     check_txn(command, max_operations=sys.maxsize)
                 case GrantLease(lease_id, ttl) if lease_id == 0 or not 1 <= ttl <= MAX_TTL:
                     raise BadCommand(f"lease {lease_id} with a TTL of {ttl}")
+                case Undo(revisions=revisions) if min(revisions, default=0) < 2:
+                    raise BadCommand("an undo without valid revisions")
                 case AddToken(ttl=ttl) if not 1 <= ttl <= MAX_TTL:
                     raise BadCommand(f"a token with a TTL of {ttl}")
                 case SetAlarm(kind=kind) if kind not in (AlarmType.NOSPACE, AlarmType.CORRUPT):
@@ -148,7 +152,7 @@ class V3State:
                 return store.renew_leases(lease_ids, now)
             case GrantLease(lease_id, ttl):
                 store.grant_lease(lease_id, ttl, now)
-            case Revert():
+            case Revert() | Undo():
                 reversion = Reversion(store, command, self.auth.writable(user))
                 for _ in reversion.steps():
                     pass

@@ -5,11 +5,15 @@ seconds since 1970.
 """
 
 from enum import IntEnum
+from typing import Final
 
 from pyetcd.v3.messages.kv import EventType, KeyValue
 from pyetcd.v3.messages.message import INT64
 from pyetcd.v3.messages.rare import RareMessage, field
 from pyetcd.v3.messages.rpc import ResponseHeader
+
+# The limit on `RevertRequest.only`
+MAX_UNDONE_REVISIONS: Final = 50_000
 
 
 class MomentRequest(RareMessage):
@@ -99,6 +103,9 @@ class Outcome(IntEnum):
     IN_USE = 3  # The key stays, because a running program has put it with a lease.
     LOCK = 4  # The key stays deleted, because it would block a lock or an election.
     NOT_PERMITTED = 5  # The key stays as it is, because the user may not change its lease.
+    CHANGED_SINCE = (
+        6  # The key stays as it is, because a revision that is not in `only` changed it.
+    )
 
 
 class Reverted(RareMessage):
@@ -117,6 +124,8 @@ class RevertRequest(RareMessage):
     dry_run: bool = field(4, bool)  # Only tell what would change.
     # Also restore keys whose lease has ended; they stay for good.
     without_lease: bool = field(5, bool)
+    # Instead of `revision`: reverse only what these revisions changed
+    only: list[int] = field(6, [INT64])
 
 
 class RevertResponse(RareMessage):

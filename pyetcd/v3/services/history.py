@@ -19,11 +19,12 @@ from pyetcd.v3.errors import (
     unavailable,
 )
 from pyetcd.v3.machine.clocks import SECOND
-from pyetcd.v3.machine.commands import Revert
+from pyetcd.v3.machine.commands import Revert, Undo
 from pyetcd.v3.machine.past import Changes, Comparison, Reversion, count_examined
 from pyetcd.v3.machine.revision_times import RevisionTimes, UncertainTime
 from pyetcd.v3.messages import Message, Method
 from pyetcd.v3.messages.history import (
+    MAX_UNDONE_REVISIONS,
     ChangesRequest,
     ChangesResponse,
     CompareRequest,
@@ -138,13 +139,14 @@ class HistoryService(Service):
     def revert(self, request: RevertRequest, call: Call) -> None:
         """Give the keys of a range the content of a revision, or tell what that would change."""
         _check_key(request.key)
-        if request.revision < 1:
-            raise V3Error(INVALID_ARGUMENT, "etcdserver: a revision is missing")
-        command = Revert(request.key, request.range_end, request.revision, request.without_lease)
+        command = _command_for(request)
 
         def begin() -> None:
             reversion = Reversion(self.store, command, self.guard.writable(call))
-            if count_examined(self.store, *command[:3]) > MAX_EXAMINED:
+            if (
+                count_examined(self.store, command.key, command.range_end, command.revision)
+                > MAX_EXAMINED
+            ):
                 raise _too_many("too much has changed since")
             propose = partial(self._propose, request, command, reversion, call)
             self._end_after(reversion.steps(), call, propose)
@@ -152,7 +154,7 @@ class HistoryService(Service):
         self._begin_after_read(request, call, begin)
 
     def _propose(
-        self, request: RevertRequest, command: Revert, reversion: Reversion, call: Call
+        self, request: RevertRequest, command: Revert | Undo, reversion: Reversion, call: Call
     ) -> None:
         if request.dry_run or reversion.size == 0:
             call.answer(self._reverted(reversion.response()))
@@ -204,6 +206,17 @@ class HistoryService(Service):
                 end()
 
         self.scheduler.add(work(), call)
+
+
+def _command_for(request: RevertRequest) -> Revert | Undo:
+    if not request.only:
+        if request.revision < 1:
+            raise V3Error(INVALID_ARGUMENT, "etcdserver: a revision is missing")
+        return Revert(request.key, request.range_end, request.revision, request.without_lease)
+    if request.revision or min(request.only) < 2 or len(request.only) > MAX_UNDONE_REVISIONS:
+        expected = f"up to {MAX_UNDONE_REVISIONS} revisions above 1"
+        raise V3Error(INVALID_ARGUMENT, f'etcdserver: "only" takes {expected}, and no "revision"')
+    return Undo(request.key, request.range_end, tuple(request.only), request.without_lease)
 
 
 def _check_key(key: bytes) -> None:

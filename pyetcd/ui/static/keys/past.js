@@ -16,6 +16,7 @@ const LEFT_OUT = {
   IN_USE: "a running program uses it",
   LOCK: "it would block a lock or an election",
   NOT_PERMITTED: "you may not write all keys of its lease",
+  CHANGED_SINCE: "it has been changed since",
 };
 
 // Returns an element that lets the user choose a moment. `onChange` is called after each change by the user.
@@ -67,26 +68,20 @@ export function drawPast({ folder, signal, onChange }) {
       ? `${keys(Number(count))} changed since revision ${revision}.${more}`
       : `Nothing has changed since revision ${revision}.`;
     list.replaceChildren(...differences.map(drawDifference));
-    const back = changeButton("Go back", () => run(() => revert(revision)), { className: "change primary" });
+    const back = changeButton("Go back", () => run(() => revert({ revision })), { className: "change primary" });
     buttons.replaceChildren(...(count ? [back] : []));
   }
 
-  // Gives the folder the content of a revision, and offers the way back.
-  async function revert(revision) {
-    const answer = await call("/v3/history/revert", { ...range, revision });
+  // Reverts the folder to a `revision`, or reverses `only` some revisions, and offers an undo.
+  async function revert(target) {
+    const answer = await call("/v3/history/revert", { ...range, ...target });
     const { put = 0, deleted = 0, header, keys: changed = [] } = answer;
     const left = changed.filter((it) => it.outcome in LEFT_OUT);
     status.textContent = `${keys(Number(put))} restored, ${keys(Number(deleted))} deleted.`;
     list.replaceChildren(
       ...left.map(({ key, outcome }) => h("p", {}, `${toText(atob(key))} was left out: ${LEFT_OUT[outcome]}.`)),
     );
-    const before = String(BigInt(header.revision) - 1n);
-    const undoAll = async () => {
-      // If keys have changed since then, the user first sees what would be lost.
-      const { count } = await readDifferences(header.revision);
-      await (count ? compare(before) : revert(before));
-    };
-    const undo = changeButton("Undo", () => run(undoAll));
+    const undo = changeButton("Undo", () => run(() => revert({ only: [header.revision] })));
     buttons.replaceChildren(...(put || deleted ? [undo] : []));
     onChange();
   }

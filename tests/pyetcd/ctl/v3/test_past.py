@@ -2,7 +2,9 @@
 
 import re
 import shlex
+import time
 from collections.abc import Callable
+from types import SimpleNamespace
 from typing import TypeAlias
 
 import pytest
@@ -10,6 +12,7 @@ import pytest
 from pyetcd.ctl.main import run
 from pyetcd.ctl.settings import Failed
 from pyetcd.ctl.v3.moment import Moment, parse
+from pyetcd.ctl.v3.undo import parse_revisions, undo_command
 from pyetcd.testing import Server
 
 # Runs a command line -> exit code, output with "TIME" for each time
@@ -91,7 +94,7 @@ def test_folder_is_compared_and_goes_back(etcd: Server, ctl: Ctl) -> None:
         0,
         [
             "changed: 2 put, 1 deleted, 0 left out",
-            f"to undo this: pyetcdctl revert --prefix f/ --to {last + 3}",
+            f"to undo this: pyetcdctl revert --prefix f/ --to {last + 3} --only {last + 4}",
         ],
     )
     assert etcd.client.get_value("f/a") == b"1\n2\n3"
@@ -101,6 +104,53 @@ def test_folder_is_compared_and_goes_back(etcd: Server, ctl: Ctl) -> None:
     )
     ctl("revert", "f/it's new", "--to", str(last + 3))
     assert etcd.client.get("f/it's new") is not None
+
+
+def test_undo_of_a_revert_keeps_later_writes(etcd: Server, ctl: Ctl) -> None:
+    etcd.client.put("shop/a", "right")
+    right = etcd.client.put("shop/b", "right")
+    for key in ("shop/a", "shop/b"):
+        etcd.client.put(key, "wrong")
+    undo = ctl("revert", "--prefix", "shop/", "--to", str(right))[1][-1]
+    for key in ("shop/b", "shop/order"):
+        etcd.client.put(key, "later")
+    _, lines = ctl(*shlex.split(undo.removeprefix("to undo this: pyetcdctl ")))
+    assert lines[0] == "left out shop/b: it has been changed since"
+    values = [it.value for it in etcd.client.get_prefix("shop/").kvs]
+    assert values == [b"wrong", b"later", b"later"]
+
+
+def test_lists_of_revisions_use_ranges() -> None:
+    revisions = [7, 9, 10, 11, 12, 20]
+    command = undo_command("a b", revisions, is_prefix=False)
+    assert command == "pyetcdctl revert 'a b' --to 6 --only 7,9-12,20"
+    assert parse_revisions(command.split()[-1]) == revisions
+
+
+@pytest.mark.parametrize("only", ["", "x", "9-7", "7,", "0", "2-999999999999", "3"])
+def test_invalid_list_of_revisions_is_refused(ctl: Ctl, only: str) -> None:
+    assert ctl("revert", "a", "--to", "3", "--only", only)[0] == 128
+
+
+@pytest.mark.slow
+def test_revert_reports_what_it_resolved_on_stderr(etcd: Server, capfd) -> None:
+    revision = etcd.client.put("a", "right")
+    time.sleep(1.1)
+    moment = f"@{int(time.time())}"
+    time.sleep(1.1)
+    etcd.client.put("a", "wrong")
+    capfd.readouterr()
+    assert run(["--endpoints", etcd.url, "revert", "a", "--to", moment]) == 0
+    out, err = capfd.readouterr()
+    assert out.startswith("changed: 1 put")
+    assert re.fullmatch(rf'"{moment}" is \S+ \S+[-+]\d\d:\d\d, revision {revision}\n', err)
+
+
+def test_time_warns_if_the_clocks_of_cluster_and_client_differ(ctl: Ctl, monkeypatch) -> None:
+    ahead = SimpleNamespace(time=lambda: time.time() + 3600)
+    monkeypatch.setattr("pyetcd.ctl.v3.moment.time", ahead)
+    _, lines = ctl("get", "a", "--at", f"@{time.time() + 60}")
+    assert re.match(r"Warning: the cluster's clock is 360\d seconds behind", lines[0])
 
 
 def test_line_that_undoes_a_revert_works_for_a_key_with_a_dash(etcd: Server, ctl: Ctl) -> None:

@@ -6,7 +6,13 @@ from typing import Any
 import pytest
 
 from pyetcd.config import JwtConfig
-from pyetcd.v3.errors import CLOCKS_DISAGREE, COMPACTED, OLD_AUTH_REVISION, PERMISSION_REFUSED
+from pyetcd.v3.errors import (
+    CLOCKS_DISAGREE,
+    COMPACTED,
+    OLD_AUTH_REVISION,
+    PERMISSION_REFUSED,
+    V3Error,
+)
 from pyetcd.v3.messages import Message
 from pyetcd.v3.messages.auth_service import AuthUserChangePasswordRequest
 from pyetcd.v3.messages.history import (
@@ -39,7 +45,10 @@ def ask(client: Client, request: Message, token: str = "") -> Any:
     method = METHODS[type(request)]
     call = JsonCall(method.response, {"token": token})
     function: Any = client.methods[method.name]
-    function(request, call)
+    try:
+        function(request, call)
+    except V3Error as error:
+        return error.code, error.message
     for _ in range(1000):
         if call.ended is not None:
             return call.messages[0] if call.ended == "OK" else call.ended
@@ -245,6 +254,54 @@ def test_folder_goes_back_and_forth_in_one_revision_each():
     assert ask(client, request).header.revision == before + 4
     ask(client, RevertRequest(*FOLDER, revision=before + 3))
     assert contents(client) == new
+
+
+def test_undo_reverses_only_the_given_revisions():
+    client = start(ours="0", theirs="0", later="0", between="0", deleted="0")
+
+    def write(key: str, value: str) -> int:
+        put(client, key, value)
+        return client.store.revision
+
+    ours = [write(key, "1") for key in ("ours", "ours", "later", "between", "created")]
+    for key in ("theirs", "later", "between", "new"):
+        write(key, "2")
+    ours.append(write("between", "3"))
+    ours.append(client.ask("KV.DeleteRange", DeleteRangeRequest(b"f/deleted")).header.revision)
+    done = ask(client, RevertRequest(*FOLDER, only=ours))
+    assert contents(client) == {
+        **dict.fromkeys(("ours", "deleted"), "0"),
+        **dict.fromkeys(("theirs", "later", "between", "new"), "2"),
+    }
+    assert (done.put, done.deleted, done.left_out) == (3, 1, 1)
+    assert outcomes(done)["later"] == Outcome.CHANGED_SINCE
+
+
+def test_undo_removes_a_restored_key_with_a_lease_but_no_lock():
+    client = start()
+    client.ask("Lease.LeaseGrant", LeaseGrantRequest(60, 0xB))
+    put(client, "alive", "1", 0xB)
+    put(client, "lock/b", "1", 0xB)
+    done = ask(client, RevertRequest(*FOLDER, only=[2, 3]))
+    assert outcomes(done) == {"alive": Outcome.DELETE, "lock/b": Outcome.IN_USE}
+
+
+@pytest.mark.parametrize(
+    ("revision", "only", "error"),
+    [
+        (0, [1], '"only" takes'),
+        (3, [4], '"only" takes'),
+        (0, [4] * 50_001, '"only" takes'),
+        (0, [3, 4], "has been compacted"),
+        (0, [4, 5], "future revision"),
+    ],
+)
+def test_invalid_undo_changes_nothing(revision: int, only: list[int], error: str):
+    client = start(a="1", b="1", c="1")
+    client.ask("KV.Compact", CompactionRequest(3))
+    _, text = ask(client, RevertRequest(*FOLDER, revision=revision, only=only))
+    assert error in text
+    assert client.store.revision == 4
 
 
 def test_keys_of_leases_and_locks_are_left_out():

@@ -1,0 +1,42 @@
+"""The `revert --only` command line that undoes a change, and its lists of revisions."""
+
+import re
+from collections.abc import Iterable
+from itertools import groupby
+from shlex import quote
+from typing import Final
+
+from pyetcd.ctl.v3.connection import bad_arguments
+from pyetcd.v3.messages.history import MAX_UNDONE_REVISIONS
+
+_RANGE: Final = re.compile(r" *([1-9][0-9]{,17})(?:-([1-9][0-9]{,17}))? *")
+
+
+def undo_command(name: str, revisions: Iterable[int], *, is_prefix: bool) -> str:
+    """Return a shell command that reverses what some revisions did to a key or a prefix."""
+    ordered = sorted(set(revisions))
+    command = "pyetcdctl revert --prefix" if is_prefix else "pyetcdctl revert"
+    flags = f"--to {ordered[0] - 1} --only {_format_revisions(ordered)}"
+    if name.startswith("-"):
+        return f"{command} {flags} -- {quote(name)}"
+    return f"{command} {quote(name)} {flags}"
+
+
+def parse_revisions(text: str) -> list[int]:
+    """Return the revisions of a list such as "7,9-12", in order. Raises Failed."""
+    revisions: set[int] = set()
+    for part in text.split(","):
+        found = _RANGE.fullmatch(part)
+        span = range(int(found[1]), int(found[2] or found[1]) + 1) if found else range(0)
+        if not span:
+            raise bad_arguments(f'invalid revisions "{text}": expected a list such as 7,9-12')
+        revisions.update(span[: MAX_UNDONE_REVISIONS + 1])
+        if len(revisions) > MAX_UNDONE_REVISIONS:
+            raise bad_arguments(f"--only accepts at most {MAX_UNDONE_REVISIONS} revisions")
+    return sorted(revisions)
+
+
+def _format_revisions(ordered: list[int]) -> str:
+    runs = groupby(enumerate(ordered), key=lambda it: it[1] - it[0])
+    spans = ([revision for _, revision in run] for _, run in runs)
+    return ",".join(f"{it[0]}-{it[-1]}" if len(it) > 1 else str(it[0]) for it in spans)

@@ -165,6 +165,8 @@ class MemberServer:
         self.is_published = False
         # Called when this member leads, and has applied all entries of earlier terms
         self.on_leading: Callable[[], object] = _do_nothing
+        # Called after each batch of entries has been applied
+        self.after_apply: list[Callable[[], object]] = []
         # Why this member has failed; "" while it works.
         self.failure = ""
         for known in known_members:
@@ -459,6 +461,8 @@ class MemberServer:
     def on_applied(self) -> None:
         self._expiry.on_applied()
         self._snapshots.on_applied()
+        for callback in self.after_apply:
+            callback()
 
     def on_member_added(self, member: Member) -> None:
         if member.id != self.member_id:

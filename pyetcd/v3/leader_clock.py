@@ -4,15 +4,14 @@ from typing import Final
 
 from pyetcd.server.commands import version_of
 from pyetcd.server.server import MemberServer
-from pyetcd.v3.machine.clocks import MAX_SKEW_SECONDS, SECOND
+from pyetcd.v3.machine.clocks import SECOND
 from pyetcd.v3.machine.commands import SetClock
 from pyetcd.v3.machine.state import V3State
 
 CHECK_SECONDS: Final = 0.25
 # A clock that was set, or a computer that was suspended
 _JUMP_NANOSECONDS: Final = SECOND
-# A clock that dates nothing
-_UNKNOWN: Final = 0
+_COMMAND_VERSION: Final = version_of(SetClock(0, 0))
 
 
 class LeaderClock:
@@ -31,6 +30,8 @@ class LeaderClock:
         self._is_waiting = False
         state.on_members = self.check
         server.on_leading = self._begin
+        # After every batch, so that a jump is placed exactly between two revisions.
+        server.after_apply.append(self.check)
 
     def start(self) -> None:
         """Compare the clock with cluster time regularly."""
@@ -47,10 +48,10 @@ class LeaderClock:
     def check(self) -> None:
         """Set the clock if necessary, and if all members understand that."""
         server = self._server
-        is_known = server.cluster.command_version >= version_of(_EXAMPLE)
         # Before `_begin`, a new leader would change the dates of earlier revisions.
-        is_leading = server.is_leader and server.term == self._term
-        if self._is_waiting or not is_leading or not is_known:
+        if self._is_waiting or not server.is_leader or server.term != self._term:
+            return
+        if server.cluster.command_version < _COMMAND_VERSION:
             return
         offset, revision = self._state.revision_times.offset, self._state.store.revision
         if self._is_set and offset is not None:
@@ -58,16 +59,10 @@ class LeaderClock:
             if abs(jump) < _JUMP_NANOSECONDS:
                 self._checked = revision
                 return
-            if jump > MAX_SKEW_SECONDS * SECOND and self._checked < revision:
-                # If the machine was suspended, these revisions may be from before or after that.
-                server.propose(SetClock(_UNKNOWN, self._checked), lambda _: None)
-            self._since = self._checked = revision
+            self._since = self._checked
         self._is_waiting = True
         server.propose(SetClock(server.wall_clock(), self._since), self._on_set)
 
     def _on_set(self, result: object) -> None:
         self._is_waiting = False
         self._is_set = not isinstance(result, Exception)
-
-
-_EXAMPLE: Final = SetClock(0, 0)

@@ -19,7 +19,7 @@ class Clock(NamedTuple):
     """Converts cluster time to Unix time for all revisions after `revision`."""
 
     revision: int
-    # Unix time minus cluster time, in nanoseconds. Not positive if the time is unknown.
+    # Unix time minus cluster time, in nanoseconds
     offset: int
     # The Unix time of `revision`, so that a little skew does not make timestamps decrease
     earliest: int
@@ -37,7 +37,7 @@ def trusted(clocks: Sequence[Clock]) -> list[bool]:
     ahead of it is wrong. If two of the remaining clocks contradict each other, neither is trusted.
     """
     limit = clocks[-1].offset + _MAX_SKEW if clocks else 0
-    result = [0 < clock.offset <= limit for clock in clocks]
+    result = [clock.offset <= limit for clock in clocks]
     plausible = [(index, clock.offset) for index, clock in enumerate(clocks) if result[index]]
     highest, lowest = -inf, inf
     for index, offset in plausible:

@@ -92,7 +92,7 @@ class HistoryService(Service):
     def _now(self, request: MomentRequest) -> int:
         """Return the Unix time by the clock that dates the revisions, which is the leader's."""
         server, offset = self.server, self._times.offset
-        if offset is None or offset <= 0 or server.is_leader or request.serializable:
+        if offset is None or server.is_leader or request.serializable:
             return server.wall_clock() // SECOND
         return (server.cluster_time() + offset) // SECOND
 

@@ -340,19 +340,14 @@ def test_clock_that_is_behind_until_a_restart_changes_no_dates():
     assert cluster.leader.v3_state.revision_times.time_of(2) == before > 0
 
 
-def test_write_right_after_a_suspension_does_not_get_the_time_before_it():
+def test_writes_right_before_and_after_a_suspension_get_their_own_times():
     cluster = SimulatedCluster(1)
     member = cluster.leader
     client, known = Client(cluster, member), member.v3_state.revision_times
     client.ask("KV.Put", PutRequest(b"a"))
-    cluster.run(1)
     before = known.time_of(2)
     member.clock.jump(3600 * SECOND)
-    member.v3_state.execute(PutRequest(b"a"), member.server.node.core.cluster_time())
-    cluster.run(1)
     client.ask("KV.Put", PutRequest(b"a"))
-    assert [known.time_of(it) for it in (2, 3, 4)] == [
-        before,
-        0,
-        pytest.approx(before + 3602, abs=2),
-    ]
+    cluster.run(1)
+    assert known.time_of(2) == before
+    assert known.time_of(3) == pytest.approx(before + 3600, abs=1)

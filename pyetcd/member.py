@@ -40,7 +40,7 @@ from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.services.tokens import check_keys
 from pyetcd.v3.transport.call import Methods
 from pyetcd.version import VERSION
-from raft.transport import Transport
+from raft.transport import Transport, Tuning
 
 if TYPE_CHECKING:
     from pyetcd.maintenance.own_backups import OwnBackups
@@ -126,6 +126,7 @@ class RunningMember:
                 random=random.Random(),
                 peer_urls=own.peer_urls,
                 server_version=VERSION,
+                tuning=Tuning.for_election_timeout(config.election_milliseconds / 1000),
                 server_tls=certificates.peers.server,
                 client_tls=certificates.peers.client,
                 answer_question=lambda it: server.replacements.answer(it.text, it.sender),

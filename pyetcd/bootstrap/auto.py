@@ -21,11 +21,13 @@ from pyetcd.bootstrap.advice import how_to_join, how_to_replace
 from pyetcd.bootstrap.identity import BootstrapError, Identity
 from pyetcd.bootstrap.new_id import draw_id
 from pyetcd.bootstrap.remote import (
+    Failure,
     Finding,
     Network,
     RemoteCluster,
     WithoutData,
     look,
+    probe_seconds,
     same_urls,
 )
 from pyetcd.bootstrap.waiting import Waiting
@@ -39,7 +41,9 @@ from raft.transport.handshake import Hello
 
 log = logging.getLogger(__name__)
 
+# The limit on each step of a request. It doubles while requests time out and no cluster is found.
 LOOK_SECONDS: Final = 1.0
+LONGEST_LOOK_SECONDS: Final = 8.0
 # The pause between two looks grows, because a member can wait for days.
 PAUSE_SECONDS: Final = 0.1
 LAST_PAUSE_SECONDS: Final = 1.0
@@ -79,6 +83,7 @@ class AutoStart:
         self._network = network
         self._waiting = waiting
         self._own = waiting.member
+        self._look_seconds = probe_seconds(config, LOOK_SECONDS)
         # The IDs of all members when they were first seen together without data, and the time.
         self._seen: tuple[tuple[int, ...], float] = (), 0.0
         # Since when the leader says that the old member runs; 0 if it does not.
@@ -105,10 +110,13 @@ class AutoStart:
         urls = {url for member in self._flags.in_order() for url in member.peer_urls}
         urls |= {url for dialer in self._waiting.dialers for url in dialer.peer_urls}
         findings = await look(
-            sorted(urls - {*self._own.peer_urls}), self._network, timeout_seconds=LOOK_SECONDS
+            sorted(urls - {*self._own.peer_urls}), self._network, timeout_seconds=self._look_seconds
         )
         clusters = [it for it in findings if isinstance(it, RemoteCluster)]
         if not clusters:
+            is_slow = any(isinstance(it, Failure) and it.timed_out for it in findings)
+            if is_slow and self._look_seconds < LONGEST_LOOK_SECONDS:
+                self._look_seconds *= 2
             return self._create(findings)
         ids = sorted({it.cluster_id for it in clusters})
         if len(ids) > 1:

@@ -10,7 +10,13 @@ from typing import Final
 
 from pyetcd.bootstrap.advice import already_bootstrapped, how_to_join
 from pyetcd.bootstrap.identity import BootstrapError, Identity
-from pyetcd.bootstrap.remote import Network, RemoteCluster, running_clusters, same_urls
+from pyetcd.bootstrap.remote import (
+    Network,
+    RemoteCluster,
+    probe_seconds,
+    running_clusters,
+    same_urls,
+)
 from pyetcd.config import Config
 from pyetcd.parsers.urls import format_urls_map
 from pyetcd.server.membership import Member, Membership
@@ -32,7 +38,7 @@ async def new_identity(
     urls = sorted(url for other in others for url in other.peer_urls)
     # The URLs that answered for another cluster.
     foreign: set[str] = set()
-    running = running_clusters(urls, network, timeout_seconds=ASK_SECONDS)
+    running = running_clusters(urls, network, timeout_seconds=probe_seconds(config, ASK_SECONDS))
     async with aclosing(running) as clusters:
         async for remote in clusters:
             if remote.cluster_id == cluster.id:

@@ -17,13 +17,14 @@ from functools import partial
 from ssl import SSLContext
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
+from pyetcd.config import Config
 from pyetcd.parsers.urls import Urls
 from pyetcd.server.membership import MAX_ID, BadMembers, Member, members_from_peer_json
 from raft.transport.addresses import address_text, describe, dialed, is_path, parse_url
 from raft.transport.connection import dial as dial_member
-from raft.transport.connection import limit
+from raft.transport.dialing import StepTimeout, begin_step, open_stream, step_timeout
 from raft.transport.handshake import Hello
-from raft.transport.network import HOST_OF_SOCKETS, Tcp, dial
+from raft.transport.network import HOST_OF_SOCKETS, Tcp
 
 if TYPE_CHECKING:
     from pyetcd.bootstrap.waiting import Waiting
@@ -33,10 +34,11 @@ log = logging.getLogger(__name__)
 # Much more than any list of members, which has some hundred bytes per member.
 MAX_ANSWER_BYTES: Final = 1 << 20
 # A host name without an answer after this time counts as unknown.
-RESOLVE_SECONDS: Final = 5.0
-# A member answers a question within this time, or counts as silent.
-ASK_SECONDS: Final = 2.0
+RESOLVE_SECONDS: Final = 10.0
+# The limit on each step of asking a member a question.
+ASK_SECONDS: Final = 10.0
 
+_TIMED_OUT: Final = "no answer in"
 _STATUS: Final = rb"HTTP/1\.[01] ([0-9]{3})(?= |\r|\Z)"
 _CLUSTER_ID: Final = rb"(?i)\nX-Etcd-Cluster-ID: *([0-9a-f]+)"
 
@@ -70,6 +72,11 @@ class Failure(NamedTuple):
     url: str
     reason: str
 
+    @property
+    def timed_out(self) -> bool:
+        """Whether a longer timeout might have helped."""
+        return self.reason.startswith(_TIMED_OUT)
+
 
 class WithoutData(NamedTuple):
     """A member that looks for its cluster, see `waiting.py`."""
@@ -85,6 +92,11 @@ class WithoutData(NamedTuple):
 
 
 Finding: TypeAlias = RemoteCluster | WithoutData | Failure
+
+
+def probe_seconds(config: Config, at_least: float) -> float:
+    """Return the limit on each step of a request to a member that may well be down."""
+    return max(at_least, config.election_milliseconds / 1000)
 
 
 # Sends a GET request to a URL; raises Unreachable.
@@ -184,9 +196,10 @@ async def _exchange(url: str, tls: Callable[[], SSLContext]) -> bytes:
                 host, ssl=context, server_hostname=HOST_OF_SOCKETS if secure else None
             )
         else:
-            reader, writer = await dial(asyncio.open_connection, host, port, context)
+            reader, writer = await open_stream(host, port, context)
     except (OSError, ValueError) as error:
         raise describe(error, dialed(host, port)) from None
+    begin_step("HTTP request")
     try:
         # An answer in HTTP/1.0 ends with the connection, so it needs no decoding.
         name = HOST_OF_SOCKETS if is_path(host) else address_text(host, port)
@@ -217,7 +230,7 @@ async def resolve_host(host: str) -> str | None:
 
 async def ask_member(url: str, hello: Hello, tls: Callable[[], SSLContext]) -> str:
     """Return the answer of a member to the text of a handshake. Raises OSError or PeerRejected."""
-    async with limit(ASK_SECONDS, f"dial {url}"):
+    async with step_timeout(ASK_SECONDS, url):
         connection = await dial_member(url, hello, tls=tls, network=Tcp())
     connection.close()
     return connection.answer_text
@@ -244,10 +257,11 @@ async def _ask_all(
 
 async def _ask(url: str, network: Network, timeout_seconds: float) -> Finding:
     try:
-        async with asyncio.timeout(timeout_seconds):
+        async with step_timeout(timeout_seconds, url):
             answer = await network.get(f"{url}/members")
-    except TimeoutError:
-        return Failure(url, f"no answer in {timeout_seconds:g} s")
+    except StepTimeout as timeout:
+        step = f" ({timeout.step})" if timeout.step else ""
+        return Failure(url, f"{_TIMED_OUT} {timeout_seconds:g} s{step}")
     except Unreachable as error:
         return Failure(url, str(error))
     if answer.status == 503:

@@ -11,6 +11,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final, TypeVar
 from urllib.parse import unquote, urlsplit
 
+from pyetcd.client.dialing import connect_tcp
 from pyetcd.client.errors import Attempt, Closed
 from pyetcd.client.http import BadAnswer, Connection
 from pyetcd.client.lines import Lines
@@ -157,7 +158,7 @@ class BlockingTransport:
             if path:
                 opened = _connect_to_file(path, seconds)
             else:
-                opened = _connect_to(name, port, seconds)
+                opened = connect_tcp(name, port, seconds)
                 try_options(opened, {"TCP_NODELAY": 1})
             if parts.scheme == "https":
                 opened = self._create_tls().wrap_socket(
@@ -214,16 +215,6 @@ def _usable(idle: list[Connection]) -> Connection | None:
         if connection.is_usable():
             return connection
         connection.close()
-
-
-def _connect_to(name: bytes, port: int, seconds: float | None) -> socket.socket:
-    """Connect to a host. A name with a dot at its end is also found without it, as in Go."""
-    try:
-        return socket.create_connection((name, port), seconds)  # type: ignore[arg-type]
-    except socket.gaierror:
-        if not name.endswith(b"."):
-            raise
-        return _connect_to(name[:-1], port, seconds)
 
 
 def _connect_to_file(path: str, seconds: float | None) -> socket.socket:

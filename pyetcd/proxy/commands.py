@@ -22,7 +22,7 @@ from pyetcd.proxy.forwarding import TimeLimits
 from pyetcd.proxy.proxy import Proxy
 from pyetcd.proxy.tunnels import Connection, Tunnels
 from raft.transport.addresses import close_ports
-from raft.transport.network import dial
+from raft.transport.dialing import open_stream
 
 log = logging.getLogger(__name__)
 
@@ -86,7 +86,7 @@ async def start_grpc_proxy(config: GrpcProxyConfig) -> Proxy:
 
 
 async def _connect(endpoint: Endpoint) -> Connection:
-    return await dial(asyncio.open_connection, *address(endpoint.url), None)
+    return await open_stream(*address(endpoint.url), None)
 
 
 async def _client_urls(listed: Urls, discovery: Discovery | None) -> Sequence[str]:

@@ -41,7 +41,7 @@ from pyetcd.proxy.forwarding import (
     request_headers,
 )
 from pyetcd.proxy.tunnels import Connection, Tunnels
-from raft.transport.network import dial
+from raft.transport.dialing import open_stream
 
 log = logging.getLogger(__name__)
 
@@ -296,7 +296,7 @@ class Proxy:
             raise OSError("the URL leads back to this proxy")
         host, port = address(endpoint.url)
         tls = self._certificates[1].client("h2") if is_secure(endpoint.url) else None
-        return await dial(asyncio.open_connection, host, port, tls)
+        return await open_stream(host, port, tls)
 
 
 async def _find_endpoints(config: Config, peers: Certificates) -> Endpoints:

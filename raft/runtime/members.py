@@ -224,7 +224,8 @@ class Members:
         deadline = loop.time() + seconds
         while True:
             try:
-                await self._transport.ask(server_id, url, _INVITATION)
+                remaining = max(deadline - loop.time(), _STEP_SECONDS)
+                await self._transport.ask(server_id, url, _INVITATION, step_seconds=remaining)
                 return
             except PeerRejected as error:
                 raise InvalidRequest(f"server {server_id} was not added: {error}") from error

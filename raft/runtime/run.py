@@ -27,7 +27,7 @@ from raft.runtime.status import PeerStatus, ServerStatus
 from raft.runtime.tls import Certificates
 from raft.runtime.versions import Versions
 from raft.storage.disk import DiskStorage, StorageConfig, bootstrap
-from raft.transport import MemberRemoved, Transport
+from raft.transport import MemberRemoved, Transport, Tuning
 from raft.transport.handshake import Hello
 from raft.types import NORMAL
 
@@ -250,6 +250,7 @@ class Run:
             random=environment.rng,
             peer_urls=[settings.url],
             server_version=introduction,
+            tuning=Tuning.for_election_timeout(_ELECTION_TICKS * settings.heartbeat_seconds),
             command_version=settings.version,
             on_command_version=lambda _: self.versions.look(),
             server_tls=certificates.server if certificates else None,

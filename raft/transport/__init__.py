@@ -6,7 +6,8 @@ nothing of consensus. protocol.md describes the bytes on the wire.
 
 Begin with `transport.py`, which owns all parts. A message leaves through `channel.py` and
 `stream.py`. `peer.py` dials the other members, and `listener.py` accepts their connections. Both
-use `connection.py` for the handshake and `handshake.py` for its rules.
+use `connection.py` for the handshake and `handshake.py` for its rules. `dialing.py` resolves names
+and opens TCP and TLS connections.
 """
 
 from raft.transport.channel import PeerStats

@@ -12,6 +12,7 @@ from typing import Final, cast
 
 from raft.errors import PeerRejected, name_server, noun_for
 from raft.transport.addresses import describe, dialed, host_of, parse_url
+from raft.transport.dialing import begin_step
 from raft.transport.handshake import (
     ACCEPTED,
     MAGIC,
@@ -171,25 +172,41 @@ async def dial(
 ) -> Connection:
     """Connect to the member at `url` and return the connection once it has accepted `hello`.
 
-    Raises PeerRejected or OSError, the latter also for a URL that cannot be dialed.
+    Raises PeerRejected or OSError. Limit the time with `step_timeout`.
     """
+    connection = await connect(url, tls=tls, network=network)
+    await greet(connection, url, hello)
+    return connection
+
+
+async def connect(
+    url: str, *, tls: Callable[[], SSLContext] | None, network: Network
+) -> Connection:
+    """Open a connection. Raises OSError, also for a URL that cannot be dialed."""
     try:
         host, port, secure = parse_url(url)
-        greeting = hello.encode()
     except ValueError as error:
         raise OSError(f"dial {url}: {error}") from None
     if secure and tls is None:
         raise OSError(f"dial {url}: no certificates are configured for https")
     context = tls() if tls is not None and secure else None
     try:
-        connection = await network.connect(Connection, host, port, tls=context)
+        return await network.connect(Connection, host, port, tls=context)
     except (OSError, ValueError) as error:
         # A ValueError is about a name that cannot be looked up.
         raise describe(error, dialed(host, port)) from None
-    noun = noun_for(hello.sender)
+
+
+async def greet(connection: Connection, url: str, hello: Hello) -> None:
+    """Wait until `hello` is accepted, or close the connection and raise PeerRejected or OSError."""
+    begin_step("peer handshake")
+    noun, (_, _, secure) = noun_for(hello.sender), parse_url(url)
     try:
         connection.write(MAGIC)
-        connection.write_frame(greeting)
+        try:
+            connection.write_frame(hello.encode())
+        except ValueError as error:
+            raise OSError(f"dial {url}: {error}") from None
         try:
             magic = await connection.read(len(MAGIC))
         except OSError as error:
@@ -207,7 +224,6 @@ async def dial(
     except BaseException:
         connection.close()
         raise
-    return connection
 
 
 @asynccontextmanager

@@ -5,12 +5,12 @@
 
 import asyncio
 import socket
-from collections.abc import Awaitable, Callable
-from functools import partial
+from collections.abc import Callable
 from ssl import SSLContext
 from typing import Final, Protocol, TypeVar
 
 from raft.transport.addresses import bind_tcp, bind_unix, is_path
+from raft.transport.dialing import open_protocol
 
 # All members dial at once when a large cluster starts.
 _BACKLOG: Final = 1024
@@ -18,24 +18,6 @@ _BACKLOG: Final = 1024
 HOST_OF_SOCKETS: Final = "localhost"
 
 P = TypeVar("P", bound=asyncio.Protocol)
-T = TypeVar("T")
-
-
-async def dial(
-    connect: Callable[..., Awaitable[T]], host: str, port: int, tls: SSLContext | None
-) -> T:
-    """Open a connection with a function such as `asyncio.open_connection`.
-
-    A host name can end with a dot. As in Go, certificates and /etc/hosts have it without that dot.
-    """
-    name = host.removesuffix(".")
-    expected = name if tls else None
-    try:
-        return await connect(host, port, ssl=tls, server_hostname=expected)
-    except socket.gaierror:
-        if name == host:
-            raise
-    return await connect(name, port, ssl=tls, server_hostname=expected)
 
 
 class Network(Protocol):
@@ -99,13 +81,9 @@ class Tcp:
     async def connect(
         self, make_protocol: Callable[[], P], host: str, port: int, *, tls: SSLContext | None
     ) -> P:
-        loop = asyncio.get_running_loop()
-        if is_path(host):
-            _, protocol = await loop.create_unix_connection(
-                make_protocol, host, ssl=tls, server_hostname=HOST_OF_SOCKETS if tls else None
-            )
-        else:
-            _, protocol = await dial(
-                partial(loop.create_connection, make_protocol), host, port, tls
-            )
+        if not is_path(host):
+            return await open_protocol(make_protocol, host, port, tls)
+        _, protocol = await asyncio.get_running_loop().create_unix_connection(
+            make_protocol, host, ssl=tls, server_hostname=HOST_OF_SOCKETS if tls else None
+        )
         return protocol

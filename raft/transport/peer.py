@@ -6,13 +6,16 @@ messages.
 
 import asyncio
 import logging
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, suppress
+from functools import partial
 
 from raft.codec import OLDEST_VERSION
 from raft.errors import PeerRejected, RaftError, show_id
 from raft.messages import Envelope, InstallSnapshot
 from raft.transport.channel import Channel
-from raft.transport.connection import dial
+from raft.transport.connection import Connection, connect, greet
+from raft.transport.dialing import race, step_timeout
 from raft.transport.handshake import Hello, read_version
 from raft.transport.settings import Local
 from raft.transport.snapshot_sender import send_snapshot
@@ -45,8 +48,7 @@ class Peer:
         self._newest_version = OLDEST_VERSION
         self._local = local
         self._urls = self._dialable(urls)
-        # Counts up with each URL that failed.
-        self._url_turn = 0
+        self._working_url = ""
         self._wake = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
         # The message of the snapshot that is being sent.
@@ -57,8 +59,10 @@ class Peer:
 
     @property
     def url(self) -> str | None:
-        """The URL that works, or will be dialed next; None if there is none."""
-        return self._urls[self._url_turn % len(self._urls)] if self._urls else None
+        """The URL that works, or else the first one; None if there is none."""
+        if self._working_url in self._urls:
+            return self._working_url
+        return self._urls[0] if self._urls else None
 
     def start(self) -> None:
         """Begin to dial."""
@@ -113,7 +117,6 @@ class Peer:
         urls = self._dialable(urls)
         if urls != self._urls:
             self._urls = urls
-            self._url_turn = 0
             self.hurry()
 
     def _dialable(self, urls: Iterable[str]) -> list[str]:
@@ -183,37 +186,50 @@ class Peer:
                 pass
 
     async def _try_urls(self) -> Stream | None:
-        """Dial every URL once, beginning with the last one that worked; None if all fail."""
-        failures: list[str] = []
-        for _ in range(len(self._urls)):
-            url = self.url
-            if url is None:
-                break  # `update` has left none to dial.
+        """Dial the URLs, beginning with the last one that worked; None if all fail.
+
+        They are connected concurrently, so that a dead one does not hold up the others. Only one
+        handshake runs at a time, because the peer closes a stream when it accepts another.
+        """
+        urls = sorted(self._urls, key=lambda it: it != self.url)
+        failures: dict[str, str] = {}
+        while untried := [it for it in urls if it not in failures and it in self._urls]:
+            attempts = [partial(self._connect, it, failures) for it in untried]
             try:
-                async with asyncio.timeout(self._local.tuning.dial_seconds):
-                    return await self._dial(url)
-            except TimeoutError:
-                failures.append(f"dial {url}: timed out")
-            except PeerRejected as error:
-                failures.append(str(error))
-                self._report_rejection(url, error)
-            except OSError as error:
-                failures.append(str(error))
-            except Exception as error:
-                # A bug that one answer has triggered must not end the attempts.
-                failures.append(f"dial {url}: {error!r}, which is a bug")
-            self._url_turn += 1
-        text = "; ".join(failures)
+                url, connection = await race(attempts, lambda it: it[1].close())
+            except Exception:
+                break  # `failures` has all errors
+            with suppress(Exception), self._noting_failure(url, failures):
+                async with step_timeout(self._local.tuning.dial_seconds, url):
+                    await greet(connection, url, self._local.hello(self.peer_id))
+                self._working_url = url
+                return self._activate(connection)
+        text = "; ".join(failures[it] for it in urls if it in failures)
         if text and text != self._last_failure:
             self._last_failure = text
             log.warning("no connection with %s: %s", show_id(self.peer_id), text)
         return None
 
-    async def _dial(self, url: str) -> Stream:
+    async def _connect(self, url: str, failures: dict[str, str]) -> tuple[str, Connection]:
         local = self._local
-        connection = await dial(
-            url, local.hello(self.peer_id), tls=local.client_tls, network=local.network
-        )
+        with self._noting_failure(url, failures):
+            async with step_timeout(local.tuning.dial_seconds, url):
+                return url, await connect(url, tls=local.client_tls, network=local.network)
+
+    @contextmanager
+    def _noting_failure(self, url: str, failures: dict[str, str]) -> Iterator[None]:
+        try:
+            yield
+        except Exception as error:
+            # A bug that one response has triggered must not end the attempts.
+            is_bug = not isinstance(error, PeerRejected | OSError)
+            failures[url] = f"dial {url}: {error!r}, which is a bug" if is_bug else str(error)
+            if isinstance(error, PeerRejected):
+                self._report_rejection(url, error)
+            raise
+
+    def _activate(self, connection: Connection) -> Stream:
+        local = self._local
         stream = Stream(
             on_frames=self._reject_frames,
             on_lost=self._lost_outgoing,

@@ -1,6 +1,7 @@
 """The settings that all parts of the transport share, and the interfaces of its user."""
 
 import asyncio
+import math
 from collections.abc import Callable, Coroutine, Iterator
 from dataclasses import dataclass
 from random import Random
@@ -76,9 +77,8 @@ class Tuning:
     # frame in each tick.
     tick_seconds: float = 1.0
     silent_ticks: int = 5
-    # For connecting and the handshake together. Short, because a host that is down answers nothing,
-    # and its return is noticed only by the next attempt.
-    dial_seconds: float = 2.0
+    # For each step of an outgoing connection: DNS lookup, TCP, TLS and the peer handshake.
+    dial_seconds: float = 10.0
     # For each step of an incoming connection: the TLS handshake, the first byte, the `Hello`.
     handshake_seconds: float = 10.0
     # The wait after the first failed attempt, and the longest; see `Peer`.
@@ -98,6 +98,17 @@ class Tuning:
     max_unknown_frame_bytes: int = 16 * 1024 * 1024
     # The time in which `stop` sends what was written before.
     stop_seconds: float = 1.0
+
+    @classmethod
+    def for_election_timeout(cls, seconds: float) -> "Tuning":
+        """Return the defaults, with each network timeout raised to at least this one."""
+        default = cls()
+        return cls(
+            silent_ticks=max(default.silent_ticks, math.ceil(seconds / default.tick_seconds)),
+            dial_seconds=max(default.dial_seconds, seconds),
+            handshake_seconds=max(default.handshake_seconds, seconds),
+            stall_seconds=max(default.stall_seconds, seconds),
+        )
 
 
 @dataclass(slots=True)

@@ -12,6 +12,7 @@ from typing import Final
 from raft.codec import encode_envelopes
 from raft.messages import Envelope
 from raft.transport.connection import Connection, dial, limit
+from raft.transport.dialing import step_timeout
 from raft.transport.settings import Local
 from raft.types import SnapshotMeta
 
@@ -33,7 +34,7 @@ async def send_snapshot(local: Local, url: str, envelope: Envelope, meta: Snapsh
     try:
         chunks = await loop.run_in_executor(thread, local.files.open_snapshot, meta)
         try:
-            async with limit(tuning.dial_seconds, f"dial {url}"):
+            async with step_timeout(tuning.dial_seconds, url):
                 connection = await dial(url, hello, tls=local.client_tls, network=local.network)
             while not connection.has_answer:
                 # Reading has no time limit, because a slow disk is not the peer's fault.

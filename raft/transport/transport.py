@@ -5,6 +5,7 @@ Owns the peers, the peer port and the tasks. All methods are called in the threa
 
 import asyncio
 import logging
+import math
 from collections.abc import Callable, Collection, Coroutine, Iterable
 from functools import partial
 from random import Random
@@ -14,7 +15,8 @@ from typing import Final
 from raft.errors import name_server, noun_for, show_id
 from raft.messages import Envelope, InstallSnapshot
 from raft.transport.channel import PeerStats
-from raft.transport.connection import dial, limit
+from raft.transport.connection import dial
+from raft.transport.dialing import step_timeout
 from raft.transport.handshake import UNAVAILABLE, Hello, Refusal, check_hello
 from raft.transport.listener import PeerListener, ProtocolFactory
 from raft.transport.network import Network, Tcp
@@ -223,15 +225,18 @@ class Transport:
         for peer in self._peers.values():
             peer.require_version(version)
 
-    async def ask(self, member_id: int, url: str, question: str) -> str:
+    async def ask(
+        self, member_id: int, url: str, question: str, *, step_seconds: float = math.inf
+    ) -> str:
         """Connect once to a server, and return its answer to `question`.
 
         The other server finds the question in `Hello.text`. Raises PeerRejected if it
-        has an objection, and OSError if it does not answer.
+        has an objection, and OSError if it does not answer. `step_seconds` lowers the limit on each
+        step of connecting.
         """
         local = self._local
         hello = local.hello(member_id)._replace(text=question)
-        async with limit(local.tuning.dial_seconds, f"dial {url}"):
+        async with step_timeout(min(step_seconds, local.tuning.dial_seconds), url):
             connection = await dial(url, hello, tls=local.client_tls, network=local.network)
         connection.close()
         return connection.answer_text

@@ -114,6 +114,23 @@ async def test_lost_member_replaces_its_old_self(tmp_path: Path) -> None:
     assert world.questions[0].text.startswith("replace 1 ")
 
 
+async def test_timeout_grows_until_slow_members_respond(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    class SlowWorld(World):
+        async def _get(self, url: str) -> Answer:
+            await asyncio.sleep(0.02)
+            return await super()._get(url)
+
+    monkeypatch.setattr(auto, "LOOK_SECONDS", 0.001)
+    world = SlowWorld()
+    world.serve(RUNNING, B, C)
+    world.replies = {B: ["accepted"], C: ["accepted"]}
+    async with asyncio.timeout(10):
+        got = await start(world, tmp_path, extra="--heartbeat-interval 1 --election-timeout 10")
+    assert got.start is Start.JOIN
+
+
 async def test_all_members_without_data_create_one_cluster(tmp_path: Path) -> None:
     """One decides, and the others take the list of members from it."""
     order = Membership.initial(parse_urls_map(PEERS), "etcd-cluster").in_order()

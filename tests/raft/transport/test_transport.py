@@ -9,8 +9,6 @@ import pytest
 
 from raft.messages import Append, Envelope
 from raft.transport import PeerStats
-from raft.transport.peer import Peer
-from raft.transport.stream import Stream
 from raft.types import NORMAL, Entry
 from tests.raft.transport.conftest import Run
 from tests.raft.transport.members import (
@@ -211,16 +209,16 @@ def test_peer_is_dialed_again_after_its_urls_were_those_of_this_server(
             a.transport._local.peer_urls = (a.url,)
             dialed = []
 
-            async def fail(peer: Peer, url: str) -> Stream:
+            async def fail(url: str, **_: object) -> None:
                 dialed.append(url)
                 a.transport.update_peer(2, [a.url])
                 raise OSError("no answer")
 
             with monkeypatch.context() as patch:
-                patch.setattr(Peer, "_dial", fail)
+                patch.setattr("raft.transport.peer.connect", fail)
                 a.transport.add_peer(2, [b.url, c.url])
                 await until(lambda: dialed)
-            assert dialed == [b.url]
+            assert dialed[0] == b.url
             a.transport.update_peer(2, [b.url])
             await a.reach(b)
 
@@ -314,8 +312,11 @@ def test_dial_without_an_answer_times_out(run: Run) -> None:
         a = Member(1, tuning=replace(QUICK, dial_seconds=0.02))
         async with cluster(a), stranger(say_nothing) as url:
             a.transport.add_peer(3, [url])
-            await until(lambda: a.transport._peers[3]._failures > 2)
-            assert a.transport._peers[3]._last_failure == f"dial {url}: timed out"
+            peer, expected = (
+                a.transport._peers[3],
+                f"dial {url}: peer handshake timed out after 0.02 s",
+            )
+            await until(lambda: peer._failures > 2 and peer._last_failure == expected)
             assert a.transport.active_since(3) is None
 
     run(scenario())

@@ -1,0 +1,69 @@
+"""Opens a TCP connection without an event loop, trying the addresses of a name concurrently.
+
+`socket.create_connection` would spend the whole timeout on a first address that drops packets.
+"""
+
+import errno
+import os
+import selectors
+import socket
+import time
+from typing import Any, Final, cast
+
+# How long an address is tried alone before the next one starts (RFC 8305).
+_HEAD_START_SECONDS: Final = 0.25
+
+
+def connect_tcp(name: bytes, port: int, seconds: float | None) -> socket.socket:
+    """Return a connected socket whose timeout is `seconds`. Raises OSError or TimeoutError."""
+    addresses = _look_up(name, port)
+    deadline = None if seconds is None else time.monotonic() + seconds
+    errors: list[OSError] = []
+    with selectors.DefaultSelector() as pending:
+        try:
+            while addresses or pending.get_map():
+                if addresses:
+                    try:
+                        pending.register(_start(addresses.pop(0)), selectors.EVENT_WRITE)
+                    except OSError as error:
+                        errors.append(error)
+                        continue
+                wait = None if deadline is None else deadline - time.monotonic()
+                if wait is not None and wait <= 0:
+                    raise TimeoutError
+                if addresses:
+                    wait = min(wait or _HEAD_START_SECONDS, _HEAD_START_SECONDS)
+                for key, _ in pending.select(wait):
+                    opened = cast(socket.socket, pending.unregister(key.fileobj).fileobj)
+                    code = opened.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
+                    if code == 0:
+                        opened.settimeout(seconds)
+                        return opened
+                    opened.close()
+                    errors.append(OSError(code, os.strerror(code)))
+        finally:
+            for key in pending.get_map().values():
+                cast(socket.socket, key.fileobj).close()
+    raise errors[-1]
+
+
+def _look_up(name: bytes, port: int) -> list[Any]:
+    """Resolve a name. One with a dot at its end is also found without it, as in Go."""
+    try:
+        return list(socket.getaddrinfo(name, port, type=socket.SOCK_STREAM))
+    except socket.gaierror:
+        if not name.endswith(b"."):
+            raise
+        return _look_up(name[:-1], port)
+
+
+def _start(found: Any) -> socket.socket:
+    """Start connecting to one result of `getaddrinfo`. Raises OSError."""
+    family, kind, protocol, _, address = found
+    opened = socket.socket(family, kind, protocol)
+    opened.setblocking(False)
+    code = opened.connect_ex(address)
+    if code not in (0, errno.EINPROGRESS, errno.EWOULDBLOCK):
+        opened.close()
+        raise OSError(code, os.strerror(code))
+    return opened

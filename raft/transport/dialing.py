@@ -1,0 +1,212 @@
+"""Opens outgoing TCP and TLS connections on slow or partly broken networks.
+
+The addresses of a name are tried concurrently (RFC 8305), so a dead one costs a quarter of a
+second. Under `step_timeout`, each step of connecting has its own time limit, and a timeout names
+the step.
+"""
+
+import asyncio
+import logging
+import socket
+from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
+from contextlib import asynccontextmanager, suppress
+from contextvars import ContextVar
+from functools import partial
+from itertools import chain, zip_longest
+from ssl import SSLContext
+from typing import Final, TypeAlias, TypeVar
+
+log = logging.getLogger(__name__)
+
+# How long an attempt runs alone before the next one starts.
+HEAD_START_SECONDS: Final = 0.25
+# How often `race` starts attempts again. The kernel retransmits ever more rarely, so a single
+# attempt would be slow to notice that a host is back.
+RETRY_SECONDS: Final = 2.0
+# A step that succeeds after more than this is logged.
+SLOW_SECONDS: Final = 1.0
+
+P = TypeVar("P", bound=asyncio.Protocol)
+T = TypeVar("T")
+Attempt: TypeAlias = Callable[[], Coroutine[None, None, T]]
+
+
+class StepTimeout(TimeoutError):
+    """One step of connecting took too long."""
+
+    def __init__(self, target: str, step: str, seconds: float) -> None:
+        super().__init__(f"dial {target}: {step or 'connection'} timed out after {seconds:g} s")
+        # Empty if no step had begun.
+        self.step = step
+
+
+class _Steps:
+    """The current step of one `step_timeout` block."""
+
+    def __init__(self, target: str, seconds: float) -> None:
+        self.current = ""
+        self.timeout = asyncio.timeout(seconds)
+        self._target = target
+        self._seconds = seconds
+        self._loop = asyncio.get_running_loop()
+        self._began = self._loop.time()
+
+    def begin(self, step: str) -> None:
+        if not self.timeout.expired():
+            self.log_if_slow()
+            self.current, self._began = step, self._loop.time()
+            self.timeout.reschedule(self._began + self._seconds)
+
+    def log_if_slow(self) -> None:
+        seconds = self._loop.time() - self._began
+        if self.current and seconds > SLOW_SECONDS:
+            log.info("dial %s: slow %s took %.1f s", self._target, self.current, seconds)
+
+
+# A context variable, because the steps begin behind `Network.connect`, which programs may replace.
+_steps: Final[ContextVar[_Steps | None]] = ContextVar("steps", default=None)
+
+
+@asynccontextmanager
+async def step_timeout(seconds: float, target: str) -> AsyncIterator[None]:
+    """Raise StepTimeout if `seconds` pass in the block without a call of `begin_step`."""
+    steps = _Steps(target, seconds)
+    token = _steps.set(steps)
+    try:
+        async with steps.timeout:
+            yield
+    except TimeoutError:
+        if not steps.timeout.expired():
+            raise
+        raise StepTimeout(target, steps.current, seconds) from None
+    finally:
+        _steps.reset(token)
+    steps.log_if_slow()
+
+
+def begin_step(step: str) -> None:
+    """Restart the enclosing `step_timeout`, if there is one."""
+    if (steps := _steps.get()) is not None:
+        steps.begin(step)
+
+
+async def open_protocol(
+    make_protocol: Callable[[], P], host: str, port: int, tls: SSLContext | None
+) -> P:
+    """Connect, and return the protocol. Raises OSError or ValueError.
+
+    With TLS, `connection_made` is called a second time, with the transport to use from then on.
+    """
+    loop = asyncio.get_running_loop()
+
+    async def connect(address: str) -> tuple[asyncio.Transport, P]:
+        return await loop.create_connection(make_protocol, address, port)
+
+    transport, protocol = await _connect(connect, lambda it: it[0].abort(), host)
+    if tls is not None:
+        async with _tls_handshake(transport, host) as name:
+            secure = await loop.start_tls(transport, protocol, tls, server_hostname=name)
+            if secure is None:
+                raise ConnectionResetError
+        protocol.connection_made(secure)
+    return protocol
+
+
+async def open_stream(
+    host: str, port: int, tls: SSLContext | None
+) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+    """Connect, and return what `asyncio.open_connection` does. Raises OSError or ValueError."""
+    connect = partial(asyncio.open_connection, port=port)
+    reader, writer = await _connect(connect, lambda it: it[1].transport.abort(), host)
+    if tls is not None:
+        async with _tls_handshake(writer.transport, host) as name:
+            await writer.start_tls(tls, server_hostname=name)
+    return reader, writer
+
+
+async def race(
+    attempts: Sequence[Attempt[T]], discard: Callable[[T], object], *, overlap: bool = False
+) -> T:
+    """Return the first result of attempts that start in order, each with a head start.
+
+    While one of them hangs, the failed ones are repeated; with `overlap`, the hanging ones are too.
+    Raises the error of the first attempt once all have failed. `discard` gets surplus results.
+    """
+    tasks: list[asyncio.Task[T]] = []
+    latest: dict[int, asyncio.Task[T]] = {}
+
+    def start(position: int) -> None:
+        latest[position] = asyncio.create_task(attempts[position]())
+        tasks.append(latest[position])
+
+    def clean_up(task: asyncio.Task[T]) -> None:
+        if not task.cancelled() and task.exception() is None:
+            discard(task.result())
+
+    try:
+        while True:
+            if len(latest) < len(attempts):
+                start(len(latest))
+            elif all(task.done() for task in tasks[: len(attempts)]):
+                return tasks[0].result()  # raises its error
+            done, _ = await asyncio.wait(
+                [task for task in tasks if not task.done()],
+                timeout=HEAD_START_SECONDS if len(latest) < len(attempts) else RETRY_SECONDS,
+                return_when=asyncio.FIRST_COMPLETED,
+            )
+            for task in tasks:
+                if task.done() and task.exception() is None:
+                    tasks.remove(task)
+                    return task.result()
+            if not done and len(latest) == len(attempts):
+                for position, task in latest.items():
+                    if overlap or task.done():
+                        start(position)
+    finally:
+        for task in tasks:
+            task.cancel()
+            task.add_done_callback(clean_up)
+
+
+async def _connect(
+    connect: Callable[[str], Coroutine[None, None, T]], discard: Callable[[T], object], host: str
+) -> T:
+    begin_step("DNS lookup")
+    addresses = await _look_up(host)
+    begin_step("TCP connection")
+    return await race([partial(connect, it) for it in addresses], discard, overlap=True)
+
+
+@asynccontextmanager
+async def _tls_handshake(transport: asyncio.WriteTransport, host: str) -> AsyncIterator[str]:
+    """Yield the name that the certificate must have, and close the connection after an error."""
+    begin_step("TLS handshake")
+    try:
+        if transport.is_closing():
+            raise ConnectionResetError
+        yield host.removesuffix(".")
+    except BaseException:
+        transport.abort()
+        raise
+
+
+async def _look_up(host: str) -> list[str]:
+    """Return the IP addresses of a host, alternating between IPv6 and IPv4.
+
+    A name can end with a dot. As in Go, certificates and /etc/hosts have it without that dot.
+    """
+    for family in (socket.AF_INET, socket.AF_INET6):
+        with suppress(OSError):
+            socket.inet_pton(family, host.partition("%")[0])
+            return [host]  # without waiting for a resolver thread, all of which may be stuck
+    try:
+        found = await asyncio.get_running_loop().getaddrinfo(host, None, type=socket.SOCK_STREAM)
+    except socket.gaierror:
+        if not host.endswith("."):
+            raise
+        return await _look_up(host[:-1])
+    by_family: dict[int, list[str]] = {}
+    for family, _, _, _, (address, _, *flow_and_zone) in found:
+        zone = f"%{flow_and_zone[1]}" if flow_and_zone and flow_and_zone[1] else ""
+        by_family.setdefault(family, []).append(f"{address}{zone}")
+    return [it for it in chain.from_iterable(zip_longest(*by_family.values())) if it]

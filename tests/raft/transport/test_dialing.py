@@ -1,0 +1,162 @@
+"""Outgoing connections survive dead addresses and slow steps, and timeouts name the step."""
+
+import asyncio
+import logging
+import socket
+import ssl
+from collections.abc import Iterator
+from contextlib import contextmanager
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from pyetcd.testing.certificates import Authority
+from raft.testing import virtual_time
+from raft.transport import Tuning
+from raft.transport.dialing import StepTimeout, begin_step, open_stream, race, step_timeout
+from tests.raft.transport.conftest import Run
+from tests.raft.transport.members import Member, cluster, stranger
+
+
+def resolve(name: str, *addresses: str) -> None:
+    """Make `name` the only host name that the running event loop can resolve."""
+
+    async def getaddrinfo(host: str, *_: object, **__: object) -> list[Any]:
+        if host != name:
+            raise socket.gaierror(socket.EAI_NONAME, "unknown")
+        return [(socket.AF_INET, socket.SOCK_STREAM, 6, "", (it, 0)) for it in addresses]
+
+    asyncio.get_running_loop().getaddrinfo = getaddrinfo
+
+
+@contextmanager
+def dead_address(host: str, port: int = 0) -> Iterator[int]:
+    """Yield a port whose backlog is full, so that it drops packets as a firewall does."""
+    with (
+        socket.create_server((host, port), backlog=0) as server,
+        socket.create_connection(server.getsockname()),
+    ):
+        yield server.getsockname()[1]
+
+
+async def say_nothing(_: asyncio.StreamReader, __: asyncio.StreamWriter) -> None:
+    await asyncio.Event().wait()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("has_two_urls", [False, True])
+def test_peer_is_reached_although_its_first_address_is_dead(run: Run, has_two_urls: bool) -> None:
+    async def scenario() -> None:
+        a, b = Member(1, tuning=Tuning(dial_seconds=60)), Member(2)
+        async with cluster(a, b, connect=False):
+            resolve("b.test", "127.0.0.2", "127.0.0.1")
+            hosts = ["127.0.0.2", "127.0.0.1"] if has_two_urls else ["b.test"]
+            with dead_address("127.0.0.2", b.port):
+                a.transport.add_peer(2, [f"http://{host}:{b.port}" for host in hosts])
+                await a.reach(b)
+
+    run(scenario())
+
+
+def test_host_name_with_a_dot_is_resolved_and_verified_without_it(run: Run, tmp_path: Path) -> None:
+    authority = Authority(tmp_path)
+    server_tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    server_tls.load_cert_chain(*authority.issue("server", "localhost"))
+    tls = ssl.create_default_context(cafile=authority.path)
+
+    async def scenario() -> None:
+        member = Member(2, server_tls=server_tls)
+        async with cluster(member):
+            resolve("localhost", "127.0.0.1")
+            _, writer = await open_stream("localhost.", member.port, tls)
+            assert writer.get_extra_info("ssl_object").server_hostname == "localhost"
+            writer.transport.abort()
+            with pytest.raises(socket.gaierror):
+                await open_stream("other.test", member.port, tls)
+            resolve("other.test", "127.0.0.1")
+            with pytest.raises(ssl.SSLCertVerificationError):
+                await open_stream("other.test", member.port, tls)
+
+    run(scenario())
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("step", ["DNS lookup", "TCP connection", "TLS handshake"])
+def test_timeout_names_the_step(run: Run, step: str) -> None:
+    async def scenario() -> None:
+        asyncio.get_running_loop().getaddrinfo = lambda *_, **__: asyncio.Event().wait()
+        async with stranger(say_nothing) as url:
+            with dead_address("127.0.0.1") as dead_port:
+                host = "slow.test" if step == "DNS lookup" else "127.0.0.1"
+                port = dead_port if step == "TCP connection" else int(url.rpartition(":")[2])
+                with pytest.raises(StepTimeout, match=f"^dial peer: {step} timed out after 0.3 s$"):
+                    async with step_timeout(0.3, "peer"):
+                        await open_stream(host, port, ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT))
+
+    run(scenario())
+
+
+@virtual_time
+async def test_each_step_has_its_own_limit_and_slow_ones_are_logged(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    caplog.set_level(logging.INFO)
+    async with step_timeout(10, "peer"):
+        for step, seconds in (("DNS lookup", 9), ("TCP connection", 0.5), ("TLS handshake", 8)):
+            begin_step(step)
+            await asyncio.sleep(seconds)
+    assert caplog.messages == [
+        "dial peer: slow DNS lookup took 9.0 s",
+        "dial peer: slow TLS handshake took 8.0 s",
+    ]
+
+
+async def attempt(name: str, *, seconds: float = 0, up_at: float = 0, refuses: bool = False) -> str:
+    """Connect in `seconds` to a host that drops or refuses attempts until the time `up_at`."""
+    if asyncio.get_running_loop().time() < up_at:
+        if refuses:
+            raise ConnectionRefusedError(name)
+        await asyncio.Event().wait()
+    await asyncio.sleep(seconds)
+    return name
+
+
+@pytest.mark.parametrize(
+    ("hosts", "winner", "seconds"),
+    [
+        ([{}, {}], "0", 0),
+        ([{"up_at": 99}, {}], "1", 0.25),
+        ([{"up_at": 99, "refuses": True}, {}], "1", 0),
+        ([{"seconds": 7}], "0", 7),
+        ([{"up_at": 5}], "0", 6),
+        ([{"up_at": 99}, {"up_at": 3, "refuses": True}], "1", 4.25),
+    ],
+    ids=["healthy", "dead", "refusing", "slow", "returning", "restarting-beside-dead"],
+)
+@virtual_time
+async def test_race_finds_the_working_address(
+    hosts: list[dict[str, Any]], winner: str, seconds: float
+) -> None:
+    clock, tasks = asyncio.get_running_loop().time, asyncio.all_tasks()
+    began = clock()
+    attempts = [
+        partial(attempt, str(at), **{**host, "up_at": began + host.get("up_at", 0)})
+        for at, host in enumerate(hosts)
+    ]
+    assert await race(attempts, pytest.fail, overlap=True) == winner
+    assert clock() - began == pytest.approx(seconds, abs=0.01)
+    await asyncio.sleep(0.01)
+    assert asyncio.all_tasks() == tasks
+
+
+@virtual_time
+async def test_race_discards_a_second_result_and_raises_the_first_error() -> None:
+    discarded: list[str] = []
+    both = [partial(attempt, "a", seconds=1), partial(attempt, "b", seconds=0.75)]
+    winner = await race(both, discarded.append)
+    await asyncio.sleep(0.01)
+    assert sorted([winner, *discarded]) == ["a", "b"]
+    with pytest.raises(ConnectionRefusedError, match="a"):
+        await race([partial(attempt, it, up_at=1e9, refuses=True) for it in "ab"], pytest.fail)

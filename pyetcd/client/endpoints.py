@@ -6,6 +6,7 @@ several endpoints, a member must ask for the body of a write before it is sent.
 """
 
 import base64
+import math
 import sys
 import warnings
 from collections.abc import Callable, Iterable
@@ -108,7 +109,7 @@ class Endpoints:
         """
         _check_types(username, password, tls, timeout_seconds)
         if password and not username:
-            raise BadSetting(_NO_USER)
+            warn(_NO_USER)
         self._rng = rng
         # Given by the caller, or in a URL
         self.credentials = Credentials(username, password) if username else None
@@ -332,14 +333,15 @@ class Endpoints:
         if parts.scheme not in ("http", "https") or is_wrong:
             raise BadSetting(f"endpoint {shown} is not of the form http://host:port")
         if parts.query or parts.fragment:
-            raise BadSetting(f"endpoint {shown} has more than a host, a port and a path")
+            warn(f"the query and fragment of endpoint {host} are ignored")
         if at:
             given = Credentials(unquote(parts.username or ""), unquote(parts.password or ""))
             if not given.username:
-                raise BadSetting(_NO_USER)
-            if given != (self.credentials or given):
-                raise BadSetting(f"two users or passwords are given, one of them for {shown}")
-            self.credentials = given
+                warn(_NO_USER)
+            elif self.credentials is None:
+                self.credentials = given
+            elif given != self.credentials:
+                warn(f"the credentials in endpoint {host} are ignored, because others came first")
         if is_short and port is None:
             address += f":{DEFAULT_PORT}"
         return f"{parts.scheme}://{address}{parts.path.rstrip('/')}"
@@ -362,7 +364,9 @@ def _listed(urls: Any) -> Iterable[Any]:
     return [urls] if isinstance(urls, bytes) or not isinstance(urls, Iterable) else urls
 
 
-def _check_types(username: object, password: object, tls: object, timeout_seconds: object) -> None:
+def _check_types(
+    username: object, password: object, tls: object, timeout_seconds: float | None
+) -> None:
     """Raise TypeError or ValueError for arguments that would fail later, or have no effect."""
     for name, text in (("username", username), ("password", password)):
         if text is not None and not isinstance(text, str):
@@ -372,16 +376,22 @@ def _check_types(username: object, password: object, tls: object, timeout_second
 
         if not isinstance(tls, ssl.SSLContext):
             raise TypeError(f"tls must be the result of tls_context(), not {tls!r}")
-    check_seconds("timeout_seconds", timeout_seconds)
+    _check_number("timeout_seconds", timeout_seconds)
+    if timeout_seconds is not None and timeout_seconds < 0:
+        raise ValueError(f"timeout_seconds must not be negative: {timeout_seconds}")
 
 
-def check_seconds(name: str, seconds: Any) -> Any:
-    """Return a limit of time. Raises TypeError or ValueError if it is none."""
+def check_wait(seconds: float | None) -> float | None:
+    """Return a valid `wait_seconds`. A negative one is a deadline that has passed, and means 0."""
+    _check_number("wait_seconds", seconds)
+    return None if seconds is None else max(seconds, 0)
+
+
+def _check_number(name: str, seconds: object) -> None:
     if seconds is not None and not isinstance(seconds, int | float):
         raise TypeError(f"{name} must be a number, not {seconds!r}")
-    if seconds is not None and not seconds >= 0:
-        raise ValueError(f"{name} must not be negative: {seconds}")
-    return seconds
+    if isinstance(seconds, float) and math.isnan(seconds):
+        raise ValueError(f"{name} must be a number, not NaN")
 
 
 def _parse_socket(url: str) -> str:

@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Iterable
 from contextlib import AbstractAsyncContextManager
 from typing import Final, Self
 
-from pyetcd.client.endpoints import Endpoints, check_seconds, warn
+from pyetcd.client.endpoints import Endpoints, check_wait, warn
 from pyetcd.client.v3.admin import Admin
 from pyetcd.client.v3.block import async_block
 from pyetcd.client.v3.gateway import GatewayClient
@@ -135,9 +135,10 @@ class AsyncClient(Past, Admin):
         keys_only: bool = False,
         revision: int = 0,
     ) -> Listing:
-        """Return the keys from `first` up to, but not including, `end`; see `get_prefix`."""
-        if not end:  # The server would return only the key `first`.
-            raise ValueError(r'end must not be empty; write "\0" for all keys after `first`')
+        r"""Return the keys from `first` up to, but not including, `end`; see `get_prefix`.
+
+        As in etcd, an `end` of "\0" selects all keys from `first` on, and "" only `first` itself.
+        """
         key_range = {"key": first_key(first), "range_end": encoded(end)}
         return await self._list(key_range, limit, keys_only, revision)
 
@@ -169,7 +170,8 @@ class AsyncClient(Past, Admin):
         if ttl_seconds is not None:
             if lease is not None:
                 raise ValueError("a key has either a lease or ttl_seconds, not both")
-            lease = Lease(self._gateway, ttl_seconds)
+            # 0 could be mistaken for "never expires".
+            lease = Lease(self._gateway, int(counted("ttl_seconds", ttl_seconds, 1)))
             await lease.grant()
         return revision_of(await self._gateway.call("kv/put", put_request(key, value, lease)))
 
@@ -211,8 +213,8 @@ class AsyncClient(Past, Admin):
         than `wait_seconds`, it raises TimeoutError, and can be used again. `with_previous` also
         returns the key before each change.
         """
-        if not key:  # The server would accept it, and send nothing.
-            raise ValueError('key must not be empty; write watch_prefix("") for all keys')
+        if not key:
+            warn('an empty key never changes; use watch_prefix("") to watch all keys')
         return EventStream(
             self._gateway,
             {"key": encoded(key)},
@@ -299,7 +301,7 @@ class AsyncClient(Past, Admin):
 
         Others see who owns the lock, or waits for it, by the value; the default is `HOST:PID`.
         """
-        check_seconds("wait_seconds", wait_seconds)
+        wait_seconds = check_wait(wait_seconds)
         async with self.lease(ttl_seconds) as lease:
             try:
                 # 0 must not cancel the requests that find out whether the lock is free.

@@ -41,9 +41,8 @@ class Lease:
         # The client chooses the ID, so that it can repeat the request. It must not use `random`,
         # because programs with the same seed would share their leases and locks.
         self.id = secrets.randbits(62) + 1
-        # Checked, because the server would refuse it without a reason, or choose another time.
-        # `grant` can change it, because the server can choose a longer time.
-        self.ttl_seconds = int(counted("ttl_seconds", ttl_seconds, 1))
+        # `grant` can change it, because the server raises a short TTL to its minimum.
+        self.ttl_seconds = int(counted("ttl_seconds", ttl_seconds))
         # Without it, the lease is of no use: each renewal checks that the key of a lock exists.
         self.condition: Compare | None = None
         # Whether the keys may stay until the TTL has passed, because `revoke` has failed

@@ -14,7 +14,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 
-from pyetcd.client.endpoints import check_seconds
+from pyetcd.client.endpoints import check_wait
 from pyetcd.client.errors import ClientError, Unavailable
 from pyetcd.client.v3.gateway import GatewayClient
 from pyetcd.client.v3.lease import RENEWALS_PER_TTL, Lease, LeaseLost
@@ -129,7 +129,7 @@ class Leaders(AsyncIterator[KeyValue | None]):
     def __init__(self, candidates: Mirror, wait_seconds: float | None) -> None:
         """`wait_seconds` limits the wait for a change."""
         self._candidates = candidates
-        self._wait_seconds = check_seconds("wait_seconds", wait_seconds)
+        self._wait_seconds = check_wait(wait_seconds)
         self._is_first = True
         self._last: KeyValue | None = None
 

@@ -61,7 +61,7 @@ class Past:
         return await self._changes(range_request(prefix), limit)
 
     async def _changes(self, request: Json, limit: int) -> tuple[Change, ...]:
-        counted("limit", limit)
+        counted("limit", limit, 0)
         found: list[Change] = []
         more = True
         while more and (not limit or len(found) < limit):

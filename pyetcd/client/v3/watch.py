@@ -5,7 +5,7 @@ import time
 from collections import deque
 from typing import Self
 
-from pyetcd.client.endpoints import check_seconds
+from pyetcd.client.endpoints import check_wait
 from pyetcd.client.errors import ClientError, Closed, Refused
 from pyetcd.client.lines import Lines
 from pyetcd.client.request import json_object, text_of
@@ -62,8 +62,8 @@ class EventStream:
         the watch starts at the next one. `wait_seconds` limits the wait for an event. Events
         `with_previous` also have the key before the change.
         """
-        start_revision = int(counted("start_revision", start_revision))
-        self._wait_seconds = check_seconds("wait_seconds", wait_seconds)
+        start_revision = int(counted("start_revision", start_revision, 0))
+        self._wait_seconds = check_wait(wait_seconds)
         self._gateway = gateway
         self._key_range = key_range
         self._with_previous = bool(with_previous)

@@ -151,18 +151,21 @@ def encoded(text: str | bytes) -> str:
         raise TypeError(f"expected str or bytes, not {text!r}") from None
 
 
-def counted(name: str, number: Any, least: int = 0) -> str:
-    """Return a number as the API expects it. Raises ValueError for a number without a meaning.
+def counted(name: str, number: Any, least: int | None = None) -> str:
+    """Return an integer as the API expects it. Raises ValueError for other values.
 
-    Programs also pass results such as 60 / 2, and texts from their settings.
+    Numbers below `least` are rejected. Without it, a negative number means the same as 0, as it
+    does in etcd. Programs also pass results such as 60 / 2, and strings from their settings.
     """
     try:
         whole = int(number)
     except (TypeError, ValueError, OverflowError):
-        whole = least - 1
-    if whole < least or (not isinstance(number, str) and whole != number):
+        whole = None
+    if whole is None or (not isinstance(number, str) and whole != number):
+        raise ValueError(f"{name} must be a whole number, not {number!r}")
+    if least is not None and whole < least:
         raise ValueError(f"{name} must be a whole number of at least {least}, not {number!r}")
-    return str(whole)
+    return str(max(whole, 0))
 
 
 def prefix_end(prefix: bytes) -> bytes:

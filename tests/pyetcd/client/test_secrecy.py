@@ -73,9 +73,6 @@ def test_discovered_endpoints_without_tls_are_ignored_if_there_is_a_password() -
         (None, "endpoint None is not a text"),
         ("2379", "endpoint http://2379 is not of the form http://host:port"),
         ("http:/h:1", "is not of the form http://host:port"),
-        ("http://h:1?tls=true", "http://h:1.* has more than a host, a port and a path"),
-        ("http://:hush@h:1", "a password without a user name"),
-        (["http://ann:a@h:1", "http://bob:b@i:1"], "two users .* one of them for http://i:1"),
     ],
 )
 def test_wrong_address_is_explained_without_its_password(
@@ -87,9 +84,28 @@ def test_wrong_address_is_explained_without_its_password(
 
 
 @CLIENTS
+@pytest.mark.parametrize(
+    ("endpoints", "password", "warning", "user"),
+    [
+        ("http://h:1?tls=hush", "", "the query and fragment of endpoint h are ignored", None),
+        ("http://:hush@h:1", "", "a password without a user name", None),
+        ("http://h:1", "hush", "a password without a user name", None),
+        (["http://ann:a@h:1", "http://bob:hush@i:1"], "", "in endpoint i are ignored", "ann"),
+    ],
+)
+def test_setting_without_effect_causes_only_a_warning(
+    create: Create, endpoints: Any, password: str, warning: str, user: str | None
+) -> None:
+    with pytest.warns(RuntimeWarning, match=warning) as caught:
+        create(endpoints, password=password)
+    assert "hush" not in str(caught[0].message)
+    with pytest.warns(RuntimeWarning):
+        credentials = Endpoints(endpoints, password=password).credentials
+    assert (credentials and credentials.username) == user
+
+
+@CLIENTS
 def test_wrong_arguments_are_refused_when_the_client_is_created(create: Create) -> None:
-    with pytest.raises(BadSetting, match="a password without a user name"):
-        create(password="hush")
     with pytest.raises(BadSetting, match="cannot have a colon"):
         v2.Client(username="ann:", password="hush")
     with pytest.raises(TypeError, match=r"tls must be the result of tls_context\(\), not True"):

@@ -72,17 +72,34 @@ def test_whole_numbers_of_other_types_are_accepted(etcd: Server) -> None:
             assert next(events).kv.value == b"v"
 
 
+def test_negative_and_empty_arguments_mean_what_they_mean_in_etcd(etcd: Server) -> None:
+    with Client(etcd.url) as client:
+        client.put("a", "1")
+        revision = client.put("b", "2")
+        assert client.get_value("a", revision=-1) == b"1"
+        listing = client.get_range("a", "c", limit=-1, revision=-1)
+        assert (len(listing.kvs), listing.revision) == (2, revision)
+        assert [it.key for it in client.get_range("a", "").kvs] == ["a"]
+        with client.lease(ttl_seconds=0) as lease:
+            assert lease.ttl_seconds > 0
+        with pytest.warns(RuntimeWarning, match="use watch_prefix"), client.watch(""):
+            pass
+
+
+def test_wait_that_has_already_run_out_tries_once(etcd: Server) -> None:
+    with Client(etcd.url) as client, client.lock("l", wait_seconds=-0.5):
+        with pytest.raises(TimeoutError), client.lock("l", wait_seconds=-0.5):
+            pass
+        with client.watch("k", wait_seconds=-1) as events, pytest.raises(TimeoutError):
+            next(events)
+
+
 @pytest.mark.parametrize(
     ("use", "reason"),
     [
-        (lambda client: client.lease(0.5).__enter__(), "ttl_seconds must be a whole number of at"),
-        (lambda client: client.lock("l", ttl_seconds=0).__enter__(), "at least 1, not 0"),
+        (lambda client: client.lease(0.5).__enter__(), "ttl_seconds must be a whole number"),
         (lambda client: client.lock("l", wait_seconds="5").__enter__(), "wait_seconds must be a"),
-        (lambda client: client.watch("k", wait_seconds=-1), "wait_seconds must not be negative"),
         (lambda client: client.watch("k", start_revision=-1), "start_revision must be a whole"),
-        (lambda client: client.get("k", revision=-1), "revision must be a whole number"),
-        (lambda client: client.get_range("a", "b", limit=-1), "limit must be a whole number"),
-        (lambda client: client.get_range("a", ""), "end must not be empty"),
         (lambda client: client.get_prefix(5), "expected str or bytes, not 5"),
         (lambda client: client.delete_prefix(None), "expected str or bytes, not None"),
         (lambda client: client.revert_prefix(None, 1), "expected str or bytes, not None"),
@@ -90,7 +107,6 @@ def test_whole_numbers_of_other_types_are_accepted(etcd: Server) -> None:
         (lambda client: client.put("k", "v", lease="5"), "a Lease or its ID, not '5'"),
         (lambda client: client.put("k", "v", ttl_seconds=0), "ttl_seconds must be a whole"),
         (lambda client: client.put("k", "v", lease=5, ttl_seconds=5), "a lease or ttl_seconds"),
-        (lambda client: client.watch(""), r'write watch_prefix\(""\) for all keys'),
         (lambda client: client.mapping("", on_change="no"), "on_change must be a function"),
         (lambda client: client.txn([Get("a")], []), "takes Compare, not Get"),
         (lambda client: client.txn([], [("put", "a")]), "takes Get, Put, Delete, not"),

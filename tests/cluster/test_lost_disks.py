@@ -140,10 +140,9 @@ def test_two_lost_disks_of_three_create_no_second_cluster(tmp_path: Path) -> Non
 
 
 def test_lost_member_waits_until_earlier_releases_are_upgraded(tmp_path: Path) -> None:
-    *_, last = RELEASES.values()
-    sources = extract(last, tmp_path)
+    sources = extract(RELEASES["1.0.0-edbdab7"], tmp_path)
     if sources is None:
-        pytest.skip("git does not have the last release")
+        pytest.skip("git does not have release 1.0")
     cluster = Cluster(tmp_path)
     for member in cluster.members:
         member.environment["PYTHONPATH"] = str(sources)

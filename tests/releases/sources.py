@@ -8,8 +8,8 @@ from typing import Final
 ROOT = Path(__file__).parents[2]
 
 
-# The commits of the releases. Both call themselves 1.0.0.
-RELEASES: Final = {"1.0.0": "7fceedb", "1.0.0-edbdab7": "edbdab7"}
+# The commits of the releases. The first two both call themselves 1.0.0.
+RELEASES: Final = {"1.0.0": "7fceedb", "1.0.0-edbdab7": "edbdab7", "1.1.0": "54a9d991"}
 
 
 def extract(commit: str, directory: Path) -> Path | None:

@@ -126,9 +126,12 @@ def test_states_stay_equal_while_servers_change_their_release(
     check_states(servers, count)
     count += use(servers, large=1)
 
-    # The old release cannot read the log any more, because it would misunderstand some entries.
     last.end()
     last.start(old)
+    if release == RELEASES["1.1.0"]:
+        check_states(servers, count)
+        return
+    # Release 1.0 cannot read the log any more, because it would misunderstand some entries.
     wait_for(lambda: not last.runs, 30, "the old release to end")
     count += use([first, second])
     last.end()

@@ -81,3 +81,11 @@ class _MovedModules:
 
 
 sys.meta_path.append(_MovedModules())
+
+if sys.flags.optimize:
+    try:
+        from raft import keep_assertions
+    except ImportError:
+        pass  # Only the client is installed.
+    else:
+        keep_assertions(__name__)

@@ -32,7 +32,6 @@ from pyetcd.server.consistency_check import Diverged
 from pyetcd.system import logs
 from pyetcd.system.log_outputs import open_outputs
 from pyetcd.system.process import (
-    REFUSES_OPTIMIZED,
     end_on_signals,
     name_process,
     notify_service_manager,
@@ -89,8 +88,6 @@ def main() -> None:
     open_standard_streams()
     name_process()
     raise_descriptor_limit()
-    if sys.flags.optimize:
-        sys.exit(f"pyetcd: {REFUSES_OPTIMIZED}")
     if sys.argv[1:2] in (["discovery"], ["gateway"], ["grpc-proxy"]):
         sys.exit(_main_of_command(sys.argv[1], sys.argv[2:]))
     if sys.argv[1:2] == ["run"]:

@@ -9,7 +9,6 @@ the member goes to the loggers "pyetcd" and "raft".
 
 import asyncio
 import logging
-import sys
 from dataclasses import replace
 from typing import Self
 
@@ -17,7 +16,6 @@ import pyetcd.system.installation  # noqa: F401 (checks it)
 from pyetcd.config import Config, ConfigError, parse
 from pyetcd.config.flags import LOG_FLAGS
 from pyetcd.member import RunningMember
-from pyetcd.system.process import REFUSES_OPTIMIZED
 
 log = logging.getLogger(__name__)
 
@@ -48,8 +46,6 @@ class Server:
 
     def __init__(self, *flags: str) -> None:
         """`flags` are those of the command `pyetcd`. Raises ConfigError for invalid ones."""
-        if sys.flags.optimize:
-            raise ConfigError(REFUSES_OPTIMIZED)
         self._config = config = parse(flags, {})
         if config.proxy.enabled:
             raise ConfigError("Server runs a member, and no -proxy; start pyetcd for that")

@@ -73,7 +73,14 @@ decides, and `runtime/`, which connects it to `storage/` and `transport/`. `sim/
 with simulated faults. `testing/` has servers in memory for the tests of your own program.
 """
 
+# ruff: noqa: E402
+
 from typing import TYPE_CHECKING
+
+from raft.assertions import keep_assertions
+
+# Before the imports that it affects.
+keep_assertions(__name__)
 
 from raft.consensus.config import CoreConfig
 from raft.consensus.core import Core
@@ -219,6 +226,8 @@ __all__ = [
     "encode_snapshot",
     "read_storage_1",
     "read_snapshot_1",
+    # Assertions under `python -O`.
+    "keep_assertions",
     # Measurements.
     "DiskDurations",
     "Durations",

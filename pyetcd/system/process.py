@@ -16,10 +16,6 @@ try:
 except ImportError:
     pass  # on Windows
 
-REFUSES_OPTIMIZED: Final = (
-    "python -O removes the checks that guard your data; run it without -O and without"
-    " PYTHONOPTIMIZE"
-)
 # The usual limit of Linux, if a sandbox does not tell it. On Windows, `select` of Python can wait
 # for 512 sockets.
 _USUAL_DESCRIPTORS: Final = 512 if sys.platform == "win32" else 1024

@@ -17,7 +17,6 @@ because `Server` creates a future for each proposal.
 import asyncio
 import logging
 import os
-import sys
 from collections.abc import Callable, Mapping
 from inspect import iscoroutinefunction
 from pathlib import Path
@@ -99,11 +98,6 @@ class Server(Generic[R]):
 
         Raises InvalidRequest, which is a ValueError.
         """
-        if sys.flags.optimize and environment is None:
-            raise InvalidRequest(
-                "python -O removes the checks that guard your data; run it without -O"
-                " and without PYTHONOPTIMIZE"
-            )
         # Not `<`, because of NaN.
         if not (heartbeat_seconds >= _SHORTEST_SECONDS and timeout_seconds >= _SHORTEST_SECONDS):
             raise InvalidRequest("heartbeat_seconds and timeout_seconds must be at least 0.001")

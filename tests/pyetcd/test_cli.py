@@ -242,16 +242,6 @@ def names_in(directory: Path) -> list[str]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("flag", ["-O", "-OO"])
-def test_optimized_python_is_refused(tmp_path: Path, flag: str):
-    """It would remove the assertions that protect the data."""
-    done = execute(flag, "-m", "pyetcd", cwd=tmp_path)
-    assert done.returncode == 1
-    assert done.stderr.startswith("pyetcd: python -O removes the checks")
-    assert names_in(tmp_path) == []
-
-
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("flag", "text"), [("-version", f"etcd Version: {ETCD_VERSION}"), ("-help", "-data-dir")]
 )

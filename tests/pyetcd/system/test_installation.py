@@ -149,16 +149,3 @@ def test_hook_gives_pyinstaller_the_page_and_the_commands(monkeypatch: pytest.Mo
     assert (page / "index.html").is_file()
     assert (monitoring / "alerts.yaml").is_file()
     assert (found["hiddenimports"][0] / "main.py").is_file()
-
-
-@pytest.mark.slow
-def test_servers_refuse_optimized_python(tmp_path: Path) -> None:
-    """It would remove the assertions that protect the data."""
-    for call in ("raft; raft.Server(1, None, 'd', 'http://a:1')", "pyetcd.embed as e; e.Server()"):
-        done = subprocess.run(
-            [sys.executable, "-O", "-c", f"import {call}"],
-            cwd=tmp_path,
-            capture_output=True,
-            text=True,
-        )
-        assert "python -O removes the checks that guard your data" in done.stderr

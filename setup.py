@@ -141,6 +141,8 @@ COMPILED = {
         "pyetcd/server/expiry.py",
         "pyetcd/server/server.py",
         "pyetcd/server/snapshots.py",
+        "pyetcd/server/budget.py",
+        "pyetcd/server/sizes.py",
         "pyetcd/server/traffic.py",
         "pyetcd/v2/state.py",
         "pyetcd/v2/api/keys.py",

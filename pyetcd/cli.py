@@ -26,11 +26,12 @@ from pyetcd.bootstrap import BootstrapError, ClusterFull, Use, used_as
 from pyetcd.certificates.tls import TlsError
 from pyetcd.config import Config, ConfigError, Note, ShowAndExit, parse
 from pyetcd.http import ListenError, bind_unix
-from pyetcd.member import RunningMember
+from pyetcd.member import Environment, RunningMember
 from pyetcd.server.commands import BadCommand
 from pyetcd.server.consistency_check import Diverged
 from pyetcd.system import logs
 from pyetcd.system.log_outputs import open_outputs
+from pyetcd.system.memory import container_limit
 from pyetcd.system.process import (
     end_on_signals,
     name_process,
@@ -204,7 +205,10 @@ async def start(config: Config, on_end: Callable[[], None]) -> Running:
         )
     if use is Use.MEMBER or (use is Use.NONE and not config.proxy.enabled):
         try:
-            return await RunningMember.start(config, die=die, on_removed=on_end)
+            environment = Environment(memory_limit=container_limit())
+            return await RunningMember.start(
+                config, die=die, on_removed=on_end, environment=environment
+            )
         except ClusterFull:
             if use is Use.MEMBER or not config.falls_back_to_proxy:
                 raise

@@ -33,6 +33,7 @@ from pyetcd.parsers.urls import Urls, is_loopback, is_secure
 from pyetcd.server.apply import ApiState
 from pyetcd.server.interfaces import Peers, RaftNode
 from pyetcd.server.membership import Membership
+from pyetcd.server.memory_guard import MemoryGuard, quota_warning
 from pyetcd.server.server import MemberServer
 from pyetcd.server.traffic import CountedTransport
 from pyetcd.v2.state import V2State
@@ -78,7 +79,7 @@ def _states(v2: V2State, v3: V3State) -> list[ApiState]:
 
 
 class Environment(NamedTuple):
-    """The parts of a member that `pyetcd.testing` replaces."""
+    """The parts of a member that depend on how it is run, such as by `pyetcd.testing`."""
 
     # The files of a member in memory; None creates them.
     files: raft.MemoryFiles | None = None
@@ -90,6 +91,8 @@ class Environment(NamedTuple):
     wrap_methods: Callable[[Methods], Methods] = _unchanged
     # Returns these states, and others that execute the commands of tests.
     states: Callable[[V2State, V3State], list[ApiState]] = _states
+    # The memory of the container, if the member has the process to itself.
+    memory_limit: int | None = None
 
 
 PRODUCTION: Final = Environment()
@@ -164,6 +167,10 @@ class RunningMember:
         self._listeners = Listeners(
             config, self.server, v2, v3, self._metrics, environment.wrap_methods
         )
+        if (limit := environment.memory_limit) is not None:
+            if warning := quota_warning(config, limit):
+                log.warning("%s", warning)
+            MemoryGuard(self.server.budget, limit, self.server.call_later).start()
         if recovered.snapshot is not None:
             chunks = disk.read_snapshot(recovered.snapshot)
             self.server.applier.restore(recovered.snapshot, chunks)

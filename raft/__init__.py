@@ -134,7 +134,7 @@ from raft.storage.inspection import (
 )
 from raft.storage.memory import MemoryFiles
 from raft.storage.recovery import Unrecoverable
-from raft.storage.snapshots import encode_snapshot, read_snapshot
+from raft.storage.snapshots import MAX_CHUNK_BYTES, encode_snapshot, read_snapshot
 from raft.transport import MemberRemoved
 from raft.types import (
     CONFIG,
@@ -224,6 +224,7 @@ __all__ = [
     "read_newest_snapshot",
     "read_snapshot",
     "encode_snapshot",
+    "MAX_CHUNK_BYTES",
     "read_storage_1",
     "read_snapshot_1",
     # Assertions under `python -O`.

@@ -150,7 +150,7 @@ class Config:
     max_txn_operations: int
     # Negative without a limit.
     quota_bytes: int
-    # Only one of them limits the history; 0 is no limit.
+    # Only one of them limits the history, besides its budget; 0 is no limit.
     history_bytes: int
     history_revisions: int
     history_seconds: float

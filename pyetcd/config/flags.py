@@ -351,13 +351,13 @@ max-request-bytes NUMBER 1572864
 max-txn-ops NUMBER 128
     largest number of operations in a transaction
 quota-backend-bytes LIMIT 0
-    bytes that all current keys can have. Each one counts 200 bytes more than its name and value. 0
-    is a limit of 2 GiB, and -1 is none
+    limit in bytes on all current keys, leases and users, which also sets the budget for the
+    history. 0 means 2 GiB, and -1 means no limit
 auto-compaction-mode periodic|revision periodic
     what -auto-compaction-retention counts: time, or revisions
 auto-compaction-retention TEXT
-    history to keep: hours, a duration such as 30m, or a number of revisions. 0 keeps all. Without
-    this flag, the older half is dropped at a limit
+    history to keep while it fits into its budget: hours, a duration such as 30m, or a number of
+    revisions. 0 keeps as much as fits. Without this flag, the history has a lower limit
 watch-progress-notify-interval DURATION 10m
     time after which a watch without events tells its client the current revision
 experimental-watch-progress-notify-interval DURATION 10m

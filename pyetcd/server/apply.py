@@ -17,6 +17,7 @@ from typing import Protocol
 import msgpack
 
 from pyetcd.scheduler import TURN_SECONDS, Steps, finish
+from pyetcd.server.chunks import join, split
 from pyetcd.server.commands import (
     USERS_VERSION,
     AddLearner,
@@ -75,6 +76,14 @@ class ApiState(Protocol):
     @property
     def auth_revision(self) -> int:
         """Changes with every change of permissions; 0 while everything is permitted."""
+
+    @property
+    def size(self) -> int:
+        """The bytes that count towards the quota."""
+
+    @property
+    def history_size(self) -> int:
+        """The bytes that count towards the budget for history."""
 
     def check_command(self, command: Command) -> None:
         """Raise BadCommand for a command that `execute` could not handle."""
@@ -376,7 +385,8 @@ class Applier:
     def capture(self) -> Iterator[bytes]:
         """Capture the state of this moment; encode it while the chunks are drawn."""
         head = encode_head(self.cluster)
-        return self._counted(chain([head], *[state.capture() for state in self.states]))
+        chunks = chain.from_iterable([state.capture() for state in self.states])
+        return self._counted(chain([head], split(chunks)))
 
     def restore(self, meta: SnapshotMeta, chunks: Iterable[bytes]) -> None:
         """Replace the state by that of a snapshot.
@@ -388,8 +398,9 @@ class Applier:
     def restore_in_steps(self, meta: SnapshotMeta, chunks: Iterable[bytes]) -> Steps[None]:
         """Do the same in short steps. The last one changes the state."""
         name = f"snapshot {meta.id}"
-        iterator = self._counted(chunks)
-        cluster = decode_head(next(iterator, b""), name)
+        counted = self._counted(chunks)
+        cluster = decode_head(next(counted, b""), name)
+        iterator = join(counted)
         try:
             installs = []
             for state in self.states:

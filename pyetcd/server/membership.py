@@ -340,7 +340,7 @@ class Membership:
         """Set the etcd version that `/version` shows."""
         if self.version is None:
             log.log(NOTICE, "set the initial cluster version to %s", major_minor(version))
-        else:
+        elif version != self.version:
             log.log(
                 NOTICE,
                 "updated the cluster version from %s to %s",

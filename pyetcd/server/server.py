@@ -17,6 +17,7 @@ from pyetcd.errors import EtcdError, RaftInternal
 from pyetcd.parsers.urls import Urls
 from pyetcd.scheduler import Client, Scheduler
 from pyetcd.server.apply import ApiState, Applier
+from pyetcd.server.budget import Budget
 from pyetcd.server.commands import (
     COMMAND_VERSION,
     USERS_VERSION,
@@ -119,6 +120,7 @@ class MemberServer:
         self._loop = asyncio.get_running_loop()
         self.leaders = LeaderChanges(self._is_reachable, wall_clock, self._loop.time)
         self.scheduler = Scheduler(self.call_later, time.perf_counter)
+        self.budget = Budget(config.quota_bytes, states, self._loop.time)
         self.transport, self.node = connect(self)
         self.pending = Pending(
             self.applier.waiters,
@@ -461,6 +463,7 @@ class MemberServer:
     def on_applied(self) -> None:
         self._expiry.on_applied()
         self._snapshots.on_applied()
+        self.budget.update()
         for callback in self.after_apply:
             callback()
 
@@ -484,6 +487,7 @@ class MemberServer:
 
     def on_cluster_replaced(self) -> None:
         self.pending.on_restored()
+        self.budget.update()
         cluster = self.cluster
         for peer_id in self.transport.peer_ids:
             if peer_id not in cluster.members:

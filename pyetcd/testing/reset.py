@@ -40,6 +40,14 @@ class Resetting:
         keys = [watcher.key.decode(errors="replace") for watcher in self._v3.store.watchers]
         return sorted(paths + keys)
 
+    @property
+    def size(self) -> int:
+        return 0
+
+    @property
+    def history_size(self) -> int:
+        return 0
+
     def check_command(self, command: Command) -> None:
         pass
 

@@ -47,6 +47,16 @@ class V2State:
         """The revision of users and roles; 0 while auth is disabled."""
         return self.auth.revision_in_force
 
+    @property
+    def size(self) -> int:
+        """The bytes that count towards the quota."""
+        return self.store.size + self.auth.size
+
+    @property
+    def history_size(self) -> int:
+        """The bytes of the recent events."""
+        return self.store.events.size
+
     def check_command(self, command: Any) -> None:
         """Raise BadCommand if the command has a path that no key can have."""
         if type(command) in _KEY_COMMANDS:

@@ -10,8 +10,9 @@ store's index (`on_key`), the first one by four more, and no listing includes na
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field, replace
-from typing import Final, NamedTuple, assert_never
+from typing import Final, NamedTuple, TypeVar, assert_never
 
+from pyetcd.server.sizes import text_size
 from pyetcd.v2.commands import (
     AuthCommand,
     CreateRole,
@@ -34,6 +35,8 @@ GUEST: Final = "guest"
 _EVERYTHING: Final[Permissions] = (("/*",), ("/*",))
 # etcd first creates three directories, and the key that stores whether auth is enabled.
 _KEYS_AT_FIRST: Final = 4
+# The memory that a name or a pattern needs besides its characters
+_STRING_BYTES: Final = 150
 
 
 class AuthError(Exception):
@@ -85,6 +88,9 @@ class Role(NamedTuple):
         return fields
 
 
+S = TypeVar("S", User, Role)
+
+
 class Written(NamedTuple):
     """The result of a change: the user or role, and whether it is new."""
 
@@ -123,6 +129,7 @@ class V2Auth:
       1. `revision` increases with every change, so equal revisions mean equal states.
       2. `revision_in_force` is `revision` while auth is enabled, and 0 otherwise.
       3. `roles` does not contain root, because this role is built in and cannot be changed.
+      4. `size` is the size of all users and roles.
     """
 
     def __init__(self, on_key: Callable[[], object] = int) -> None:
@@ -130,6 +137,7 @@ class V2Auth:
         self.enabled = False
         self.users: dict[str, User] = {}
         self.roles: dict[str, Role] = {}
+        self.size = 0
         self.revision = 0
         self.revision_in_force = 0
         # Whether etcd would have created its directories.
@@ -226,7 +234,7 @@ class V2Auth:
         if name in self.users:
             raise AuthError(409, f"User {name} already exists.")
         user = _with_root_role(User(name, password_hash, roles))
-        self.users[name] = user
+        self._store(self.users, user)
         self._write_key()
         return Written(user, created=True)
 
@@ -246,7 +254,7 @@ class V2Auth:
         if new == old:
             what = "Use grant/revoke/password to update the user."
             raise AuthError(400, f"User not updated. {what}")
-        self.users[name] = new
+        self._store(self.users, new)
         self._write_key()
         return Written(new, created=False)
 
@@ -256,7 +264,7 @@ class V2Auth:
         self._prepare()
         if name not in self.users:
             raise AuthError(404, f"User {name} does not exist")
-        del self.users[name]
+        self.size -= _size_of(self.users.pop(name))
         self._write_key()
 
     def _create_role(self, command: CreateRole) -> Written:
@@ -265,7 +273,7 @@ class V2Auth:
         self._prepare()
         if role.name in self.roles:
             raise AuthError(409, f"Role {role.name} already exists.")
-        self.roles[role.name] = role
+        self._store(self.roles, role)
         self._write_key()
         return Written(role, created=True)
 
@@ -278,7 +286,7 @@ class V2Auth:
         new = Role(name, (tuple(sorted(read)), tuple(sorted(write))))
         if new == old:
             raise AuthError(400, "Role not updated. Use grant/revoke to update the role.")
-        self.roles[name] = new
+        self._store(self.roles, new)
         self._write_key()
         return Written(new, created=False)
 
@@ -287,7 +295,7 @@ class V2Auth:
         self._prepare()
         if name not in self.roles:
             raise AuthError(404, f"Role {name} doesn't exist.")
-        del self.roles[name]
+        self.size -= _size_of(self.roles.pop(name))
         self._write_key()
 
     def _enable(self) -> None:
@@ -297,7 +305,7 @@ class V2Auth:
             raise AuthError(409, "No root user available, please create one")
         if GUEST not in self.roles:
             # Everything stays permitted until root changes this role.
-            self.roles[GUEST] = Role(GUEST, _EVERYTHING)
+            self._store(self.roles, Role(GUEST, _EVERYTHING))
             self._write_key()
         self.enabled = True
         self._write_key()
@@ -307,6 +315,14 @@ class V2Auth:
             raise AuthError(409, "already disabled")
         self.enabled = False
         self._write_key()
+
+    def _store(self, subjects: dict[str, S], subject: S) -> None:
+        """Add or replace a user or a role."""
+        self.size += _size_of(subject) - _size_of(subjects.get(subject.name))
+        subjects[subject.name] = subject
+
+    def _measure(self) -> int:
+        return sum(map(_size_of, (*self.users.values(), *self.roles.values())))
 
     def _prepare(self) -> None:
         """Before the first change, even a refused one, count the keys that etcd creates."""
@@ -344,6 +360,7 @@ class V2Auth:
                 auth._is_prepared = prepared
                 auth.users = {user.name: user for user in map(_decode_user, users)}
                 auth.roles = {role.name: role for role in map(_decode_role, roles)}
+                auth.size = auth._measure()
                 return auth
             case _:
                 raise BadAuth(f"not a state of auth: {type(value).__name__}")
@@ -353,6 +370,7 @@ class V2Auth:
         self.enabled = other.enabled
         self.users = other.users
         self.roles = other.roles
+        self.size = other.size
         self.revision = other.revision
         self.revision_in_force = other.revision_in_force
         self._is_prepared = other._is_prepared
@@ -363,6 +381,33 @@ class V2Auth:
         assert self.revision_in_force == in_force, f"{self.revision_in_force} is not {in_force}"
         assert ROOT not in self.roles, "role root was changed"
         assert not self.enabled or ROOT in self.users, "enabled without root"
+        assert self.size == self._measure(), "the size is wrong"
+
+
+def growth(command: AuthCommand) -> int:
+    """Return about how many bytes a command can add to the size of the users and roles."""
+    match command:
+        case CreateUser() | CreateRole():
+            return _size_of(command)
+        case UpdateUser():
+            return _size_of(command.grant)
+        case UpdateRole():
+            return _size_of((command.grant_read, command.grant_write))
+        case _:
+            return 0
+
+
+def _size_of(value: object) -> int:
+    """Return the size of all strings in a user, a role or a command."""
+    match value:
+        case str():
+            return _STRING_BYTES + text_size(value)
+        case User(name, password_hash, roles):
+            return _size_of((name, password_hash, roles))
+        case tuple():
+            return sum(map(_size_of, value))
+        case _:
+            return 0
 
 
 def _permissions_document(permissions: Permissions) -> dict[str, object]:

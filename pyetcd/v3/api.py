@@ -77,7 +77,7 @@ class V3Api:
         self._store = state.store
         self._range_counts = grpc.counts["KV.Range"]
         self.metrics = partial(v3_metrics, server, state, config, grpc.routes)
-        self._compaction = AutoCompaction(server, state.store, config, state.revision_times)
+        self._compaction = AutoCompaction(server, state, config)
         self.clock = LeaderClock(server, state)
 
     def activity(self) -> Activity:

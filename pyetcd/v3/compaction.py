@@ -1,69 +1,191 @@
-"""Compacts the history of the keys regularly, so that it does not fill the memory.
+"""Compacts the history of the keys, so that it stays within its retention and its budget.
 
-The leader proposes the compactions, so that all members drop the same revisions.
+Compactions go through the log, so that all members drop the same revisions. Each member then
+frees the memory at its own pace.
+
+With --auto-compaction-retention, the history may fill its whole allowance (see `Budget`). Without
+it, the history stays within the lower `history_limit`, except for keys that were deleted in the
+last hour: a deletion frees as much of the quota as its history needs, so it can be reverted.
 """
 
 import logging
 from typing import Final
 
 from pyetcd.config import Config
+from pyetcd.scheduler import Work
+from pyetcd.server.budget import UNLIMITED
 from pyetcd.server.server import MemberServer
+from pyetcd.server.waiting import Result
+from pyetcd.step_size import StepSize
+from pyetcd.system.throttled_log import ThrottledLog
 from pyetcd.v3.machine.commands import Compact
-from pyetcd.v3.machine.revision_times import RevisionTimes
-from pyetcd.v3.store import Store
+from pyetcd.v3.machine.state import V3State
 
 log = logging.getLogger(__name__)
 
 CHECK_SECONDS: Final = 5.0
+# For how long deleted keys are protected
+PROTECTED_SECONDS: Final = 3600
 # The compactions while the history is replaced once. Each one writes to the log.
 _STEPS: Final = 100
 # A compaction drops at least so many revisions if the history has a number of them.
 _MIN_REVISIONS: Final = 100
+# The changes that are examined at a time: about a millisecond of work
+_EXAMINED_CHANGES: Final[StepSize] = 2000
 
 
 class AutoCompaction:
-    """Compacts while this member leads."""
+    """Compacts while this member leads, and frees compacted versions while it is idle."""
 
-    def __init__(
-        self, server: MemberServer, store: Store, config: Config, times: RevisionTimes
-    ) -> None:
+    def __init__(self, server: MemberServer, state: V3State, config: Config) -> None:
         self._server = server
-        self._store = store
+        self._budget = server.budget
+        self._state = state
+        self._store = state.store
         self._config = config
-        self._times = times
+        self._early = ThrottledLog(log, server.budget.clock)
+        self._is_freeing = False
+        self._is_compacting = False
 
     def start(self) -> None:
-        """Check the history every few seconds."""
+        """Check the history's size after each change, and its age every few seconds."""
+        self._budget.listeners.append(self._on_update)
         self._server.call_later(CHECK_SECONDS, self._check)
 
     def _check(self) -> None:
-        self.start()
-        revision = self._first_to_keep()
-        if self._server.is_leader and revision > max(self._store.compact_revision, 1):
-            log.info(
-                "compacting the history before revision %d; it has %d MiB, and"
-                " -auto-compaction-retention determines how much is kept",
-                revision,
-                self._store.history_size >> 20,
-            )
+        self._server.call_later(CHECK_SECONDS, self._check)
+        # A reader may have released old versions since the last change.
+        self._budget.update()
+        if not self._server.is_leader:
+            return
+        revision = self._first_retained()
+        if revision > max(self._store.compact_revision, 1):
+            self._log_compaction(revision)
             # If this fails, the next check tries again.
             self._server.propose(Compact(revision), lambda _: None)
+        elif self._store.history_size > self._limit():
+            self._begin_compaction()
 
-    def _first_to_keep(self) -> int:
-        """Return the first revision that is still needed; 0 if nothing can be dropped."""
-        store, config = self._store, self._config
-        if config.history_bytes:
-            # The size decreases only while earlier compactions free the memory.
-            is_too_large = store.history_size > config.history_bytes and not store.is_discarding
-            return store.middle_of_history() if is_too_large else 0
+    def _first_retained(self) -> int:
+        """Return the first revision that the retention needs; 0 if nothing can be dropped."""
+        config = self._config
         if config.history_revisions:
             step = max(config.history_revisions // _STEPS, _MIN_REVISIONS)
-            return _rounded_down(store.revision - config.history_revisions, step)
-        if config.history_seconds:
-            retention = round(config.history_seconds * 1e9)
-            end = self._server.cluster_time() - retention
-            return self._times.revision_at(_rounded_down(end, retention // _STEPS + 1))
-        return 0
+            return _rounded_down(self._store.revision - config.history_revisions, step)
+        return self._revision_before(config.history_seconds) if config.history_seconds else 0
+
+    def _revision_before(self, seconds: float) -> int:
+        """Return a revision that is at least this old; 0 if none is known."""
+        age = round(seconds * 1e9)
+        end = self._server.cluster_time() - age
+        return self._state.revision_times.revision_at(_rounded_down(end, age // _STEPS + 1))
+
+    # ---------------------------------------------------------------------------------- budget
+
+    def _on_update(self) -> None:
+        store = self._store
+        if store.is_discarding:
+            if not self._is_freeing and store.can_discard:
+                self._is_freeing = True
+                self._server.scheduler.add(self._free())
+        elif (
+            self._budget.history_size > self._budget.history_allowance
+            or store.history_size - store.deleted_size > self._limit()
+        ):
+            self._begin_compaction()
+
+    def _limit(self) -> int:
+        """Return the limit for all history except recent deletions."""
+        return min(self._config.history_bytes, self._budget.history_limit) or UNLIMITED
+
+    def _free(self) -> Work:
+        while self._store.can_discard:
+            self._state.discard()
+            yield None
+        self._is_freeing = False
+        self._budget.update()
+
+    def _begin_compaction(self) -> None:
+        # The size decreases only when the previous compaction has freed its memory.
+        if self._is_compacting or self._store.is_discarding:
+            return
+        server, budget = self._server, self._budget
+        # The leader would have acted by now if it had as little memory as this member.
+        is_urgent = budget.history_size > budget.history_allowance + budget.slack // 2
+        if server.is_leader or (is_urgent and server.is_ready):
+            self._is_compacting = True
+            server.scheduler.add(self._compact())
+
+    def _compact(self) -> Work:
+        """Drop the oldest revisions, until each exceeded limit is a quarter free."""
+        store, budget, limit = self._store, self._budget, self._limit()
+        over_budget = _excess(budget.history_size, budget.history_allowance)
+        overwritten = _excess(store.history_size - store.deleted_size, limit)
+        unprotected = _excess(store.history_size, limit)
+        protected = self._revision_before(PROTECTED_SECONDS)
+        is_early = over_budget > 0
+        revision = 0
+        reader = store.keep_history()
+        changes = store.history.between(store.compact_revision, store.revision - 1)
+        for count, version in enumerate(changes, start=1):
+            is_expired = unprotected > 0 and version.mod_revision < protected
+            if over_budget <= 0 and overwritten <= 0 and not is_expired:
+                break
+            revision = version.mod_revision + 1
+            previous = version.previous
+            size = 0
+            if version.is_deletion:
+                size = version.deleted_size
+            elif previous is not None and not previous.is_deletion:
+                size = previous.size
+                overwritten -= size
+            over_budget -= size
+            unprotected -= size
+            if count % _EXAMINED_CHANGES == 0:
+                yield None
+        reader.release()
+        if revision <= store.compact_revision or revision == 0:
+            self._is_compacting = False
+            return
+        if is_early or revision > protected + 1:
+            self._early.warning(
+                "compacting the history before revision %d early, because its %d MiB exceed the"
+                " budget; raise --quota-backend-bytes%s to keep more",
+                revision,
+                store.history_size >> 20,
+                self._other_remedy(),
+            )
+        else:
+            self._log_compaction(revision)
+        self._server.propose(Compact(revision), self._on_compacted)
+
+    def _other_remedy(self) -> str:
+        if self._budget.quota < self._budget.configured_quota:
+            return " and the memory limit"
+        return " and set --auto-compaction-retention" if self._config.history_bytes else ""
+
+    def _on_compacted(self, result: Result) -> None:
+        if result is None:
+            self._allow_compaction()
+        else:
+            # Not at once, because an alarm can refuse every attempt.
+            self._server.call_later(1.0, self._allow_compaction)
+
+    def _allow_compaction(self) -> None:
+        self._is_compacting = False
+
+    def _log_compaction(self, revision: int) -> None:
+        log.info(
+            "compacting the history before revision %d; it has %d MiB, and"
+            " --auto-compaction-retention determines how much is kept",
+            revision,
+            self._store.history_size >> 20,
+        )
+
+
+def _excess(size: int, limit: int) -> int:
+    """Return how much to free: nothing within the limit, otherwise a quarter of it more."""
+    return size - limit * 3 // 4 if size > limit else 0
 
 
 def _rounded_down(number: int, step: int) -> int:

@@ -91,7 +91,7 @@ def v3_metrics(
 ) -> Iterator[Metric | Histogram]:
     """Yield the metrics of a member and of its v3 API."""
     yield from _server_metrics(server, config)
-    yield from _store_metrics(state.store)
+    yield from _store_metrics(state.store, server.budget.size)
     yield from _compaction_metrics(state.compaction_times)
     yield gauge(
         "etcd_debugging_auth_revision", "The revision of users and roles.", state.auth.revision
@@ -163,12 +163,16 @@ def _server_metrics(server: MemberServer, config: Config) -> Iterator[Metric | H
     )
 
 
-def _store_metrics(store: Store) -> Iterator[Metric | Histogram]:
+def _store_metrics(store: Store, counted: int) -> Iterator[Metric | Histogram]:
     size = store.size
     for name, text, value in (
         # Alerts compare it with the quota, which does not count the history.
-        ("etcd_mvcc_db_total_size_in_bytes", "Size of all keys.", size),
-        ("etcd_mvcc_db_total_size_in_use_in_bytes", "Size of all keys.", size),
+        ("etcd_mvcc_db_total_size_in_bytes", "Size of the data that the quota limits.", counted),
+        (
+            "etcd_mvcc_db_total_size_in_use_in_bytes",
+            "The same, because nothing is fragmented.",
+            counted,
+        ),
         ("pyetcd_mvcc_history_size_in_bytes", "Size of older versions.", store.history_size),
         (
             "etcd_mvcc_db_open_read_transactions",

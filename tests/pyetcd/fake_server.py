@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 
 from pyetcd.parsers.urls import Urls
 from pyetcd.scheduler import Scheduler
+from pyetcd.server.budget import Budget
 from pyetcd.server.membership import Member, Membership
 from pyetcd.server.server import ReadDone
 from pyetcd.server.traffic import Traffic
@@ -59,6 +60,7 @@ class FakeNode:
 class FakeServer:
     """The leader of a cluster of two members."""
 
+    budget: Budget = field(default_factory=lambda: Budget(-1, [], float), kw_only=True)
     name: str = "first"
     member_id: int = FIRST.id
     cluster_id: int = 0xC1

@@ -22,6 +22,7 @@ from pyetcd.v2.api.sessions import Rights, Users
 from pyetcd.v2.api.statistics import Statistics
 from pyetcd.v2.api.users import ROLES, USERS, Accounts
 from pyetcd.v2.state import V2State
+from pyetcd.v2.trimming import EventTrimming
 
 _KEYS_ALLOW: Final = b"HEAD,GET,PUT,POST,DELETE"
 _MEMBERS_ALLOW: Final = b"GET,POST,DELETE,PUT"
@@ -42,6 +43,7 @@ class V2Api:
         self._auth = state.auth
         self._store = state.store
         self._keys = Keys(server, state.store, guard)
+        EventTrimming(server, state.store).start()
         # `pyetcdctl` needs these for `cluster-health` and `snapshot save`.
         self.administration = _after_start(
             server,

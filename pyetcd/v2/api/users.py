@@ -43,7 +43,7 @@ from pyetcd.v2.commands import (
     UpdateUser,
 )
 from pyetcd.v2.store.listing import PIECE_BYTES
-from pyetcd.v2.users import AuthError, Role, User, Written
+from pyetcd.v2.users import AuthError, Role, User, Written, growth
 
 log = logging.getLogger(__name__)
 
@@ -71,6 +71,7 @@ class Accounts:
     def __init__(self, server: MemberServer, guard: Guard) -> None:
         self._changes = PermissionChanges(server)
         self._scheduler = server.scheduler
+        self._budget = server.budget
         self._guard = guard
         self._auth = guard.auth
         self._cluster_head = b"X-Etcd-Cluster-Id: %x\r\n" % server.cluster_id
@@ -218,7 +219,12 @@ class Accounts:
         again = partial(
             self._propose, command=command, created_status=created_status, last_sweep=last_sweep
         )
-        if self._guard.admits_root(request, again):
+        if not self._guard.admits_root(request, again):
+            return
+        size = growth(command)
+        if size and (cause := self._budget.refusal(size, request)):
+            self._answer_message(request, 500, cause)
+        else:
             done = partial(self._answer_change, request, command, created_status)
             self._changes.propose(command, done, last_sweep, request)
 

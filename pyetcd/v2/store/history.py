@@ -20,18 +20,21 @@ class EventHistory:
     Invariants:
       1. There is an entry for each index from `first_index` to `last_index`, at most CAPACITY.
       2. Both are 0 if there is no entry.
+      3. `size` is the size of the nodes in all events.
     """
 
-    __slots__ = ("_ring", "first_index", "last_index")
+    __slots__ = ("_ring", "first_index", "last_index", "size")
 
     def __init__(self) -> None:
         self._ring: list[Event | None] = [None] * CAPACITY
         self.first_index = 0
         self.last_index = 0
+        self.size = 0
 
     def append(self, event: Event | None) -> None:
         """Add the event of the next index; None for an invisible change."""
         index = self.last_index + 1
+        self.size += _size_of(event) - _size_of(self._ring[index % CAPACITY])
         self._ring[index % CAPACITY] = event
         self.last_index = index
         if index - CAPACITY >= self.first_index:
@@ -44,6 +47,14 @@ class EventHistory:
         assert since >= self.first_index, f"{since} lies before {self.first_index}"
         for index in range(since, self.last_index + 1):
             yield self._ring[index % CAPACITY]
+
+    def changes_to_free(self, size: int) -> int:
+        """Return how many further changes push events of at least this size out of the ring."""
+        count = 0
+        while size > 0 and count < CAPACITY:
+            count += 1
+            size -= _size_of(self._ring[(self.last_index + count) % CAPACITY])
+        return count
 
     def scan(self, path: str, since: int, *, recursive: bool) -> Event | None:
         """Return the first event from `since` on that matches a watch of this path, or None.
@@ -76,3 +87,10 @@ class EventHistory:
             for event in events:
                 history.append(event)
         return history
+
+
+def _size_of(event: Event | None) -> int:
+    if event is None:
+        return 0
+    node, previous = event.node, event.prev_node
+    return (0 if node is None else node.size) + (0 if previous is None else previous.size)

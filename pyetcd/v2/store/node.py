@@ -6,12 +6,16 @@ to nodes and render them later.
 
 from collections.abc import Iterator
 from dataclasses import dataclass, field
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from mypy_extensions import mypyc_attr
 
 from pyetcd.errors import SMALL_CHARACTERS, escape, escape_in_pieces
+from pyetcd.server.sizes import text_size
 from pyetcd.v2.store.go_json import time_text, ttl_seconds
+
+# The memory that a node needs besides its path and value
+NODE_BYTES: Final = 200
 
 
 class Expiration(NamedTuple):
@@ -59,6 +63,11 @@ class KeyNode:
         self.expiration = expiration
         self._has_plain_path = False
         self._has_plain_value = False
+
+    @property
+    def size(self) -> int:
+        """The approximate number of bytes that the node needs in memory."""
+        return NODE_BYTES + text_size(self.path) + text_size(self.value or "")
 
     def escaped_path(self) -> str:
         """Return the path, escaped for JSON."""

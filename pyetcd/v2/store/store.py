@@ -124,6 +124,16 @@ class Store:
         """The number of registered watchers."""
         return self._hub.count
 
+    @property
+    def size(self) -> int:
+        """The approximate size of all keys and directories."""
+        return self._tree.size
+
+    @property
+    def events(self) -> EventHistory:
+        """The recent events, for readers. A snapshot can replace the object."""
+        return self._hub.history
+
     def stats_body(self) -> bytes:
         """Return the statistics as JSON, without a newline."""
         return self.stats.body(watchers=self._hub.count)

@@ -7,7 +7,7 @@ also after a snapshot, so iteration needs no sorting.
 """
 
 from collections.abc import Iterable, Iterator
-from itertools import chain, repeat
+from itertools import chain
 from typing import Final
 
 from pyetcd.errors import EtcdError, InvalidField, KeyNotFound, NotDirectory
@@ -17,8 +17,6 @@ from pyetcd.v2.store.node import KeyNode, parent_path
 
 # Each directory stores its whole path, so memory grows with the square of the depth.
 MAX_DEPTH: Final = 256
-# What `remove` finds for a node without children.
-_NONE: Final[dict[str, KeyNode]] = {}
 # In a directory with more files, those with children are searched for in another way.
 _FILES_PER_DIRECTORY: Final = 8
 # A call of `free_removed` frees so many nodes, which is more than one command adds. All those of a
@@ -35,15 +33,28 @@ class Tree:
       2. In `nodes`, children come after their directory.
       3. `expirations` has exactly the nodes that expire.
       4. While there are loans, `_copied` has the directories whose children no loan has.
+      5. `size` is the size of all nodes except the root, and `_sizes` that of each entry of
+         `children`.
     """
 
-    __slots__ = ("_copied", "_loans", "_removed", "children", "expirations", "root")
+    __slots__ = (
+        "_copied",
+        "_loans",
+        "_removed",
+        "_sizes",
+        "children",
+        "expirations",
+        "root",
+        "size",
+    )
 
     def __init__(self) -> None:
         self.root = KeyNode("/", None, 0, 0, None)
         # Directory -> path -> node.
         self.children: dict[str, dict[str, KeyNode]] = {}
         self.expirations: ExpirationQueue[str] = ExpirationQueue()
+        self.size = 0
+        self._sizes: dict[str, int] = {}
         # The number of listings that are being rendered.
         self._loans = 0
         self._copied: set[str] = set()
@@ -97,20 +108,29 @@ class Tree:
             # With the string that the directory has, because paths can be long.
             directory = self.find(parent)
             assert directory is not None, f"{path} has no parent"
-            siblings = self.children[directory.path] = {}
+            parent = directory.path
+            siblings = self.children[parent] = {}
         assert path not in siblings, f"{path} exists already"
         siblings[path] = node
+        self.add_size(parent, node.size)
         if node.expiration is not None:
             self.expirations.put(path, node.expiration.time)
 
     def replace(self, old: KeyNode, new: KeyNode) -> None:
         """Replace a node. A directory may replace a file."""
         path = new.path
-        siblings = self._changeable(parent_path(path))
+        parent = parent_path(path)
+        siblings = self._changeable(parent)
         assert siblings is not None, f"{path} does not exist"
         siblings[path] = new
+        self.add_size(parent, new.size - old.size)
         if new.expiration != old.expiration:
             self.expirations.put(path, new.expiration.time if new.expiration else None)
+
+    def add_size(self, directory: str, change: int) -> None:
+        """Record that the children of a directory have grown or shrunk."""
+        self.size += change
+        self._sizes[directory] = self._sizes.get(directory, 0) + change
 
     def make_directories(self, path: str, index: int) -> None:
         """Create this directory and its parents if missing. Raises NotDirectory or InvalidField."""
@@ -135,8 +155,9 @@ class Tree:
         siblings = self._changeable(parent)
         assert siblings is not None, f"{path} does not exist"
         node = siblings.pop(path)
+        self.add_size(parent, -node.size)
         if not siblings:
-            del self.children[parent]
+            del self.children[parent], self._sizes[parent]
         lost = [{path: node}]
         if node.value is not None:  # the usual case
             if node.expiration is not None:
@@ -150,8 +171,9 @@ class Tree:
                 # Most of them are files, which an intersection skips. It would also walk over
                 # removed directories, so there is only one.
                 paths = sorted(children.keys() & level[0].keys())
-            groups = map(children.pop, paths, repeat(_NONE))
-            level = list(filter(None, groups))
+            directories = list(filter(children.__contains__, paths))
+            self.size -= sum(map(self._sizes.pop, directories))
+            level = list(map(children.pop, directories))
             lost += level
         if len(self.expirations):
             self.expirations.remove_all(chain.from_iterable(lost))
@@ -213,6 +235,8 @@ class Tree:
         for directory, siblings in self.children.items():
             expected_siblings = list(rebuilt.children[directory].items())
             assert list(siblings.items()) == expected_siblings, f"children of {directory}"
+        assert self.size == rebuilt.size, f"the size is {rebuilt.size}, not {self.size}"
+        assert self._sizes == rebuilt._sizes, "the size of a directory is wrong"
         expires = len(self.expirations)
         assert expiring == expires, f"{expires} keys expire, not {expiring}"
         self.expirations.check()

@@ -43,7 +43,7 @@ from pyetcd.v3.messages.rpc import (
     TxnResponse,
 )
 from pyetcd.v3.store import Store
-from pyetcd.v3.store.leases import MAX_TTL
+from pyetcd.v3.store.leases import LEASE_BYTES, MAX_TTL
 
 log = logging.getLogger(__name__)
 
@@ -60,8 +60,7 @@ Result: TypeAlias = (
     | None
 )
 
-# The compacted versions that each command frees. One command adds fewer, so memory is freed faster
-# than it is needed, and no command has to free all of it.
+# The compacted versions that one step frees. A command frees this many more than it adds.
 _DISCARDED_VERSIONS: Final[StepSize] = 200
 # Of a value that was replaced, for the consistency check
 _COMPARED_BYTES: Final = 1000
@@ -74,6 +73,8 @@ class V3State:
         self.store = Store()
         self.auth = V3Auth()
         self.alarms: set[Alarm] = set()
+        # How often an alarm was activated since the start of this member, even if it was active
+        self.alarm_activations = 0
         self.compaction_times = CompactionTimes()
         self.revision_times = RevisionTimes()
         # Called after a change of the members, or of what they understand
@@ -100,6 +101,22 @@ class V3State:
         """The revision of users and roles; 0 while auth is disabled."""
         return self.auth.revision_in_force
 
+    @property
+    def size(self) -> int:
+        """The bytes that count towards the quota."""
+        return self.store.size + LEASE_BYTES * len(self.store.leases) + self.auth.size
+
+    @property
+    def history_size(self) -> int:
+        """The bytes of history that count towards its budget.
+
+        What the last revision replaced cannot be freed before the next write, so it must not
+        prevent that write.
+        """
+        store = self.store
+        can_shrink = store.compact_revision < store.revision or store.is_discarding
+        return store.history_size if can_shrink else 0
+
     def check_command(self, command: Command) -> None:
         """Raise BadCommand if no member would have proposed the command."""
         try:
@@ -125,17 +142,17 @@ class V3State:
             raise BadCommand(f"invalid {type(command).__name__} request: {error}") from None
 
     def execute(self, command: Any, now: int, user: str = "") -> Result:
-        before = self.store.revision
+        store = self.store
+        before, changes = store.revision, store.change_count
         try:
             return self._execute(command, now, user)
         except V3Error as error:
             return error
         finally:
-            if self.store.revision != before:
+            if store.revision != before:
                 self.revision_times.note_change(now, before, user)
-            # Snapshots and large reads need the old versions.
-            if self.store.is_discarding and not self.store.reader_count:
-                self._discard()
+            if store.is_discarding:
+                self.discard(store.change_count - changes)
 
     def _execute(self, command: Any, now: int, user: str) -> Result:
         store = self.store
@@ -167,7 +184,7 @@ class V3State:
             case Compact(revision):
                 store.compact(revision)
                 self.revision_times.compact(revision)
-                self._discard()
+                self.discard()
             case SetAlarm(member_id, kind, is_active):
                 return self._set_alarm(Alarm(member_id, AlarmType(kind)), is_active=is_active)
             case SetClock(clock, since):
@@ -176,10 +193,15 @@ class V3State:
                 self.auth.execute(command, now)
         return None
 
-    def _discard(self) -> None:
-        """Free some compacted versions."""
+    def discard(self, added: int = 0) -> None:
+        """Free some compacted versions: more than the number that was just `added`.
+
+        Members may do this at different times, because no result depends on it.
+        """
+        if self.store.is_discarding and not self.store.can_discard:
+            return  # Snapshots and large reads still need them.
         began_at = self.compaction_times.clock()
-        self.store.discard(_DISCARDED_VERSIONS)
+        self.store.discard(_DISCARDED_VERSIONS + added)
         self.compaction_times.add_step(began_at, is_last=not self.store.is_discarding)
 
     def alarm_names(self) -> list[str]:
@@ -191,6 +213,7 @@ class V3State:
         was_active = alarm in self.alarms
         if is_active:
             self.alarms.add(alarm)
+            self.alarm_activations += 1
         else:
             self.alarms.discard(alarm)
         if is_active != was_active:

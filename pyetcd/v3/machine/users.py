@@ -6,9 +6,11 @@ the services hash and verify passwords.
 
 from bisect import bisect_left
 from collections.abc import Iterable
+from itertools import starmap
 from operator import attrgetter
 from typing import Final, NamedTuple, assert_never
 
+from pyetcd.server.sizes import text_size
 from pyetcd.v3.errors import (
     INVALID_AUTH_CHANGE,
     NO_ROOT_ROLE,
@@ -33,6 +35,10 @@ ROOT: Final = "root"
 # A few megabytes. The oldest token is dropped first; its client authenticates again. All members
 # must drop the same ones, so a release can change this number only together with a new command.
 MAX_TOKENS: Final = 10_000
+# Of a new user. Each token has a copy of the name.
+MAX_NAME_BYTES: Final = 4096
+# The memory that a user, a role, a granted role or a permission needs besides its strings
+_ITEM_BYTES: Final = 300
 
 
 class BadAuth(ValueError):
@@ -71,6 +77,7 @@ class V3Auth:
       1. `revision` increases with every change of users and roles.
       2. `revision_in_force` is `revision` while auth is enabled, and 0 otherwise.
       3. All tokens belong to existing users.
+      4. `size` is the size of all users and roles.
     """
 
     def __init__(self) -> None:
@@ -80,6 +87,7 @@ class V3Auth:
         self.roles: dict[str, tuple[Permission, ...]] = {}
         # By digest, the last renewed one at the end
         self.tokens: dict[bytes, Token] = {}
+        self.size = 0
         self.revision = 1
         self.revision_in_force = 0
         # The revisions before which signed tokens are invalid, by user, and for all others
@@ -162,11 +170,12 @@ class V3Auth:
             case commands.AddUser(name, password_hash):
                 _check_new(name, self.users, USER_NAME_EMPTY, USER_EXISTS)
                 self.users[name] = User(password_hash)
+                self.size += growth(command)
                 # An earlier user can have had the same name.
                 self._valid_from[name] = self.revision + 1
             case commands.DeleteUser(name):
                 self._protect_root(name == ROOT)
-                self._user(name)
+                self.size -= _user_size(name, self._user(name))
                 del self.users[name]
                 self._valid_from.pop(name, None)
                 self._drop_tokens(name)
@@ -183,6 +192,7 @@ class V3Auth:
                 if role in user.roles:
                     return False
                 self.users[name] = user._replace(roles=tuple(sorted((*user.roles, role))))
+                self.size += growth(command)
             case commands.RevokeRole(name, role):
                 self._protect_root(name == ROOT and role == ROOT)
                 if role not in self._user(name).roles:
@@ -191,9 +201,10 @@ class V3Auth:
             case commands.AddRole(name):
                 _check_new(name, self.roles, ROLE_NAME_EMPTY, ROLE_EXISTS)
                 self.roles[name] = ()
+                self.size += growth(command)
             case commands.DeleteRole(name):
                 self._protect_root(name == ROOT)
-                self._role(name)
+                self.size -= _role_size(name, self._role(name))
                 del self.roles[name]
                 for user_name, user in self.users.items():
                     if name in user.roles:
@@ -208,6 +219,7 @@ class V3Auth:
                 if len(kept) == end - start:
                     raise V3Error(*PERMISSION_NOT_GRANTED)
                 self.roles[role] = (*permissions[:start], *kept, *permissions[end:])
+                self.size -= (end - start - len(kept)) * _permission_size(key, range_end)
             case commands.EnableAuth():
                 if not self.enabled:
                     self._enable()
@@ -238,6 +250,7 @@ class V3Auth:
     def _take_role(self, name: str, role: str) -> None:
         user = self.users[name]
         self.users[name] = User(user.password_hash, tuple([it for it in user.roles if it != role]))
+        self.size -= user.roles.count(role) * _name_size(role)
 
     def _grant(self, role: str, permission: Permission) -> None:
         key, range_end = permission[:2]
@@ -249,6 +262,8 @@ class V3Auth:
             at += 1
         rest = permissions[at + 1 if at < end else at :]
         self.roles[role] = (*permissions[:at], permission, *rest)
+        if at == end:
+            self.size += _permission_size(key, range_end)
 
     def _enable(self) -> None:
         if ROOT not in self.users:
@@ -308,6 +323,7 @@ class V3Auth:
                 auth.users = dict(map(_decode_user, users))
                 auth.roles = dict(map(_decode_role, roles))
                 auth.tokens = dict(map(_decode_token, tokens))
+                auth.size = auth._measure()
                 return auth
             case _:
                 raise BadAuth(f"not a state of auth: {type(value).__name__}")
@@ -318,12 +334,17 @@ class V3Auth:
         self.users = other.users
         self.roles = other.roles
         self.tokens = other.tokens
+        self.size = other.size
         self.revision = other.revision
         self.revision_in_force = other.revision_in_force
         self._valid_from = other._valid_from
         self._all_valid_from = other._all_valid_from
         self._accesses = {}
         self._ranges = {}
+
+    def _measure(self) -> int:
+        users = sum(starmap(_user_size, self.users.items()))
+        return users + sum(starmap(_role_size, self.roles.items()))
 
     def check(self) -> None:
         """Assert the invariants."""
@@ -332,6 +353,34 @@ class V3Auth:
         owners = {token.user for token in self.tokens.values()}
         assert owners <= set(self.users), "a token of an unknown user"
         assert not self.enabled or ROOT in self.users[ROOT].roles, "enabled without root"
+        assert self.size == self._measure(), "the size is wrong"
+
+
+def growth(command: commands.AuthCommand) -> int:
+    """Return how many bytes a command can add to the size of the users and roles."""
+    match command:
+        case commands.AddUser(name) | commands.AddRole(name) | commands.GrantRole(_, name):
+            return _name_size(name)
+        case commands.GrantPermission(_, key, range_end):
+            return _permission_size(key, range_end)
+        case _:
+            return 0
+
+
+def _name_size(name: str) -> int:
+    return _ITEM_BYTES + text_size(name)
+
+
+def _permission_size(key: bytes, range_end: bytes) -> int:
+    return _ITEM_BYTES + len(key) + len(range_end)
+
+
+def _user_size(name: str, user: User) -> int:
+    return sum(map(_name_size, (name, *user.roles)))
+
+
+def _role_size(name: str, permissions: tuple[Permission, ...]) -> int:
+    return _name_size(name) + sum(_permission_size(it.key, it.range_end) for it in permissions)
 
 
 def _positions(permissions: tuple[Permission, ...], key: bytes) -> tuple[int, int]:

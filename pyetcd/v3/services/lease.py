@@ -36,7 +36,7 @@ from pyetcd.v3.services.quota import Quota
 from pyetcd.v3.services.service import R, Service
 from pyetcd.v3.store import Store
 from pyetcd.v3.store.keys import PAGE_KEYS
-from pyetcd.v3.store.leases import MAX_TTL, NANOSECONDS
+from pyetcd.v3.store.leases import LEASE_BYTES, MAX_TTL, NANOSECONDS
 from pyetcd.v3.store.ranges import PAGE_BYTES, sort_in_steps
 from pyetcd.v3.transport.call import Call
 
@@ -69,7 +69,7 @@ class LeaseService(Service):
         """Add a lease. Without an ID in the request, the member chooses one."""
         if request.TTL > MAX_TTL:
             raise V3Error(*LEASE_TTL_TOO_LARGE)
-        if not self.quota.admit(0, call):
+        if not self.quota.admit(LEASE_BYTES, call):
             return
         lease_id = request.ID or self._ids.next() & MAX_EXACT_ID
         ttl = max(request.TTL, self._min_ttl)

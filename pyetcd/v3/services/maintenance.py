@@ -40,15 +40,16 @@ class MaintenanceService(Service):
 
     def status(self, request: api.StatusRequest, call: Call) -> None:
         """Return the state of this member, without asking the others."""
-        server, store = self.server, self.store
-        size = _EMPTY_BYTES + store.size
+        server = self.server
+        size = _EMPTY_BYTES + server.budget.size
         errors = [] if server.leader else [NO_LEADER[1]]
         errors += map(str, sorted(self.guard.state.alarms))
         call.answer(
             api.StatusResponse(
                 header=self.header(),
                 version=ETCD_VERSION,
-                dbSize=size + store.history_size,
+                # Equal, because tools take a difference as a reason to defragment.
+                dbSize=size,
                 dbSizeInUse=size,
                 dbSizeQuota=self.config.quota_bytes,
                 leader=server.leader,

@@ -1,17 +1,18 @@
-"""Keeps the keys within `-quota-backend-bytes`.
+"""Refuses writes of the v3 API that exceed a budget, and manages the alarm NOSPACE.
 
-The first write that needs more space activates the alarm NOSPACE. Then all members refuse such
-writes, until keys were deleted or a user has deactivated the alarm.
+The first write that exceeds the quota activates the alarm. Then all members refuse writes that need
+space, until keys were deleted or a user has deactivated the alarm. A member that is short of memory
+also activates it, because it has to apply the writes that the other members accept.
 """
 
 import logging
-import sys
 from typing import Final
 
 from pyetcd.config import Config
+from pyetcd.server.budget import NO_SPACE
 from pyetcd.server.server import MemberServer
 from pyetcd.server.waiting import Result
-from pyetcd.v3.errors import NO_SPACE, V3Error
+from pyetcd.v3.errors import RESOURCE_EXHAUSTED, V3Error
 from pyetcd.v3.machine.commands import SetAlarm
 from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.messages.maintenance import AlarmType
@@ -20,6 +21,8 @@ from pyetcd.v3.transport.call import Call
 log = logging.getLogger(__name__)
 
 CHECK_SECONDS: Final = 10.0
+# How often a member that is short of memory activates its alarm again, so that the leader keeps it
+_RENEWAL_SECONDS: Final = 4.0
 
 
 class Quota:
@@ -27,56 +30,91 @@ class Quota:
 
     def __init__(self, server: MemberServer, state: V3State, config: Config) -> None:
         self._server = server
+        self._budget = server.budget
         self._state = state
-        self._quota_bytes = config.quota_bytes if config.quota_bytes >= 0 else sys.maxsize
-        # The space for any single request. If there is less, the next one could activate the alarm
-        # again.
-        self._free_bytes = min(config.max_request_bytes, self._quota_bytes // 2)
+        self._max_request_bytes = config.max_request_bytes
         # Whether there was space at the last check during an alarm
         self._had_space = False
+        # `V3State.alarm_activations` at the last check
+        self._activations = 0
+        # The refused calls that wait for this member's alarm; None unless it is being proposed
+        self._waiting: list[Call] | None = None
+        self._is_renewing = False
+        self._budget.on_full = self._on_full
+        self._budget.listeners.append(self._on_update)
 
     def start(self) -> None:
-        """Check every few seconds whether the alarm can end."""
+        """Check every few seconds whether the alarm can be cleared."""
         self._server.call_later(CHECK_SECONDS, self._check)
 
     def admit(self, size: int, call: Call) -> bool:
         """Return whether there is space for a write of `size` bytes; otherwise refuse the call."""
-        if self._state.store.size + size <= self._quota_bytes:
+        if size <= self._budget.room:
             return True
-        self._refuse(size, call)
+        cause = self._budget.refusal(size, call)
+        if cause == NO_SPACE and self._waiting is not None:
+            # So that the client finds the alarm when it looks for the reason
+            self._waiting.append(call)
+        else:
+            call.fail(V3Error(RESOURCE_EXHAUSTED, cause))
         return False
 
-    def _refuse(self, size: int, call: Call) -> None:
-        """Activate the alarm if it is not active yet, and then refuse the call."""
+    def _on_full(self) -> None:
+        if not self._budget.has_alarm:
+            self._activate()
 
-        def refuse(_: Result) -> None:
-            call.fail(V3Error(*NO_SPACE))
-
-        if self._is_alarm_active():
-            refuse(None)
-        else:
-            log.warning(
-                "no space for a write of %d bytes from %s, because the keys have %d bytes and"
-                " -quota-backend-bytes is %d: delete keys or raise the quota",
-                size,
-                call.remote_address,
-                self._state.store.size,
-                self._quota_bytes,
-            )
+    def _activate(self) -> None:
+        if self._waiting is None:
+            self._waiting = []
             alarm = SetAlarm(self._server.member_id, AlarmType.NOSPACE, True)
-            self._server.propose(alarm, refuse)
+            self._server.propose(alarm, self._on_activated)
 
-    def _is_alarm_active(self) -> bool:
-        return any(alarm.kind == AlarmType.NOSPACE for alarm in self._state.alarms)
+    def _on_activated(self, result: Result) -> None:
+        calls, self._waiting = self._waiting or [], None
+        for call in calls:
+            call.fail(V3Error(RESOURCE_EXHAUSTED, NO_SPACE))
+
+    def _on_update(self) -> None:
+        budget, alarms = self._budget, self._state.alarms
+        budget.has_alarm = bool(alarms) and AlarmType.NOSPACE in [it.kind for it in alarms]
+        if budget.room < 0 and self._server.is_ready and self._is_exhausted():
+            self._on_full()
+            if not self._is_renewing:
+                log.warning(
+                    "this member needs the alarm NOSPACE to stay within its memory: it has %d bytes"
+                    " of data and %d bytes of history",
+                    budget.size,
+                    budget.history_size,
+                )
+                self._is_renewing = True
+                self._server.call_later(_RENEWAL_SECONDS, self._renew)
+
+    def _is_exhausted(self) -> bool:
+        """Tell whether this member lacks memory for a reason that the others cannot see."""
+        budget, store = self._budget, self._state.store
+        if budget.quota < min(budget.size, budget.configured_quota):
+            return True
+        is_pinned = store.is_discarding and not store.can_discard
+        return is_pinned and budget.history_size > budget.history_allowance + 2 * budget.slack
+
+    def _renew(self) -> None:
+        self._is_renewing = self._is_exhausted()
+        if self._is_renewing:
+            self._activate()
+            self._server.call_later(_RENEWAL_SECONDS, self._renew)
 
     def _check(self) -> None:
         """Deactivate the alarm on all members if there was space for a whole period."""
         self.start()
-        is_active = self._is_alarm_active()
-        has_space = self._state.store.size + self._free_bytes <= self._quota_bytes
-        if is_active and has_space and self._had_space and self._server.is_leader:
-            for alarm in sorted(self._state.alarms):
+        budget, state = self._budget, self._state
+        # With less than the space for any single request, the next one could activate it again.
+        needed = min(self._max_request_bytes, budget.quota // 2)
+        has_space = budget.has_alarm and needed <= budget.room
+        was_renewed = state.alarm_activations != self._activations
+        if has_space and self._had_space and not was_renewed and self._server.is_leader:
+            for alarm in sorted(state.alarms):
                 if alarm.kind == AlarmType.NOSPACE:
                     # If this fails, the next check tries again.
                     self._server.propose(SetAlarm(*alarm, False), lambda _: None)
-        self._had_space = is_active and has_space
+        self._had_space = has_space
+        self._activations = state.alarm_activations

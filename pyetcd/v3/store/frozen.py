@@ -30,12 +30,7 @@ class FrozenStore:
         self._leases = leases.by_id()
         self._keys = keys
         self._history = history
-        self._reader = Reader(readers)
-
-    def leases(self) -> list[tuple[int, int, int]]:
-        """Return ID, TTL in seconds and expiration of the leases, the first to expire first."""
-        ordered = sorted([(expiration, id) for id, expiration in self.expirations.items()])
-        return [(id, self.ttl(id), expiration) for expiration, id in ordered]
+        self._reader = Reader(readers, compact_revision)
 
     def ttl(self, lease: int) -> int:
         """Return the TTL of a lease in seconds."""

@@ -50,15 +50,10 @@ class History:
     def between(self, first: int, last: int) -> Iterator[Version]:
         """Return the changes of these revisions and those between them.
 
-        Later changes do not matter, as long as no old one is taken.
+        Later changes do not matter, as long as none of the returned ones is taken.
         """
         positions = range(self._position(first), self._position(last + 1))
         return map(self._versions.__getitem__, positions)
-
-    def middle(self) -> Version | None:
-        """Return the change that has as many before it as after it."""
-        middle = (self._discarded + len(self._versions)) // 2
-        return self._versions[middle] if middle < len(self._versions) else None
 
     def read(self, watcher: RangeWatcher, limit: int) -> tuple[list[Version], bool]:
         """Return the next changes that a watcher receives, and whether these are all of them.
@@ -109,7 +104,8 @@ class History:
             versions[self._discarded] = _DISCARDED
             self._discarded += 1
         if 2 * self._discarded > len(versions):
-            del versions[: self._discarded]
+            # A new list, because the iterators of `between` refer to positions in the old one.
+            self._versions = versions[self._discarded :]
             self._discarded = 0
         return taken
 

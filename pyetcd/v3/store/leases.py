@@ -8,7 +8,8 @@ from pyetcd.server.expiration_queue import ExpirationQueue
 NANOSECONDS: Final = 1_000_000_000
 # In seconds, as in etcd. Later expirations would not fit into the 64 bits of a snapshot.
 MAX_TTL: Final = 9_000_000_000
-
+# The memory that a lease needs without its keys
+LEASE_BYTES: Final = 600
 
 # A lease remembers so many results of checks. More users rarely share one.
 MAX_CHECKED: Final = 16

@@ -10,19 +10,36 @@ class Readers:
 
     def __init__(self) -> None:
         self.count = 0
+        # The number of readers, by the compacted revision at which they began
+        self._counts: dict[int, int] = {}
+
+    def oldest_needed(self, compact_revision: int) -> int:
+        """Return the oldest revision that a current or future reader can need."""
+        return min([compact_revision, *self._counts])
+
+    def add(self, revision: int, change: int) -> None:
+        """Change the number of readers that began at a compacted revision."""
+        self.count += change
+        if count := self._counts.pop(revision, 0) + change:
+            self._counts[revision] = count
 
 
 class Reader:
-    """Somebody who reads old versions, until `release` or until nobody refers to this object."""
+    """Somebody who reads old versions, until `release` or until nobody refers to this object.
 
-    def __init__(self, readers: Readers) -> None:
+    Only revisions that were not yet compacted at its start are kept for it. Otherwise, readers that
+    overlap would prevent every compaction from freeing memory.
+    """
+
+    def __init__(self, readers: Readers, compact_revision: int) -> None:
         self._readers: Readers | None = readers
-        readers.count += 1
+        self._revision = compact_revision
+        readers.add(compact_revision, 1)
 
     def release(self) -> None:
         """Let the store discard old versions again. A second call does nothing."""
         if self._readers is not None:
-            self._readers.count -= 1
+            self._readers.add(self._revision, -1)
             self._readers = None
 
     def __del__(self) -> None:

@@ -36,6 +36,8 @@ class ReadableStore:
         self.compact_revision = -1
         # The size of all versions that were replaced or are deletions
         self.history_size = 0
+        # The part of it that consists of deletions and the versions that they replaced
+        self.deleted_size = 0
         self._keys = Keys()
         self._history = History([])
         # The changes of the running request, which the history does not have yet
@@ -69,8 +71,8 @@ class ReadableStore:
         return self._readers.count
 
     def keep_history(self) -> Reader:
-        """Keep all old versions until the result is released."""
-        return Reader(self._readers)
+        """Keep all revisions that are readable now until the result is released."""
+        return Reader(self._readers, self.compact_revision)
 
     def header(self) -> ResponseHeader:
         """Return a header with the revision."""

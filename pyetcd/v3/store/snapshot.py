@@ -20,11 +20,13 @@ import msgpack
 from pyetcd.step_size import StepSize
 from pyetcd.v3.store.frozen import FrozenStore
 from pyetcd.v3.store.leases import Lease
+from pyetcd.v3.store.ranges import sort_in_steps
 from pyetcd.v3.store.version import Version
 
 # The limits of a chunk, unless a single version is larger: about 1 ms of work
 _CHUNK_BYTES: Final[StepSize] = 131_072
 _CHUNK_VERSIONS: Final[StepSize] = 1024
+_LEASES_AT_ONCE: Final = 5000
 _COLUMN_TYPES: Final = (bytes, int, int, int, bytes, int)
 
 
@@ -34,12 +36,32 @@ class CorruptSnapshot(ValueError):
 
 def encode(store: FrozenStore) -> Iterator[bytes]:
     """Encode a store in chunks, and release it at the end."""
-    yield _pack(("v3", store.revision, store.compact_revision, store.leases()))
+    yield from _encode_head(store)
     for page in store.contents():
         yield from _encode_versions("keys", page)
     yield from _encode_versions("history", store.history())
     yield _pack(("end",))
     store.release()
+
+
+def _encode_head(store: FrozenStore) -> Iterator[bytes]:
+    """Yield the first record. With many leases, empty chunks divide the work before it."""
+    packer = msgpack.Packer()
+    expirations = store.expirations
+    parts = [packer.pack_array_header(4)]
+    parts += map(packer.pack, ("v3", store.revision, store.compact_revision))
+    parts.append(packer.pack_array_header(len(expirations)))
+    for page in sort_in_steps(expirations, key=lambda id: (expirations[id], id), size_of=_no_size):
+        if page is not None:
+            records = [(id, store.ttl(id), expirations[id]) for id in page]
+            parts.append(b"".join([packer.pack(record) for record in records]))
+        if len(expirations) > _LEASES_AT_ONCE:
+            yield b""
+    yield b"".join(parts)
+
+
+def _no_size(id: int) -> int:
+    return 0
 
 
 def _encode_versions(kind: str, versions: Iterable[Version]) -> Iterator[bytes]:
@@ -63,12 +85,13 @@ class Decoder:
         self.leases: dict[int, Lease] = {}
         # The size of all versions
         self.size = 0
+        self.deleted_size = 0
         self.newest: dict[bytes, Version] = {}
         self.history: list[Version] = []
 
     def take(self, chunks: Iterator[bytes]) -> Iterator[None]:
         """Take all chunks of the store in short steps. Raises CorruptSnapshot."""
-        match _unpack(next(chunks, b"")):
+        match _unpack(next(filter(None, chunks), b"")):
             case ("v3", int(revision), int(compact_revision), tuple(leases)):
                 self.revision = revision
                 self.compact_revision = compact_revision
@@ -90,6 +113,8 @@ class Decoder:
                         self.newest[version.key] = version
                         self.history.append(version)
                         self.size += version.size
+                        if version.is_deletion:
+                            self.deleted_size += version.deleted_size
                 case ("end",):
                     last = self.history[-1].mod_revision if self.history else self.revision
                     _require(last == self.revision, "the revision is wrong")

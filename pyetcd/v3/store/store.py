@@ -54,6 +54,7 @@ class Store(ReadableStore):
 
     Invariants:
       1. `history_size` is the size of all versions that were replaced or are deletions.
+      2. `deleted_size` is the size of all deletions and the versions that they replaced.
     """
 
     def __init__(self) -> None:
@@ -193,7 +194,9 @@ class Store(ReadableStore):
         deletions = self._keys.delete(keys, self.revision)
         # The history has what they replaced, and themselves.
         names = sum([len(key) for key in keys])
-        self.history_size += size - self.size + OVERHEAD_BYTES * len(keys) + names
+        added = size - self.size + OVERHEAD_BYTES * len(keys) + names
+        self.history_size += added
+        self.deleted_size += added
         self._changes += deletions
 
     # ----------------------------------------------------------------------------------- changes
@@ -266,27 +269,27 @@ class Store(ReadableStore):
         """Whether `discard` still has versions to free."""
         return self._history.has_before(self.compact_revision)
 
-    def middle_of_history(self) -> int:
-        """Return the revision that has as many changes before it as after it."""
-        middle = self._history.middle()
-        return self.revision if middle is None else middle.mod_revision
+    @property
+    def can_discard(self) -> bool:
+        """Whether `discard` has versions to free that no snapshot or scan still needs."""
+        return self._history.has_before(self._readers.oldest_needed(self.compact_revision))
 
     def discard(self, limit: int) -> None:
-        """Free at most `limit` versions that nobody can read any more.
-
-        Does nothing during snapshots and scans, because these read the old versions.
-        """
-        if self._readers.count:
-            return
-        for version in self._history.take_before(self.compact_revision, limit):
-            if version.previous is not None:
-                size = version.previous.size
+        """Free at most `limit` versions that nobody can read any more."""
+        needed = self._readers.oldest_needed(self.compact_revision)
+        for version in self._history.take_before(needed, limit):
+            previous = version.previous
+            if previous is not None:
+                size = previous.size
                 self.discarded_count += 1
                 self.discarded_bytes += size
                 self.history_size -= size
+                if version.is_deletion or previous.is_deletion:
+                    self.deleted_size -= size
                 version.previous = None
             if version.is_deletion and self._keys.forget(version):
                 self.history_size -= version.size
+                self.deleted_size -= version.size
 
     # ------------------------------------------------------------------------------------ leases
 
@@ -441,6 +444,7 @@ class Store(ReadableStore):
             it.revision, it.compact_revision, it.leases, it.newest, it.history
         )
         store.history_size = it.size - store.size
+        store.deleted_size = it.deleted_size
         return store
 
     @staticmethod
@@ -451,7 +455,7 @@ class Store(ReadableStore):
         newest: dict[bytes, Version],
         history: list[Version],
     ) -> "Steps[Store]":
-        """Return a store with this content, except `history_size`.
+        """Return a store with this content, except `history_size` and `deleted_size`.
 
         `newest` has the newest version of each key. Raises CorruptSnapshot if one has an unknown
         lease.
@@ -492,20 +496,23 @@ class Store(ReadableStore):
         self.compact_revision = store.compact_revision
         self.leases = store.leases
         self.history_size = store.history_size
+        self.deleted_size = store.deleted_size
         self._keys = store._keys
         self._history = store._history
         for watcher in watchers:
             watcher.on_outdated()
 
-    def _measure_history(self) -> int:
-        """Return the size of the versions that were replaced or are deletions."""
-        size = 0
+    def _measure_history(self) -> tuple[int, int]:
+        """Return what `history_size` and `deleted_size` must be."""
+        size = deleted = 0
         for newest in self._keys.versions():
             version: Version | None = newest if newest.is_deletion else newest.previous
             while version is not None:
                 size += version.size
+                if version.is_deletion:
+                    deleted += version.deleted_size
                 version = version.previous
-        return size
+        return size, deleted
 
     def check(self) -> None:
         """Assert the invariants."""
@@ -514,4 +521,5 @@ class Store(ReadableStore):
         self._watchers.check()
         assert self._behind.isdisjoint(self._watchers), "a watcher is behind and up to date"
         self._keys.check()
-        assert self.history_size == self._measure_history(), "the size of the history is wrong"
+        sizes = self.history_size, self.deleted_size
+        assert sizes == self._measure_history(), "the size of the history is wrong"

@@ -40,6 +40,11 @@ class Version(KeyValue):
         """The approximate number of bytes that the version needs in memory."""
         return OVERHEAD_BYTES + len(self.key) + len(self.value)
 
+    @property
+    def deleted_size(self) -> int:
+        """Of a deletion: its size, and that of the version that it replaced."""
+        return self.size + (0 if self.previous is None else self.previous.size)
+
     def count_since(self, revision: int, limit: int) -> int:
         """Return how many versions the key got after a revision, up to a limit."""
         count = 0

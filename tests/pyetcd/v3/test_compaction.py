@@ -3,19 +3,40 @@ from dataclasses import replace
 import pytest
 
 from pyetcd.config import parse
-from pyetcd.v3.compaction import CHECK_SECONDS, AutoCompaction
-from pyetcd.v3.messages.rpc import PutRequest
-from tests.pyetcd.server.cluster import SimulatedCluster
-from tests.pyetcd.v3.services.clients import Client
+from pyetcd.server import budget
+from pyetcd.v3.compaction import CHECK_SECONDS, PROTECTED_SECONDS, AutoCompaction
+from pyetcd.v3.errors import NO_SPACE, RESOURCE_EXHAUSTED
+from pyetcd.v3.machine.commands import Compact
+from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest, RangeRequest
+from pyetcd.v3.services import quota
+from tests.pyetcd.server.cluster import SimulatedCluster, propose
+from tests.pyetcd.v3.services.clients import Client, set_quota
+
+# A quarter of it is the limit for the history.
+QUOTA = 200_000
 
 
-def start(cluster: SimulatedCluster, history_bytes: int = 0, **limits: int) -> Client:
+@pytest.fixture(autouse=True)
+def small_budgets(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(budget, "MIN_HISTORY_BYTES", 0)
+    monkeypatch.setattr(budget, "MIN_SLACK_BYTES", 0)
+
+
+def start(
+    cluster: SimulatedCluster, quota_bytes: int = -1, history_bytes: int = 0, **limits: int
+) -> Client:
     """Let all members compact; return a client of the leader."""
     config = replace(parse([], {}), history_bytes=history_bytes, **limits)
     for member in cluster.running():
-        state = member.v3_state
-        AutoCompaction(member.server, state.store, config, state.revision_times).start()
+        set_quota(member, quota_bytes)
+        AutoCompaction(member.server, member.v3_state, config).start()
     return Client(cluster, cluster.leader)
+
+
+def rewrite(client: Client, count: int) -> set[object]:
+    """Write 10 kB to one key, one request at a time; return the errors."""
+    results = [client.ask("KV.Put", PutRequest(b"a", bytes(10_000))) for _ in range(count)]
+    return {result for result in results if isinstance(result, tuple)}
 
 
 def put(cluster: SimulatedCluster, client: Client, count: int) -> None:
@@ -24,21 +45,106 @@ def put(cluster: SimulatedCluster, client: Client, count: int) -> None:
     cluster.run(1)
 
 
-def test_history_above_its_size_is_halved():
+def test_history_follows_a_small_quota():
     cluster = SimulatedCluster(3)
-    client = start(cluster, history_bytes=1_000_000)
-    put(cluster, client, 600)
-    cluster.run(CHECK_SECONDS)
+    client = start(cluster, QUOTA, history_bytes=512 << 20)
+    for _ in range(12):
+        assert not rewrite(client, 1)
+        cluster.run(0.1)
+    sizes = {member.v3_state.store.history_size for member in cluster.running()}
+    assert len(sizes) == 1
+    assert QUOTA // 8 < sizes.pop() <= QUOTA // 4
+
+
+@pytest.mark.parametrize("retention", [{"history_seconds": 9000}, {"history_revisions": 900}, {}])
+def test_retention_yields_to_the_budget_with_a_warning(retention, caplog):
+    cluster = SimulatedCluster(1)
+    client = start(cluster, QUOTA, **retention)
+    assert not rewrite(client, 20)
     assert client.store.compact_revision == -1
-    put(cluster, client, 600)
+    assert not rewrite(client, 30)
+    assert QUOTA // 2 < client.store.history_size < QUOTA * 5 // 4
+    assert caplog.text.count("early, because") == 1
+
+
+@pytest.mark.slow
+def test_deletion_above_the_history_limit_is_kept_for_an_hour():
+    cluster = SimulatedCluster(1, heartbeat_ticks=2)
+    client = start(cluster, QUOTA, history_bytes=512 << 20)
+    rewrite(client, 5)
+    for number in range(10):
+        client.ask("KV.Put", PutRequest(b"f/%d" % number, bytes(10_000)))
+    before = RangeRequest(b"f/", b"f0", revision=client.store.revision)
+    client.ask("KV.DeleteRange", DeleteRangeRequest(b"f/", b"f0"))
+    cluster.run(1)
+    rewrite(client, 2)
+    # Cluster time advances only with entries.
+    client.member.server.cluster_time = lambda: now
+    now = client.member.applier.time + (PROTECTED_SECONDS - 10) * 10**9
     cluster.run(CHECK_SECONDS)
-    compacted = {member.v3_state.store.compact_revision for member in cluster.running()}
-    assert compacted == {602}
-    # Nothing more is dropped while the memory is still being freed.
-    cluster.run(10 * CHECK_SECONDS)
-    assert client.store.compact_revision == 602
-    put(cluster, client, 10)
-    assert client.store.history_size < 1_000_000
+    assert client.ask("KV.Range", before).count == 10
+    now += 100 * 10**9
+    cluster.run(CHECK_SECONDS)
+    assert client.store.history_size < QUOTA // 4
+
+
+def test_idle_member_frees_compacted_versions():
+    cluster = SimulatedCluster(1)
+    client = start(cluster)
+    put(cluster, client, 600)
+    propose(client.member, Compact(client.store.revision))
+    cluster.run(0.5)
+    assert client.store.history_size < 2000
+
+
+def test_member_with_less_memory_than_the_leader_compacts():
+    cluster = SimulatedCluster(3)
+    client = start(cluster)
+    follower = cluster.followers[0]
+    set_quota(follower, QUOTA)
+    assert not rewrite(client, 40)
+    assert follower.v3_state.store.history_size < QUOTA * 3 // 2
+
+
+def test_writes_wait_for_history_that_a_reader_keeps():
+    cluster = SimulatedCluster(1)
+    client = start(cluster, QUOTA)
+    reader = client.store.keep_history()
+    assert rewrite(client, 40) == {(RESOURCE_EXHAUSTED, budget.TOO_MANY_REQUESTS)}
+    assert client.store.history_size < QUOTA * 3 // 2
+    reader.release()
+    cluster.run(CHECK_SECONDS + 1)
+    assert not rewrite(client, 5)
+
+
+@pytest.mark.slow
+def test_reader_of_another_member_stops_writes_until_it_ends():
+    cluster = SimulatedCluster(3)
+    client = start(cluster, QUOTA)
+    store = cluster.followers[0].v3_state.store
+    reader = store.keep_history()
+    assert rewrite(client, 40) == {NO_SPACE}
+    assert store.history_size < 2 * QUOTA
+    activations = client.member.v3_state.alarms.copy()
+    for _ in range(3 * int(quota.CHECK_SECONDS)):
+        cluster.run(1)
+        assert client.member.v3_state.alarms == activations
+    reader.release()
+    cluster.run(3 * quota.CHECK_SECONDS)
+    assert not rewrite(client, 5)
+
+
+def test_deletion_of_more_than_the_budget_does_not_block_writes():
+    cluster = SimulatedCluster(1)
+    client = start(cluster)
+    for number in range(40):
+        client.ask("KV.Put", PutRequest(b"f/%d" % number, bytes(10_000)))
+    set_quota(client.member, QUOTA)
+    client.ask("KV.DeleteRange", DeleteRangeRequest(b"f/", b"f0"))
+    cluster.run(1)
+    assert not rewrite(client, 1)
+    cluster.run(1)
+    assert client.store.history_size < QUOTA
 
 
 def test_given_number_of_revisions_is_kept():

@@ -9,6 +9,7 @@ from pyetcd.authentication.passwords import Turn
 from pyetcd.errors import RaftInternal
 from pyetcd.http import Request, Route, Router
 from pyetcd.scheduler import Scheduler
+from pyetcd.server.budget import Budget
 from pyetcd.server.commands import Command, encode
 from pyetcd.server.proposals import ReadDone
 from pyetcd.server.waiting import Client, Done
@@ -71,6 +72,7 @@ class AuthWorld:
         # What the event loop would call in its next turn.
         self.soon: list[Callable[[], object]] = []
         self.scheduler = Scheduler(self.call_later, float)
+        self.budget = Budget(-1, [], float)
         # The targets of requests that the handler for root has received.
         self.passed: list[bytes] = []
         keys, accounts = Keys(self, self.store, self.guard), Accounts(self, self.guard)

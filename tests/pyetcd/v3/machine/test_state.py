@@ -93,3 +93,32 @@ def test_malformed_alarms_in_a_snapshot_are_refused(value: object) -> None:
     users, _, *store = V3State().capture()
     with pytest.raises(ValueError, match=r"alarm|Alarm"):
         finish(V3State().restore_in_steps(iter([users, msgpack.packb(value), *store])))
+
+
+def test_large_transactions_free_as_much_as_they_add() -> None:
+    state = V3State()
+    puts = [RequestOp(request_put=PutRequest(b"%d" % number)) for number in range(1000)]
+    for _ in range(3):
+        state.execute(TxnRequest(success=puts), now=0)
+    state.execute(Compact(state.store.revision), now=0)
+    count = state.store.history.count_since(1)
+    state.execute(TxnRequest(success=puts), now=0)
+    assert state.store.history.count_since(1) < count
+
+
+def test_overlapping_readers_do_not_prevent_freeing() -> None:
+    state = V3State()
+    store = state.store
+    frozen = store.freeze()
+    for round in range(5):
+        for _ in range(50):
+            state.execute(PutRequest(b"a", b"%d" % round), now=0)
+        state.execute(Compact(store.revision), now=0)
+        frozen, older = store.freeze(), frozen
+        state.discard()
+        expected = [b"%d" % (round - 1)] if round else []
+        assert [it.value for page in older.at(older.revision) for it in page] == expected
+        assert [it.value for it in older.history()] == expected
+        older.release()
+    assert store.history.count_since(1) <= 51
+    store.check()

@@ -6,6 +6,7 @@ from typing import Any
 
 from pyetcd.config import parse
 from pyetcd.scheduler import AHEAD_BYTES
+from pyetcd.server.budget import UNLIMITED
 from pyetcd.sim.member import SimulatedMember, SlowPasswords
 from pyetcd.v3.errors import UNAVAILABLE, V3Error
 from pyetcd.v3.messages import SERVICES, Message, Parts
@@ -106,6 +107,12 @@ class RecordedCall:
         return messages
 
 
+def set_quota(member: SimulatedMember, quota_bytes: int) -> None:
+    budget = member.server.budget
+    budget.configured_quota = quota_bytes if quota_bytes >= 0 else UNLIMITED
+    budget.limit_to(UNLIMITED)
+
+
 class Client:
     """A client of one member."""
 
@@ -114,6 +121,8 @@ class Client:
         self.store = member.v3_state.store
         self.cluster = cluster
         config = replace(parse([], {}), **limits)
+        if "quota_bytes" in limits:
+            set_quota(member, config.quota_bytes)
         quota = Quota(member.server, member.v3_state, config)
         quota.start()
         passwords = SlowPasswords(member.process)

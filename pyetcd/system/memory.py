@@ -1,0 +1,65 @@
+"""Reads the memory limit of this process's container, and how much of it the process uses."""
+
+import os
+from collections.abc import Iterator
+from pathlib import Path, PurePosixPath
+from typing import Final
+
+# cgroup v1 shows "no limit" as a number just below 2^63.
+_NO_LIMIT: Final = 1 << 62
+
+
+def container_limit(root: Path = Path("/")) -> int | None:
+    """Return the lowest memory limit of this process's cgroup and its ancestors; None without one.
+
+    `root` contains `proc` and `sys`.
+    """
+    limits = []
+    for path in _limit_files(root):
+        try:
+            limits.append(int(path.read_bytes()))
+        except (OSError, ValueError):
+            pass  # hidden by the container, or "max"
+    return min((limit for limit in limits if 0 < limit < _NO_LIMIT), default=None)
+
+
+def _limit_files(root: Path) -> Iterator[Path]:
+    try:
+        lines = os.fsdecode((root / "proc/self/cgroup").read_bytes()).splitlines()
+    except OSError:
+        return  # not Linux
+    for line in lines:
+        controllers, _, group = line.partition(":")[2].partition(":")
+        if not controllers:
+            mount, name = "sys/fs/cgroup", "memory.max"
+        elif "memory" in controllers.split(","):
+            mount, name = "sys/fs/cgroup/memory", "memory.limit_in_bytes"
+        else:
+            continue
+        # Without a cgroup namespace, a container sees the host's path, but has only its own group
+        # mounted. That one is the last ancestor here.
+        path = PurePosixPath(group.lstrip("/"))
+        if ".." not in path.parts:
+            for ancestor in (path, *path.parents):
+                yield root / mount / ancestor / name
+
+
+def anonymous_memory() -> int:
+    """Return the resident bytes of this process that the kernel cannot reclaim; 0 if unknown."""
+    try:
+        with open("/proc/self/statm", "rb", buffering=0) as file:
+            resident, file_backed = file.read().split()[1:3]
+        return (int(resident) - int(file_backed)) * os.sysconf("SC_PAGE_SIZE")
+    except (OSError, ValueError):
+        return 0
+
+
+def release_free_memory() -> None:
+    """Return freed memory to the kernel, which glibc does not do for the middle of its heap."""
+    try:
+        # Imported here, because few members ever need it.
+        import ctypes
+
+        ctypes.CDLL(None).malloc_trim(0)
+    except (ImportError, OSError, AttributeError):
+        pass  # another C library

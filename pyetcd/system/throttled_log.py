@@ -1,0 +1,28 @@
+"""Logs events that clients can cause at any rate."""
+
+import logging
+from collections.abc import Callable
+from typing import Final
+
+INTERVAL_SECONDS: Final = 10.0
+
+
+class ThrottledLog:
+    """Logs each kind of warning at most once per interval, and counts the others."""
+
+    def __init__(self, logger: logging.Logger, clock: Callable[[], float]) -> None:
+        self._logger = logger
+        self._clock = clock
+        # By format string: when it may be logged again, and how often it was suppressed
+        self._kinds: dict[str, tuple[float, int]] = {}
+
+    def warning(self, text: str, *arguments: object) -> None:
+        """Log a warning, unless one with the same format string was logged recently."""
+        now = self._clock()
+        due, suppressed = self._kinds.get(text, (now, 0))
+        if now < due:
+            self._kinds[text] = due, suppressed + 1
+            return
+        self._kinds[text] = now + INTERVAL_SECONDS, 0
+        suffix = f" ({suppressed} similar messages suppressed)" if suppressed else ""
+        self._logger.warning(text + suffix, *arguments)

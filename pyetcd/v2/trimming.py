@@ -1,0 +1,51 @@
+"""Keeps the event history of the v2 API within its share of the history budget.
+
+The history always covers the last 1000 indexes, however large their values are. To drop events
+early, the leader advances the index with a command that changes nothing else and that members of
+every release understand. Watchers that fall behind get the usual error for a cleared index.
+"""
+
+import logging
+
+from pyetcd.server.commands import SetVersion
+from pyetcd.server.server import MemberServer
+from pyetcd.server.waiting import Result
+from pyetcd.system.throttled_log import ThrottledLog
+from pyetcd.v2.store import Store
+
+log = logging.getLogger(__name__)
+
+
+class EventTrimming:
+    """Drops the oldest events while this member leads."""
+
+    def __init__(self, server: MemberServer, store: Store) -> None:
+        self._server = server
+        self._store = store
+        self._log = ThrottledLog(log, server.budget.clock)
+        # The number of proposals that have no result yet
+        self._pending = 0
+
+    def start(self) -> None:
+        """Check the history whenever entries were applied."""
+        self._server.budget.listeners.append(self._check)
+
+    def _check(self) -> None:
+        server, events = self._server, self._store.events
+        limit = server.budget.history_limit // 2
+        if events.size <= limit or self._pending or not server.is_leader:
+            return
+        if (version := server.cluster.version) is None:
+            return
+        self._log.warning(
+            "dropping events of the v2 API early, because they take %d MiB and"
+            " --quota-backend-bytes allows %d MiB",
+            events.size >> 20,
+            limit >> 20,
+        )
+        self._pending = events.changes_to_free(events.size - limit * 3 // 4)
+        for _ in range(self._pending):
+            server.propose(SetVersion(version), self._on_result)
+
+    def _on_result(self, result: Result) -> None:
+        self._pending -= 1

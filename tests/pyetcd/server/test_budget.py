@@ -1,0 +1,130 @@
+"""Everything that clients can create counts towards the quota."""
+
+import pytest
+
+from pyetcd.scheduler import finish
+from pyetcd.server import budget
+from pyetcd.server.chunks import join, split
+from pyetcd.system.throttled_log import INTERVAL_SECONDS
+from pyetcd.v2 import commands as v2
+from pyetcd.v3.errors import NO_SPACE
+from pyetcd.v3.machine import commands as v3
+from pyetcd.v3.machine.state import V3State
+from pyetcd.v3.messages.lease import LeaseGrantRequest
+from pyetcd.v3.messages.maintenance import StatusRequest
+from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest
+from tests.pyetcd.server.cluster import SimulatedCluster, propose, put
+from tests.pyetcd.v2.api import direct
+from tests.pyetcd.v3.services.clients import Client, set_quota
+
+LONG = "x" * 5000
+# Commands that prepare, one that adds at least the length of LONG, and one that removes it again
+GROWTH = {
+    "v3 key": ([], PutRequest(b"a", LONG.encode()), DeleteRangeRequest(b"a")),
+    "v3 user": ([], v3.AddUser(LONG, None), v3.DeleteUser(LONG)),
+    "v3 role": ([], v3.AddRole(LONG), v3.DeleteRole(LONG)),
+    "v3 role of a user": (
+        [v3.AddUser("u", None), v3.AddRole(LONG)],
+        v3.GrantRole("u", LONG),
+        v3.RevokeRole("u", LONG),
+    ),
+    "v3 permission": (
+        [v3.AddRole("r")],
+        v3.GrantPermission("r", LONG.encode(), b"", 0),
+        v3.RevokePermission("r", LONG.encode(), b""),
+    ),
+    "v2 key": ([], put("/a", LONG), v2.Delete("/a", False, False)),
+    "v2 directory": ([], put("/a/b/c", LONG), v2.Delete("/a", True, True)),
+    "v2 user": ([], v2.CreateUser("u", "hash", (LONG,), False), v2.DeleteUser("u")),
+    "v2 permission": (
+        [v2.CreateRole("r", ((), ()), None, None)],
+        v2.UpdateRole("r", (LONG,), (), (), ()),
+        v2.UpdateRole("r", (), (), (LONG,), ()),
+    ),
+}
+
+
+@pytest.mark.parametrize("name", GROWTH)
+def test_size_follows_the_state_and_survives_a_snapshot(name):
+    preparations, adding, removing = GROWTH[name]
+    cluster = SimulatedCluster(1)
+    member = cluster.leader
+
+    def size_after(*commands: object) -> int:
+        for command in commands:
+            propose(member, command)
+        cluster.run(0.1)
+        return member.server.budget.size
+
+    before = size_after(*preparations)
+    assert size_after(adding) > before + len(LONG)
+    for state in (member.state, member.v3_state):
+        copy = type(state)()
+        finish(copy.restore_in_steps(state.capture()))()
+        assert (copy.size, copy.history_size) == (state.size, state.history_size)
+    assert size_after(removing) == before
+
+
+def test_leases_fill_the_quota_and_the_log_names_the_client(caplog):
+    cluster = SimulatedCluster(1)
+    client = Client(cluster, cluster.leader, quota_bytes=3000)
+    results = [client.ask("Lease.LeaseGrant", LeaseGrantRequest(600)) for _ in range(8)]
+    assert [result == NO_SPACE for result in results] == [False] * 5 + [True] * 3
+    cluster.run(INTERVAL_SECONDS)
+    client.ask("Lease.LeaseGrant", LeaseGrantRequest(600))
+    first, second = [line for line in caplog.messages if "no space" in line]
+    assert "600 bytes from " in first
+    assert "--quota-backend-bytes is 3000" in first
+    assert second.endswith("(2 similar messages suppressed)")
+
+
+def test_v2_api_refuses_only_writes_that_need_space():
+    client = direct.Client()
+    assert client.ask("PUT", "/a", b"value=v&ttl=100").status == 201
+    client.server.budget.has_alarm = True
+    refused = client.put("/b")
+    assert (refused.status, b"database space exceeded" in refused.body) == (500, True)
+    assert client.ask("POST", "/queue", b"value=v").status == 500
+    assert client.ask("PUT", "/a", b"refresh=true&ttl=100").status == 200
+    assert client.ask("DELETE", "/a").status == 200
+
+
+def test_status_shows_nothing_to_defragment():
+    cluster = SimulatedCluster(1)
+    client = Client(cluster, cluster.leader)
+    for _ in range(3):
+        client.ask("KV.Put", PutRequest(b"a", bytes(10_000)))
+    status = client.ask("Maintenance.Status", StatusRequest())
+    assert 10_000 < status.dbSize == status.dbSizeInUse < 20_000
+
+
+def test_large_events_of_the_v2_api_are_dropped_early(monkeypatch):
+    monkeypatch.setattr(budget, "MIN_HISTORY_BYTES", 100_000)
+    cluster = SimulatedCluster(1)
+    set_quota(cluster.leader, 100_000)
+    for _ in range(7):
+        propose(cluster.leader, put("/a", LONG))
+    cluster.run(2)
+    store = cluster.leader.state.store
+    assert 10_000 < store.events.size <= 50_000
+    assert store.get("/a", 0).node.value == LONG
+
+
+def test_chunks_above_the_limit_are_split_and_joined():
+    chunks = [b"\x91small", b"\x92" + bytes(95), b"\x93" + bytes(9)]
+    parts = list(split(chunks, limit=10))
+    assert max(map(len, parts)) <= 10
+    assert (parts[0], parts[-1]) == (chunks[0], chunks[-1])
+    assert list(join(parts)) == chunks
+    with pytest.raises(ValueError, match="ends too early"):
+        list(join(parts[:5]))
+
+
+def test_many_leases_are_encoded_in_steps():
+    state, copy = V3State(), V3State()
+    for lease in range(1, 6001):
+        state.execute(v3.GrantLease(lease, 1 + lease % 7), now=0)
+    chunks = list(state.capture())
+    assert chunks.count(b"") > 5
+    finish(copy.restore_in_steps(iter(chunks)))()
+    assert copy.store.leases.expirations() == state.store.leases.expirations()

@@ -76,7 +76,6 @@ class Leader:
         "_append_due",
         "_lacks_room",
         "_replicator",
-        "_silent",
         "_ticks",
         "_time",
         "deferred_reads",
@@ -126,8 +125,6 @@ class Leader:
         self._append_due: set[int] = set()
         # Whether the disk of a follower may be full.
         self._lacks_room = False
-        # The followers that did not answer before the last check for a quorum.
-        self._silent: set[int] = set()
 
     def cluster_time(self) -> int:
         """Return the cluster time of this moment."""
@@ -145,6 +142,8 @@ class Leader:
         self._ticks += 1
         self._time.advance()
         self.leadership_transfer.tick(self._ticks)
+        for progress in self.progress.values():
+            progress.tick(config.election_ticks)
         if self._ticks % config.election_ticks == 0:
             if not self._check_quorum():
                 return StepDown("a quorum is not active")
@@ -270,8 +269,8 @@ class Leader:
             progress = known.get(server_id)
             if progress is None:
                 progress = self._new_progress(state.log.last_index + 1)
-                # It counts as active until the next check, so that it has time to answer.
-                progress.recent_active = True
+                # It counts as active at first, so that it has time to respond.
+                progress.heard()
             self.progress[server_id] = progress
         for server_id in sorted(known.keys() - self.progress.keys() - {state.config.server_id}):
             self._replicator.notify_removed(server_id, known[server_id])
@@ -393,7 +392,7 @@ class Leader:
                 log.last_index,
             )
             return
-        progress.recent_active = True
+        progress.heard()
         progress.acknowledged(match_index)
         if match_index > log.commit_index:
             self._advance_commit()
@@ -406,7 +405,8 @@ class Leader:
     def _follower_is_full(self, server_id: int) -> None:
         progress = self.progress.get(server_id)
         if progress is not None:
-            progress.recent_active = self._lacks_room = True
+            progress.heard()
+            self._lacks_room = True
             progress.disk_is_full()
             self.needs_flush = True
 
@@ -416,7 +416,7 @@ class Leader:
         writers = {
             server_id
             for server_id, it in self.progress.items()
-            if not it.lacks_room and (it.recent_active or server_id not in self._silent)
+            if not it.lacks_room and self._is_presumed_up(server_id)
         }
         if state.log.disk_full:
             writers.discard(state.config.server_id)
@@ -444,7 +444,7 @@ class Leader:
         voters = [
             server_id
             for server_id, it in servers
-            if it.match_index <= shared_index and server_id not in self._silent
+            if it.match_index <= shared_index and self._is_presumed_up(server_id)
         ]
         return not has_quorum(configuration, able) and has_quorum(configuration, voters)
 
@@ -452,7 +452,7 @@ class Leader:
         progress = self.progress.get(server_id)
         if progress is None:
             return
-        progress.recent_active = True
+        progress.heard()
         # Skip all entries that cannot be in the follower's log (thesis 3.5).
         hint = self.state.log.find_hint(reject.hint_index, reject.hint_term)
         if progress.rejected(reject.rejected_index, hint.index + 1):
@@ -509,14 +509,17 @@ class Leader:
             else:
                 state.send(read.requester, ReadIndexResponse(read.context, read.read_index))
 
+    def _is_presumed_up(self, server_id: int) -> bool:
+        """Return whether a server is this one, is active, or has not had time to respond yet."""
+        config = self.state.config
+        return (
+            server_id == config.server_id
+            or self.progress[server_id].recent_active
+            or self._ticks < config.election_ticks
+        )
+
     def _check_quorum(self) -> bool:
-        """Return whether a quorum has answered since the last call."""
+        """Return whether a quorum has responded within the last election timeout."""
         state = self.state
-        own = state.config.server_id
-        active = {own}
-        for server_id, progress in self.progress.items():
-            if progress.recent_active:
-                active.add(server_id)
-                progress.recent_active = False
-        self._silent = self.progress.keys() - active
+        active = {server_id for server_id in self.progress if self._is_presumed_up(server_id)}
         return has_quorum(state.configuration, active) or not state.config.check_quorum

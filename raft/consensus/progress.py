@@ -48,9 +48,10 @@ class Progress:
     # The follower's log equals the leader's up to this index, and is durable. 0 at first.
     match_index: int = 0
     state: ProgressState = ProgressState.PROBE
-    # Whether the follower has answered since the leader last checked for a quorum. A leader without
-    # one steps down (thesis 6.2).
+    # Whether the leader has heard from the follower within the last election timeout. A leader
+    # without a quorum of these steps down (thesis 6.2).
     recent_active: bool = False
+    _silent_ticks: int = 0
     # Whether the follower's disk is full, as of its last answer.
     lacks_room: bool = False
     pending_snapshot_index: int = 0
@@ -69,6 +70,17 @@ class Progress:
             len(self._inflight) >= self.max_inflight_messages
             or self._inflight_bytes >= self.max_inflight_bytes
         )
+
+    def heard(self) -> None:
+        """Record a sign of life."""
+        self.recent_active = True
+        self._silent_ticks = 0
+
+    def tick(self, election_ticks: int) -> None:
+        """Advance the time by one tick."""
+        self._silent_ticks += 1
+        if self._silent_ticks > election_ticks:
+            self.recent_active = False
 
     def sent_entries(self, last_index: int, size_bytes: int) -> None:
         """Record that an Append was sent. An empty one has its prev_index as last_index."""
@@ -135,7 +147,7 @@ class Progress:
 
     def heartbeat_answered(self) -> None:
         """Allow one more message, because the network may have lost the earlier ones."""
-        self.recent_active = True
+        self.heard()
         self.lacks_room = False  # otherwise, the follower says so next
         if self.state is not ProgressState.SNAPSHOT:
             self.paused = False

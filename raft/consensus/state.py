@@ -224,7 +224,7 @@ class FollowerStatus:
     match_index: int
     next_index: int
     state: ProgressState
-    recent_active: bool
+    recent_active: bool  # whether the leader has heard from it within the last election timeout
 
 
 @dataclass(slots=True)

@@ -160,3 +160,24 @@ def test_log_that_has_filled_the_disk_is_replaced_by_a_snapshot():
     assert 0 < snapshot_index(cluster) < 100
     (event,) = write(cluster, 1)
     assert event.action == "set"
+
+
+def test_leader_that_stops_right_after_a_quorum_check_hands_over():
+    cluster = SimulatedCluster()
+    leader = cluster.leader.server
+    transferees: list[int] = []
+
+    async def transfer(transferee: int, timeout_seconds: float) -> None:
+        transferees.append(transferee)
+
+    leader.node.transfer_leadership = transfer
+    core = leader.node.core
+    role, election_ticks = core._elections.role, core._state.config.election_ticks
+    while role._ticks % election_ticks != election_ticks - 1:
+        cluster.run(0.001)
+    cluster.run(0.02)
+    for _ in range(2):
+        core.tick()
+        with pytest.raises(StopIteration):
+            leader.transfer_leadership().send(None)
+    assert len(transferees) == 2

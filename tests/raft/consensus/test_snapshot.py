@@ -103,7 +103,7 @@ def test_leader_sends_no_snapshot_to_a_silent_follower() -> None:
     leader.receive(3, AppendResponse(2))
     leader.do(lambda core: core.propose(b"a"))
     leader.receive(2, AppendResponse(3))
-    leader.tick(10)
+    leader.tick(11)
     leader.save_snapshot()
     leader.compact(3)
     assert leader.do(lambda core: core.report_unreachable(3)) == []

@@ -129,6 +129,12 @@ class AppendReject:
     hint_term: int  # >= 0; 0 only together with hint_index 0
 
 
+# A follower sends this while a large message holds up the heartbeats behind it. Every log contains
+# the entry 0, so leaders of all releases take it as a sign of life and nothing else. After a
+# `HeartbeatResponse`, they would send the large message again.
+STILL_RECEIVING: Final = AppendReject(0, 0, 0)
+
+
 @dataclass(slots=True)
 class CommitTo:
     """Raises the follower's commit index when there is no new entry to send.

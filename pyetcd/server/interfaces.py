@@ -59,6 +59,9 @@ class RaftNode(Protocol):
     def report_reachable(self, server_id: int) -> None:
         """Note that messages reach this server again."""
 
+    def report_receiving(self, server_id: int) -> None:
+        """Note that a part of a large message from this server has arrived."""
+
     def report_leader_lost(self) -> None:
         """Start an election soon, because the leader has probably stopped."""
 

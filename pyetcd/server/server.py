@@ -557,6 +557,9 @@ class MemberServer:
         self._readiness.on_reachable(peer_id)
         self.node.report_reachable(peer_id)
 
+    def on_receiving(self, peer_id: int) -> None:
+        self.node.report_receiving(peer_id)
+
     def on_stream_lost(self, peer_id: int) -> None:
         self._check_leader(peer_id)
 

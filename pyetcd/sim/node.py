@@ -62,7 +62,7 @@ class SimulatedNode:
     def _refuse(self, *_: Any, **__: Any) -> None:
         raise AssertionError("the simulated network calls the process")
 
-    receive = report_snapshot = _refuse
+    receive = report_receiving = report_snapshot = _refuse
     report_unreachable = report_reachable = report_leader_lost = _refuse
 
     def _watch_leadership(self) -> None:

@@ -218,6 +218,16 @@ class Core:
         if isinstance(self._elections.role, Leader):
             self._elections.role.reachable(server_id)
 
+    def report_receiving(self, server_id: int) -> None:
+        """Report that a part of a large message from this server has arrived.
+
+        On a slow link, such a message can hold up heartbeats or their responses for longer than an
+        election timeout. The report only delays elections, and never confirms a read.
+        """
+        role = self._elections.role
+        if isinstance(role, (Leader, Follower)):
+            role.receiving(server_id)
+
     def report_disk_full(self, *, full: bool) -> None:
         """Report that the disk has no room for proposals, or that it has room again."""
         self.log.report_disk_full(full=full)

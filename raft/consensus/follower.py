@@ -20,6 +20,7 @@ from raft.errors import LogLost, ProposalDropped
 from raft.interfaces import ReadState
 from raft.messages import (
     DISK_FULL,
+    STILL_RECEIVING,
     Append,
     AppendReject,
     AppendResponse,
@@ -79,6 +80,13 @@ class Follower:
         # From now on this server counts as one that does not hear the leader, so it grants votes.
         self.elapsed_ticks = max(self.elapsed_ticks, state.config.election_ticks)
         self.timeout_ticks = self.elapsed_ticks + 1 + rank * LOST_LEADER_TICKS
+
+    def receiving(self, sender: int) -> None:
+        """Treat a part of a message from the leader like a heartbeat, if one is overdue."""
+        state = self.state
+        if sender == state.leader and self.elapsed_ticks >= state.config.heartbeat_ticks:
+            self.elapsed_ticks = 0
+            state.send(sender, STILL_RECEIVING)
 
     def step(self, envelope: Envelope) -> Transition | None:
         """Handle a message of the current term."""

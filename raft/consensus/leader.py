@@ -169,6 +169,7 @@ class Leader:
             case AppendReject() as reject:
                 self._rejected(sender, reject)
             case Propose(proposals=proposals):
+                self.receiving(sender)
                 self._append_forwarded(sender, proposals)
             case ReadIndex(context=context):
                 self._add_read(sender, context)
@@ -239,6 +240,12 @@ class Leader:
         progress = self.progress.get(server_id)
         if progress is not None:
             self._replicator.send_heartbeat(server_id, progress, self.reads.round)
+
+    def receiving(self, server_id: int) -> None:
+        """Count a server as active, because its responses wait behind the data that it sends."""
+        progress = self.progress.get(server_id)
+        if progress is not None:
+            progress.heard()
 
     def snapshot_reported(self, server_id: int, *, delivered: bool) -> None:
         """Handle the result of sending a snapshot to this server."""

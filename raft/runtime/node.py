@@ -237,6 +237,10 @@ class Node:
                 self._end_snapshot(server_id, False)
         self._report(partial(self.core.report_reachable, server_id))
 
+    def report_receiving(self, server_id: int) -> None:
+        """Report that a part of a large message has arrived, which is a sign of life."""
+        self._report(partial(self.core.report_receiving, server_id))
+
     def report_leader_lost(self) -> None:
         """Report that the leader has closed its connections, so that an election begins soon."""
         self._report(self.core.report_leader_lost)

@@ -24,6 +24,9 @@ class PeerEvents:
     def on_reachable(self, peer_id: int) -> None:
         self.node.report_reachable(peer_id)
 
+    def on_receiving(self, peer_id: int) -> None:
+        self.node.report_receiving(peer_id)
+
     def on_stream_lost(self, peer_id: int) -> None:
         if peer_id == self.node.core.expected_leader:
             self.node.report_leader_lost()

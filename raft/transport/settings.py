@@ -22,6 +22,9 @@ class Events(Protocol):
 
     The event loop calls all methods, never `Transport.send`. Their exceptions reach the exception
     handler of the loop.
+
+    An optional method `on_receiving(peer_id)` is called whenever a part of a large message arrives.
+    Pass it on to `Node.report_receiving`, or a slow link can cause elections.
     """
 
     def on_envelopes(self, envelopes: list[Envelope]) -> None:

@@ -33,6 +33,10 @@ class FrameReader:
         self._rest = bytearray()
         self._wanted_bytes = 0
 
+    def is_inside_frame(self) -> bool:
+        """Return whether a part of a frame's payload has arrived."""
+        return len(self._rest) > HEADER_BYTES
+
     def feed(self, data: bytes) -> list[bytes]:
         """Return the frames that `data` completes, except empty ones. Raises FrameError."""
         if self._rest:
@@ -84,13 +88,18 @@ class Stream(asyncio.Protocol):
         max_frame_bytes: int,
         max_silent_ticks: int,
         streams: set["Stream"],
+        on_partial_frame: Callable[[], None] | None = None,
     ) -> None:
-        """The stream is in `streams` while it has a connection."""
+        """The stream is in `streams` while it has a connection.
+
+        `on_partial_frame` is called for bytes that continue a frame without completing it.
+        """
         self.age_ticks = 0
         # In the event loop's clock.
         self.connected_at = 0.0
         self.lost = asyncio.get_running_loop().create_future()
         self._on_frames = on_frames
+        self._on_partial_frame = on_partial_frame
         self._on_lost = on_lost
         self._frames = FrameReader(max_frame_bytes)
         self._max_silent_ticks = max_silent_ticks
@@ -182,6 +191,8 @@ class Stream(asyncio.Protocol):
             return
         if frames:
             self._on_frames(self, frames)
+        elif self._on_partial_frame is not None and self._frames.is_inside_frame():
+            self._on_partial_frame()
 
     def connection_lost(self, exc: Exception | None) -> None:
         """Report the loss."""

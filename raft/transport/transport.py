@@ -295,8 +295,10 @@ class Transport:
             peer = Peer(hello.sender, urls, local=self._local, is_member=False, host=host)
             self._add(peer)
         tuning = self._local.tuning
+        on_receiving = getattr(self._local.events, "on_receiving", None)
         stream = Stream(
             on_frames=peer.channel.receive,
+            on_partial_frame=partial(on_receiving, peer.peer_id) if on_receiving else None,
             on_lost=partial(self._lost, peer),
             max_frame_bytes=(
                 tuning.max_frame_bytes if peer.is_member else tuning.max_unknown_frame_bytes

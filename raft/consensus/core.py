@@ -149,6 +149,14 @@ class Core:
             ),
         )
 
+    def catch_up_indexes(self) -> dict[int, int]:
+        """Return the followers that are catching up from a snapshot of this leader.
+
+        Each one needs another snapshot if the log is compacted beyond its index.
+        """
+        role = self._elections.role
+        return role.catch_up_indexes() if isinstance(role, Leader) else {}
+
     def cluster_time(self) -> int:
         """Return the stamp that an entry would get now; on a follower, that of the last one."""
         role = self._elections.role

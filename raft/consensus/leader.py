@@ -297,6 +297,15 @@ class Leader:
             if server_id != self.state.config.server_id
         }
 
+    def catch_up_indexes(self) -> dict[int, int]:
+        """See `Core.catch_up_indexes`."""
+        base_index = self.state.log.base.index
+        return {
+            server_id: it.catch_up_index
+            for server_id, it in self.progress.items()
+            if it.is_catching_up and it.catch_up_index >= base_index
+        }
+
     def flush(self) -> None:
         """Send new entries, the commit index and heartbeats for reads to all followers."""
         if not self.needs_flush:
@@ -401,6 +410,8 @@ class Leader:
             return
         progress.heard()
         progress.acknowledged(match_index)
+        if match_index >= log.commit_index and progress.state is ProgressState.REPLICATE:
+            progress.is_catching_up = False
         if match_index > log.commit_index:
             self._advance_commit()
         if server_id == self.state.config.server_id:

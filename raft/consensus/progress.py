@@ -55,6 +55,8 @@ class Progress:
     # Whether the follower's disk is full, as of its last answer.
     lacks_room: bool = False
     pending_snapshot_index: int = 0
+    # From the start of a snapshot until the follower has all committed entries. The leader ends it.
+    is_catching_up: bool = False
     # The highest commit index that was sent to the follower and not lost. The leader updates it.
     sent_commit: int = 0
     # Whether the leader may send only heartbeats.
@@ -70,6 +72,11 @@ class Progress:
             len(self._inflight) >= self.max_inflight_messages
             or self._inflight_bytes >= self.max_inflight_bytes
         )
+
+    @property
+    def catch_up_index(self) -> int:
+        """The last entry that the follower has, or is expected to have after its snapshot."""
+        return self.match_index if self.state is ProgressState.REPLICATE else self.next_index - 1
 
     def heard(self) -> None:
         """Record a sign of life."""
@@ -169,6 +176,7 @@ class Progress:
         assert snapshot_index > self.match_index, f"{snapshot_index} behind {self.match_index}"
         self._reset(ProgressState.SNAPSHOT, snapshot_index + 1)
         self.pending_snapshot_index = snapshot_index
+        self.is_catching_up = True
         self.sent_commit = snapshot_index
         self.paused = True
 

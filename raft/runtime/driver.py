@@ -28,6 +28,10 @@ from raft.types import CONFIG, Entry, SnapshotMeta, StepSize
 # these instead of the whole state.
 CATCH_UP_ENTRIES = 5_000
 CATCH_UP_BYTES = 16 * 1024 * 1024
+# For a follower that is catching up from a snapshot, the leader retains older entries, up to the
+# size of its snapshot plus this much. That is enough if the link is faster than the writes, and
+# beyond it another snapshot is cheaper than the entries.
+EXTRA_RETAINED_BYTES = 64 * 1024 * 1024
 # Entries leave the memory in steps of this size, because freeing tens of thousands at once would
 # block the event loop.
 COMPACTED_ENTRIES: StepSize = 2_000
@@ -86,6 +90,10 @@ class Driver:
         self._saving: SnapshotMeta | None = None
         # The entries up to this index can leave the memory.
         self._compact_to = 0
+        self.extra_retained_bytes = EXTRA_RETAINED_BYTES
+        # The size of the last snapshot that was saved, and of the one being written so far.
+        self._snapshot_bytes = 0
+        self._saving_bytes = 0
         # Whether the last snapshot was given up. It is logged only once.
         self._has_given_up = False
         machine.configured(core.configuration)
@@ -124,11 +132,12 @@ class Driver:
         # First, because it may raise an error.
         chunks = self._machine.capture()
         self._saving = meta
+        self._saving_bytes = 0
         if not self._has_given_up:
             self._log.info("starting a snapshot at index %d", raft_index)
         self._storage.save_snapshot(
             meta,
-            chunks,
+            map(self._count_chunk, chunks),
             partial(self._saved, meta),
             partial(self._given_up, meta, given_up),
         )
@@ -275,9 +284,14 @@ class Driver:
         self.core.applied(meta.index)
         self._machine.configured(self.core.configuration)
 
+    def _count_chunk(self, chunk: bytes) -> bytes:
+        self._saving_bytes += len(chunk)
+        return chunk
+
     def _saved(self, meta: SnapshotMeta) -> None:
         assert self._saving == meta, f"snapshot {meta.index} is done, but {self._saving} was begun"
         self._saving = None
+        self._snapshot_bytes = self._saving_bytes
         self._has_given_up = False
         core = self.core
         if meta.index <= core.snapshot_index:
@@ -301,7 +315,25 @@ class Driver:
         core, compact_to = self.core, self._compact_to
         base_index = core.log.base.index
         if compact_to > base_index:
-            core.compact(min(compact_to, base_index + COMPACTED_ENTRIES))
+            step_to = min(self._retain_for_followers(compact_to), base_index + COMPACTED_ENTRIES)
+            if step_to > base_index:
+                core.compact(step_to)
+
+    def _retain_for_followers(self, compact_to: int) -> int:
+        """Lower `compact_to` so that followers can continue from the snapshot they were sent."""
+        log, retain_from = self.core.log, compact_to
+        max_bytes = self._snapshot_bytes + self.extra_retained_bytes
+        for server_id, raft_index in self.core.catch_up_indexes().items():
+            if log.size_since(raft_index) - log.size_since(compact_to) <= max_bytes:
+                retain_from = min(retain_from, raft_index)
+            elif raft_index < log.base.index + COMPACTED_ENTRIES:
+                self._log.warning(
+                    "%x is more than %d MiB behind and will need another snapshot; it is down, or "
+                    "its link or disk is too slow for the current write rate",
+                    server_id,
+                    max_bytes >> 20,
+                )
+        return retain_from
 
     def _given_up(self, meta: SnapshotMeta, tell: Callable[[], None]) -> None:
         assert self._saving == meta, f"snapshot {meta.index} is not {self._saving}"

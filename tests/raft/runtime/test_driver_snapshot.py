@@ -7,6 +7,7 @@ import pytest
 from raft.errors import CorruptRecord
 from raft.messages import (
     AppendResponse,
+    HeartbeatResponse,
     InstallSnapshot,
     ReadIndexResponse,
 )
@@ -86,6 +87,57 @@ def test_snapshot_keeps_later_entries_of_any_size():
     world.complete()
     world.finish_save()
     assert world.core.log.base.index == 2
+
+
+def write_and_snapshot(world: World, size_bytes: int = 1) -> int:
+    """Commit an entry with server 2 only, save a snapshot, and return where the log begins."""
+    world.propose(bytes(size_bytes))
+    world.disk.complete_all()
+    world.receive(2, AppendResponse(world.core.log.last_index))
+    assert world.driver.save_snapshot()
+    world.finish_save()
+    return world.core.log.base.index
+
+
+def send_snapshot_to_3() -> World:
+    """Return a leader that keeps no entries for lagging followers, and sends snapshot 3."""
+    world = World(1, 2, 3).lead()
+    world.driver._catch_up_entries = 0
+    assert write_and_snapshot(world) == 3
+    world.core.report_unreachable(3)
+    world.receive(3, HeartbeatResponse(0))
+    assert [it.meta.index for it in world.sent(InstallSnapshot)] == [3]
+    return world
+
+
+def test_leader_retains_the_log_after_a_snapshot_until_its_receiver_has_caught_up():
+    world = send_snapshot_to_3()
+    assert write_and_snapshot(world) == 3
+    world.core.report_snapshot(3, delivered=True)
+    assert write_and_snapshot(world) == 3
+    world.receive(3, AppendResponse(3))
+    world.receive(3, AppendResponse(4))
+    assert write_and_snapshot(world) == 4
+    world.receive(3, AppendResponse(6))
+    assert write_and_snapshot(world) == 7
+    assert len(world.sent(InstallSnapshot)) == 1
+
+
+def test_leader_retains_nothing_for_a_snapshot_that_was_not_delivered():
+    world = send_snapshot_to_3()
+    world.core.report_snapshot(3, delivered=False)
+    assert write_and_snapshot(world) == 4
+
+
+@pytest.mark.parametrize(("state_bytes", "retained"), [(10, 2), (30_000, 5)])
+def test_retained_log_is_limited_by_the_size_of_the_snapshot(
+    monkeypatch: pytest.MonkeyPatch, state_bytes: int, retained: int
+):
+    monkeypatch.setattr(World, "capture", lambda _: iter([bytes(state_bytes)]))
+    world = send_snapshot_to_3()
+    world.driver.extra_retained_bytes = 25_000
+    bases = [write_and_snapshot(world, 10_000) for _ in range(retained + 1)]
+    assert bases == [3] * retained + [world.core.log.last_index]
 
 
 META = SnapshotMeta(9, 1, Configuration(voters=(1, 2, 3)))

@@ -119,7 +119,7 @@ COMPILED = {
         "pyetcd/v3/services/kv.py",
         "pyetcd/v3/services/watch_events.py",
         "pyetcd/v3/services/watch.py",
-        "pyetcd/v3/services/lease.py",
+        "pyetcd/v3/services/keep_alive.py",
         "pyetcd/http/body.py",
         "pyetcd/http/departures.py",
         "pyetcd/http/form.py",

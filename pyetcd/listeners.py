@@ -90,7 +90,7 @@ class Listeners:
         if config.ui != "off":
             files = ui.Files(member_urls, can_edit=config.ui == "edit")
             live = ui.Live(server, [v2_api.activity, v3_api.activity])
-            routes += [*live.routes, *files.routes, *v3_api.browse_routes]
+            routes += [*live.routes, *files.routes, *v3_api.ui_routes]
             other_paths = ui.greet
         router = Router(cors.allow_options(routes, other_paths))
         descriptors = descriptor_limit()

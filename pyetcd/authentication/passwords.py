@@ -25,14 +25,14 @@ VISIBLE_BYTES: Final = 72
 HASH_OF_NOBODY: Final = "$2a$10$" + 53 * "."
 
 # The address that a password came from, and the name of the user.
-Turn: TypeAlias = tuple[str, str]
+Requester: TypeAlias = tuple[str, str]
 
 
-def hash_and_turn(stored: str | None, remote_address: str, user: str) -> tuple[str, Turn]:
+def hash_and_requester(stored: str | None, remote_address: str, user: str) -> tuple[str, Requester]:
     """Return what `Passwords.check` needs for a client at this `host:port`.
 
-    `stored` is None for unknown users. They share their turns, because a client can invent any
-    number of them. So do the clients of one IPv6 network: one machine can use all its addresses.
+    `stored` is None for unknown users. They count as one requester, because a client can invent
+    any number of them. So does an IPv6 network, since one machine can use all of its addresses.
     """
     host = remote_address.rpartition(":")[0].strip("[]")
     if ":" in host:
@@ -48,7 +48,7 @@ class Passwords(Protocol):
         """Hash a password, and call `done` later with the hash."""
 
     def check(
-        self, password: bytes, stored: str, turn: Turn, done: Callable[[bool], None]
+        self, password: bytes, stored: str, requester: Requester, done: Callable[[bool], None]
     ) -> Callable[[], None]:
         """Compare a password with a stored hash, and call `done` later with the result.
 
@@ -57,7 +57,7 @@ class Passwords(Protocol):
 
 
 class Bcrypt:
-    """Computes hashes in threads. Clients and users take turns."""
+    """Computes hashes in threads. Requesters are served round-robin."""
 
     def __init__(self, *, rounds: int = ROUNDS, threads: int = THREADS) -> None:
         self._rounds = rounds
@@ -72,18 +72,18 @@ class Bcrypt:
         future.add_done_callback(lambda made: done(made.result()))
 
     def check(
-        self, password: bytes, stored: str, turn: Turn, done: Callable[[bool], None]
+        self, password: bytes, stored: str, requester: Requester, done: Callable[[bool], None]
     ) -> Callable[[], None]:
         if stored == HASH_OF_NOBODY:
             # The check must take as long as that of a new user.
             stored = stored.replace("$10$", f"${self._rounds:02}$")
-        check = _Check(password, stored, turn, done)
+        check = _Check(password, stored, requester, done)
         self._waiting.add(check)
         self._start_next()
         return partial(self._waiting.remove, check)
 
     def _start_next(self) -> None:
-        """Give a check to each idle thread. The others wait here, where they can take turns."""
+        """Give a check to each idle thread. The others wait here, in a fair order."""
         while self._running < self._threads and (check := self._waiting.take()) is not None:
             self._running += 1
             loop = asyncio.get_running_loop()
@@ -101,12 +101,12 @@ class _Check(NamedTuple):
 
     password: bytes
     stored: str
-    turn: Turn
+    requester: Requester
     done: Callable[[bool], None]
 
 
 class _Queue:
-    """Waiting checks. Client addresses take turns, and so do the users of each address.
+    """Waiting checks. Addresses are served round-robin, and so are the users of each address.
 
     Therefore a client that tries many passwords delays the others by one check only.
     """
@@ -117,12 +117,12 @@ class _Queue:
 
     def add(self, check: _Check) -> None:
         """Add a check after the others of its address and user."""
-        address, user = check.turn
+        address, user = check.requester
         self._checks.setdefault(address, {}).setdefault(user, {})[check] = None
 
     def remove(self, check: _Check) -> None:
         """Remove a check unless it was taken."""
-        address, user = check.turn
+        address, user = check.requester
         users = self._checks.get(address, {})
         checks = users.get(user, {})
         if check in checks:

@@ -1,4 +1,4 @@
-"""Lets changes of users and roles that came at once take turns.
+"""Queues the retries of concurrent changes to users and roles.
 
 Each applied change makes all others void that were proposed before it. If all of them were proposed
 again at once, a hundred changes would need five thousand log entries.

@@ -10,7 +10,7 @@ from functools import partial
 from itertools import accumulate, count
 from typing import TYPE_CHECKING, Final, get_args
 
-from pyetcd.authentication.passwords import Turn
+from pyetcd.authentication.passwords import Requester
 from pyetcd.config import AUTO, Config, parse
 from pyetcd.http import Listener, Router
 from pyetcd.server.commands import decode
@@ -228,7 +228,7 @@ class SlowPasswords:
         self._process.later(_HASHING_US, lambda: done(hash_of(password.decode())))
 
     def check(
-        self, password: bytes, stored: str, turn: Turn, done: Callable[[bool], None]
+        self, password: bytes, stored: str, requester: Requester, done: Callable[[bool], None]
     ) -> Callable[[], None]:
         is_wanted = [True]
 

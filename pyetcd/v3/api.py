@@ -1,12 +1,11 @@
 """The v3 API of one member: its services, reachable over gRPC and through the JSON gateway."""
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from functools import partial
 from time import perf_counter
 
 from pyetcd.authentication.passwords import Passwords
 from pyetcd.config import Config
-from pyetcd.http import Route
 from pyetcd.monitoring.activity import Activity
 from pyetcd.server.server import MemberServer
 from pyetcd.v3.compaction import AutoCompaction
@@ -14,14 +13,9 @@ from pyetcd.v3.leader_clock import LeaderClock
 from pyetcd.v3.machine.compaction_times import CompactionTimes
 from pyetcd.v3.machine.requests import max_fields
 from pyetcd.v3.machine.state import V3State
-from pyetcd.v3.messages import Method
 from pyetcd.v3.metrics import v3_metrics
 from pyetcd.v3.services import methods
-from pyetcd.v3.services.browse import METHODS as BROWSE_METHODS
-from pyetcd.v3.services.history import METHODS as HISTORY_METHODS
-from pyetcd.v3.services.lock_listing import METHOD as CANDIDATES
 from pyetcd.v3.services.quota import Quota
-from pyetcd.v3.services.slow_requests import METHOD as SLOW_REQUESTS
 from pyetcd.v3.transport.call import Methods
 from pyetcd.v3.transport.gateway import Gateway
 from pyetcd.v3.transport.grpc import GrpcServer
@@ -63,20 +57,11 @@ class V3Api:
             max_fields=fields,
         )
         self.max_body_bytes = gateway.max_body_bytes
-        slow = gateway.handler(SLOW_REQUESTS, served[SLOW_REQUESTS.name])
-        self.routes = [
-            *gateway.routes,
-            *_posted(gateway, served, HISTORY_METHODS),
-            *(
-                Route(path.encode(), {b"GET": slow, b"POST": slow}, b"GET,POST")
-                for path in SLOW_REQUESTS.http_paths
-            ),
-        ]
-        # For the web page
-        self.browse_routes = _posted(gateway, served, (*BROWSE_METHODS, CANDIDATES))
+        self.routes = gateway.routes
+        self.ui_routes = gateway.ui_routes
         self._store = state.store
         self._range_counts = grpc.counts["KV.Range"]
-        self.metrics = partial(v3_metrics, server, state, config, grpc.routes)
+        self.metrics = partial(v3_metrics, server, state, config, grpc.counts)
         self._compaction = AutoCompaction(server, state, config)
         self.clock = LeaderClock(server, state)
 
@@ -90,12 +75,3 @@ class V3Api:
         self.clock.start()
         self._compaction.start()
         self._quota.start()
-
-
-def _posted(gateway: Gateway, served: Methods, methods: Iterable[Method]) -> list[Route]:
-    """Return the routes of methods that only the JSON gateway offers."""
-    return [
-        Route(path.encode(), {b"POST": gateway.handler(method, served[method.name])}, b"POST")
-        for method in methods
-        for path in method.http_paths
-    ]

@@ -23,9 +23,10 @@ from pyetcd.v3.errors import OK
 from pyetcd.v3.machine import commands
 from pyetcd.v3.machine.compaction_times import CompactionTimes
 from pyetcd.v3.machine.state import V3State
-from pyetcd.v3.messages import Method
+from pyetcd.v3.messages import SERVICES, Method
+from pyetcd.v3.methods import METHODS
 from pyetcd.v3.store import Store
-from pyetcd.v3.transport.grpc import Route
+from pyetcd.v3.transport.counts import CallCounts
 from pyetcd.version import ETCD_VERSION, UNDECIDED_CLUSTER_VERSION, major_minor
 
 # gRPC's names of the status codes, beginning with 0
@@ -50,6 +51,8 @@ _FEATURES: Final = {
     ("TxnModeWriteWithSharedBuffer", "BETA"): 0,
 }
 
+
+_GRPC_PATHS: Final = {method.name: path.decode() for path, method in SERVICES.items()}
 
 # The requests that etcd 3.7 measures, by its names
 _REQUESTS: Final = {
@@ -87,9 +90,9 @@ _OPERATIONS: Final[dict[type[Command], str]] = {
 
 
 def v3_metrics(
-    server: MemberServer, state: V3State, config: Config, routes: Mapping[bytes, Route]
+    server: MemberServer, state: V3State, config: Config, counts: Mapping[str, CallCounts]
 ) -> Iterator[Metric | Histogram]:
-    """Yield the metrics of a member and of its v3 API."""
+    """Yield the metrics of a member and of its v3 API. `counts` is by method name."""
     yield from _server_metrics(server, config)
     yield from _store_metrics(state.store, server.budget.size)
     yield from _compaction_metrics(state.compaction_times)
@@ -102,7 +105,7 @@ def v3_metrics(
         ("server_id", "alarm_type"),
         [((f"{alarm.member_id:x}", alarm.kind.name), 1) for alarm in sorted(state.alarms)],
     )
-    yield from _grpc_metrics(routes)
+    yield from _grpc_metrics(counts)
 
 
 def _server_metrics(server: MemberServer, config: Config) -> Iterator[Metric | Histogram]:
@@ -250,9 +253,8 @@ def _compaction_metrics(times: CompactionTimes) -> Iterator[Metric | Histogram]:
         yield histogram(name, text, durations, units=1000)
 
 
-def _grpc_metrics(routes: Mapping[bytes, Route]) -> Iterator[Metric | Histogram]:
+def _grpc_metrics(by_name: Mapping[str, CallCounts]) -> Iterator[Metric | Histogram]:
     """Yield the calls that this member has received, those of the JSON gateway included."""
-    by_name = {route.method.name: route.counts for route in routes.values()}
     ranges, transactions = by_name["KV.Range"], by_name["KV.Txn"]
     yield counter("etcd_mvcc_range_total", "Reads through this member.", ranges.started)
     yield counter("etcd_mvcc_txn_total", "Transactions through this member.", transactions.started)
@@ -314,9 +316,9 @@ def _grpc_metrics(routes: Mapping[bytes, Route]) -> Iterator[Metric | Histogram]
     name = "etcd_network_client_grpc_sent_bytes_total"
     yield counter(name, "Size of the messages to clients.", sent)
     clients: Counter[tuple[str, str]] = Counter()
-    for route in routes.values():
-        kind = "unary" if _type_of(route.method) == "unary" else "stream"
-        for version, count in route.counts.versions.items():
+    for name, counts in by_name.items():
+        kind = "unary" if _type_of(METHODS[name].method) == "unary" else "stream"
+        for version, count in counts.versions.items():
             clients[kind, version.decode(errors="replace") or "unknown"] += count
     yield counters(
         "etcd_server_client_requests_total",
@@ -325,10 +327,7 @@ def _grpc_metrics(routes: Mapping[bytes, Route]) -> Iterator[Metric | Histogram]
         clients.items(),
     )
     labels = "grpc_type", "grpc_service", "grpc_method"
-    rows = {
-        (_type_of(route.method), *path.decode()[1:].split("/")): route.counts
-        for path, route in routes.items()
-    }
+    rows = {_labels_of(name): counts for name, counts in by_name.items()}
     for name, text, attribute in (
         ("grpc_server_started_total", "Calls, by method.", "started"),
         ("grpc_server_msg_received_total", "Messages of clients, by method.", "received"),
@@ -359,6 +358,12 @@ def _operation(kind: type[Command]) -> tuple[str, str]:
     """Return the API and the name of a command in metrics."""
     version = "v2" if kind.__module__.startswith("pyetcd.v2.") else "v3"
     return version, _OPERATIONS.get(kind, kind.__name__.removesuffix("Request"))
+
+
+def _labels_of(name: str) -> tuple[str, ...]:
+    """Return the type, service and name of a method. Those that etcd lacks are in `pyetcd`."""
+    path = _GRPC_PATHS.get(name) or f"/pyetcd.{name.replace('.', '/')}"
+    return _type_of(METHODS[name].method), *path[1:].split("/")
 
 
 def _type_of(method: Method) -> str:

@@ -22,8 +22,8 @@ from pyetcd.client.request import Request, json_object
 from pyetcd.client.transport import Transport
 from pyetcd.client.v3.gateway import GatewayClient
 from pyetcd.ctl.settings import FORMATS, Failed, Settings, print_debug
+from pyetcd.ctl.v3.routes import route_of
 from pyetcd.v3.messages import DecodeError, Message
-from pyetcd.v3.messages.method import method
 
 DEFAULT_ENDPOINTS: Final = ("127.0.0.1:2379",)
 _BAD_LOGINS: Final = (
@@ -35,26 +35,6 @@ _HINTS: Final[dict[type | str, str]] = {
     TimeoutError: "see pyetcdctl endpoint health --cluster",
     NotEtcd: "clients use port 2379; port 2380 is for members",
     "etcdserver: user name is empty": "log in: pyetcdctl --user=NAME",
-}
-# Requests that change nothing, so the client may send them twice
-_READS: Final = (
-    *("RangeRequest", "MemberListRequest", "AuthStatusRequest", "StatusRequest", "HashKVRequest"),
-    *("LeaseLeasesRequest", "LeaseTimeToLiveRequest", "SlowRequestsRequest"),
-    *("MomentRequest", "ChangesRequest", "CompareRequest"),
-    *("AuthUserListRequest", "AuthUserGetRequest", "AuthRoleListRequest", "AuthRoleGetRequest"),
-)
-# The paths of frequent requests, because the table of all methods imports all messages, and of
-# those that etcd does not have
-_PATHS: Final = {
-    "RangeRequest": "kv/range",
-    "PutRequest": "kv/put",
-    "DeleteRangeRequest": "kv/deleterange",
-    "TxnRequest": "kv/txn",
-    "SlowRequestsRequest": "maintenance/slow",
-    "MomentRequest": "history/moment",
-    "ChangesRequest": "history/changes",
-    "CompareRequest": "history/compare",
-    "RevertRequest": "history/revert",
 }
 
 # The pause before another attempt to connect
@@ -116,14 +96,17 @@ class ClusterClient:
         request: Message,
         answer: type[Answer],
         *,
-        path: str = "",
+        method: str = "",
         timeout_seconds: float = 0,
     ) -> Answer:
-        """Return the answer to a request; `path` is for methods of pyetcd. Raises ClientError."""
-        is_read = _only_reads(request)
+        """Return the response to a request. Raises ClientError.
+
+        `method` is the name in the method table, if the request class does not identify it.
+        """
+        path, _, is_read = route_of(request, method)
         call = partial(
             self.gateway.call,
-            path or _path(request),
+            path,
             json.loads(request.to_json()),
             idempotent=is_read,
             timeout_seconds=timeout_seconds,
@@ -137,11 +120,11 @@ class ClusterClient:
 
     async def execute(self, request: Message) -> Any:
         """Return the answer to a request: for example, a PutResponse to a PutRequest."""
-        return await self.call(request, method(type(request)).response)
+        return await self.call(request, route_of(request).response)
 
     async def open(self, request: Message, **options: Any) -> Lines:
         """Begin a stream of answers, with the options of `GatewayClient`. Raises ClientError."""
-        path = _path(request, streams=True)
+        path = route_of(request, streams=True).path
         fields = json.loads(request.to_json())
         return await self._connected(partial(self.gateway.open, path, fields, **options))
 
@@ -302,28 +285,6 @@ def bad_arguments(text: str, hint: str = "") -> Failed:
 def describe(reason: Exception | str) -> str:
     """Return an error in the words of etcdctl."""
     return "context deadline exceeded" if isinstance(reason, TimeoutError) else str(reason)
-
-
-def _only_reads(request: Any) -> bool:
-    # By name, because the program starts faster without the modules of all messages.
-    match type(request).__name__:
-        case "TxnRequest":
-            return all(it.request_range is not None for it in (*request.success, *request.failure))
-        case "AlarmRequest" | "DowngradeRequest":
-            return bool(request.action == 0)  # GET or VALIDATE
-        case name:
-            return name in _READS
-
-
-def _path(request: Message, *, streams: bool = False) -> str:
-    """Return the path of a method. With `streams`, its answers have no end."""
-    if path := _PATHS.get(type(request).__name__):
-        return path
-    from pyetcd.v3.messages.services import SERVICES
-
-    methods = [it for it in SERVICES.values() if it.request is type(request)]
-    path = next(it.http_paths[0] for it in methods if it.server_streams is streams)
-    return path.removeprefix("/v3/")
 
 
 def _decoded(answer: type[Answer], fields: Any) -> Answer:

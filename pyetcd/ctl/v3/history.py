@@ -135,7 +135,7 @@ async def _deletion(cluster: ClusterClient, key: bytes, newest: int) -> int:
     """
     try:
         found = await cluster.call(
-            rpc.RangeRequest(key), rpc.RangeResponse, path="/ui/keys/history"
+            rpc.RangeRequest(key), rpc.RangeResponse, method="Browse.History"
         )
     except (Refused, NotEtcd):
         return 0

@@ -48,7 +48,7 @@ from pyetcd.v3.messages.storage import (
     V2Request,
 )
 from pyetcd.v3.services.auth import COMMANDS
-from pyetcd.v3.services.guard import ON_KEYS
+from pyetcd.v3.services.guard import check_permission
 from raft import Configuration, SnapshotMeta
 
 _DIGEST_BYTES: Final = hashlib.sha256().digest_size
@@ -191,10 +191,11 @@ def _is_permitted(sender: RequestHeader | None, message: Message, state: V3State
     if not auth.enabled:
         return True
     sender = sender or RequestHeader()
-    if type(message) in ON_KEYS and sender.auth_revision < auth.revision:
+    is_on_keys = isinstance(message, (PutRequest, DeleteRangeRequest, TxnRequest))
+    if is_on_keys and sender.auth_revision < auth.revision:
         return False
     try:
-        auth.access_of(sender.username).check(message, state.store.leases)
+        check_permission(state, sender.username, message)
     except V3Error:
         return False
     return True

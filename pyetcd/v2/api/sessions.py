@@ -14,7 +14,7 @@ from functools import partial
 from hashlib import blake2b
 from typing import Final, Generic, Protocol, TypeVar
 
-from pyetcd.authentication.passwords import Passwords, hash_and_turn
+from pyetcd.authentication.passwords import Passwords, hash_and_requester
 from pyetcd.http import Handler, Request
 
 log = logging.getLogger(__name__)
@@ -111,13 +111,13 @@ class Sessions(Generic[A_co]):
             return
         name, password = credential
         stored = self.users.password_hash(name)
-        stored, turn = hash_and_turn(stored, request.remote_address, name)
+        stored, requester = hash_and_requester(stored, request.remote_address, name)
         key = (digest, stored)
         check = self._checks.get(key)
         if check is None:
             check = self._checks[key] = _Check()
             done = partial(self._checked, key, name)
-            check.cancel = self._passwords.check(password, stored, turn, done)
+            check.cancel = self._passwords.check(password, stored, requester, done)
         check.waiting[request] = (again, refuse)
         request.on_disconnect = partial(self._leave, key, request)
 

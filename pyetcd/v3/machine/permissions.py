@@ -1,38 +1,27 @@
-"""The permissions that each request of the v3 API needs, as in etcd 3.6."""
+"""The permission rules of the v3 API, as in etcd 3.6. `methods.py` assigns one to each method."""
 
 from bisect import bisect_right
 from collections.abc import Callable, Collection, Iterable
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple, Protocol, TypeAlias
 
 from pyetcd.v3.errors import PERMISSION_REFUSED, V3Error
 from pyetcd.v3.messages import Message
 from pyetcd.v3.messages.auth_service import AuthRoleGetRequest, AuthUserGetRequest
-from pyetcd.v3.messages.browse import ChildrenRequest, SearchRequest, UsageRequest
-from pyetcd.v3.messages.candidates import CandidatesRequest
-from pyetcd.v3.messages.cluster import MemberListRequest
 from pyetcd.v3.messages.history import (
-    ChangesRequest,
-    CompareRequest,
-    MomentRequest,
     RevertRequest,
 )
 from pyetcd.v3.messages.lease import (
-    LeaseGrantRequest,
-    LeaseLeasesRequest,
     LeaseRevokeRequest,
     LeaseTimeToLiveRequest,
 )
-from pyetcd.v3.messages.maintenance import AlarmAction, AlarmRequest, StatusRequest
+from pyetcd.v3.messages.maintenance import AlarmAction, AlarmRequest
 from pyetcd.v3.messages.rpc import (
     DeleteRangeRequest,
     LeaseKeepAliveRequest,
     PutRequest,
-    RangeRequest,
     RequestOp,
     TxnRequest,
-    WatchCreateRequest,
 )
-from pyetcd.v3.store.leases import Leases
 
 # A key and the end of its range, as in requests: b"" is no range, b"\0" the end of all keys.
 KeyRange: TypeAlias = tuple[bytes, bytes]
@@ -93,6 +82,26 @@ class KeyRanges:
 ALL_KEYS: Final = KeyRanges([(b"", b"\0")])
 
 
+class Lease(Protocol):
+    """What the rules need to know about a lease."""
+
+    def is_within(self, keys: KeyRanges) -> bool:
+        """Return whether all of its keys are in a set."""
+
+
+class Leases(Protocol):
+    """The leases of the store, which pyetcdctl cannot import."""
+
+    def get(self, id: int) -> Lease | None: ...
+
+    def are_within(self, keys: KeyRanges) -> bool:
+        """Return whether the keys of all leases are in a set."""
+
+
+# Returns whether a user without the root role may send a request
+Rule: TypeAlias = Callable[["Access", Any, Leases], bool]
+
+
 class Access(NamedTuple):
     """The permissions of one user."""
 
@@ -102,40 +111,43 @@ class Access(NamedTuple):
     readable: KeyRanges
     writable: KeyRanges
 
-    def check(self, request: Message, leases: Leases) -> None:
-        """Raise V3Error if the user lacks a permission for a request."""
-        if not self.is_root:
-            rule = _RULES.get(type(request))
-            if rule is None or not rule(self, request, leases):
-                raise V3Error(*PERMISSION_REFUSED)
+    def check(self, rule: Rule, request: Message, leases: Leases) -> None:
+        """Raise V3Error unless the user is root, or the rule permits the request."""
+        if not self.is_root and not rule(self, request, leases):
+            raise V3Error(*PERMISSION_REFUSED)
 
 
-def _may_range(
-    access: Access,
-    request: RangeRequest | WatchCreateRequest | ChangesRequest | CompareRequest,
-    _: Leases,
-) -> bool:
+def root_only(access: Access, request: Message, _: Leases) -> bool:
+    return False
+
+
+def any_user(access: Access, request: Message, _: Leases) -> bool:
+    return True
+
+
+def may_range(access: Access, request: Any, _: Leases) -> bool:
+    """The rule for any request that reads from its `key` to its `range_end`."""
     # The empty key of a watch means the first one.
     return access.readable.contain(request.key or b"\0", request.range_end)
 
 
-def _may_put(access: Access, request: PutRequest, leases: Leases) -> bool:
+def may_put(access: Access, request: PutRequest, leases: Leases) -> bool:
     return (
         access.writable.contain(request.key)
         and (not request.prev_kv or access.readable.contain(request.key))
         # Otherwise the user could not revoke the lease.
-        and (not request.lease or _may_change_lease(access, request.lease, leases))
+        and (not request.lease or _owns_lease(access, request.lease, leases))
     )
 
 
-def _may_delete_range(access: Access, request: DeleteRangeRequest, _: Leases) -> bool:
+def may_delete_range(access: Access, request: DeleteRangeRequest, _: Leases) -> bool:
     key, range_end = request.key, request.range_end
     return access.writable.contain(key, range_end) and (
         not request.prev_kv or access.readable.contain(key, range_end)
     )
 
 
-def _may_txn(access: Access, request: TxnRequest, leases: Leases) -> bool:
+def may_txn(access: Access, request: TxnRequest, leases: Leases) -> bool:
     """Check both branches, so that the answer tells nothing about keys."""
     return all(
         access.readable.contain(compare.key, compare.range_end) for compare in request.compare
@@ -147,58 +159,47 @@ def _may_txn(access: Access, request: TxnRequest, leases: Leases) -> bool:
 
 def _may_execute(access: Access, operation: RequestOp, leases: Leases) -> bool:
     if operation.request_range is not None:
-        return _may_range(access, operation.request_range, leases)
+        return may_range(access, operation.request_range, leases)
     if operation.request_put is not None:
-        return _may_put(access, operation.request_put, leases)
+        return may_put(access, operation.request_put, leases)
     if operation.request_delete_range is not None:
-        return _may_delete_range(access, operation.request_delete_range, leases)
-    return operation.request_txn is None or _may_txn(access, operation.request_txn, leases)
+        return may_delete_range(access, operation.request_delete_range, leases)
+    return operation.request_txn is None or may_txn(access, operation.request_txn, leases)
 
 
-def _may_revert(access: Access, request: RevertRequest, _: Leases) -> bool:
+def may_revert(access: Access, request: RevertRequest, _: Leases) -> bool:
     key, range_end = request.key, request.range_end
     may_write = request.dry_run or access.writable.contain(key, range_end)
     return may_write and access.readable.contain(key, range_end)
 
 
-def _may_change_lease(access: Access, lease_id: int, leases: Leases) -> bool:
+def may_change_lease(
+    access: Access, request: LeaseRevokeRequest | LeaseKeepAliveRequest, leases: Leases
+) -> bool:
+    return _owns_lease(access, request.ID, leases)
+
+
+def _owns_lease(access: Access, lease_id: int, leases: Leases) -> bool:
     lease = leases.get(lease_id)
     return lease is None or lease.is_within(access.writable)
 
 
-def _may_read_lease(access: Access, request: LeaseTimeToLiveRequest, leases: Leases) -> bool:
+def may_read_lease(access: Access, request: LeaseTimeToLiveRequest, leases: Leases) -> bool:
     lease = leases.get(request.ID) if request.keys else None
     return lease is None or lease.is_within(access.readable)
 
 
-def _may_always(access: Access, request: Message, leases: Leases) -> bool:
-    return True
+def may_list_leases(access: Access, request: Message, leases: Leases) -> bool:
+    return leases.are_within(access.readable)
 
 
-# The rules for users without the role root. Only root may send other requests.
-_RULES: Final[dict[type[Message], Callable[[Access, Any, Leases], bool]]] = {
-    RangeRequest: _may_range,
-    WatchCreateRequest: _may_range,
-    PutRequest: _may_put,
-    DeleteRangeRequest: _may_delete_range,
-    TxnRequest: _may_txn,
-    LeaseGrantRequest: _may_always,
-    LeaseRevokeRequest: lambda access, it, leases: _may_change_lease(access, it.ID, leases),
-    LeaseKeepAliveRequest: lambda access, it, leases: _may_change_lease(access, it.ID, leases),
-    LeaseTimeToLiveRequest: _may_read_lease,
-    LeaseLeasesRequest: lambda access, _, leases: leases.are_within(access.readable),
-    MemberListRequest: _may_always,
-    StatusRequest: _may_always,
-    AlarmRequest: lambda access, it, _: it.action == AlarmAction.GET,
-    AuthUserGetRequest: lambda access, it, _: it.name == access.user,
-    AuthRoleGetRequest: lambda access, it, _: it.role in access.roles,
-    # The answers have only keys that the user may read.
-    ChildrenRequest: _may_always,
-    SearchRequest: _may_always,
-    UsageRequest: _may_always,
-    CandidatesRequest: _may_always,
-    ChangesRequest: _may_range,
-    CompareRequest: _may_range,
-    MomentRequest: _may_always,
-    RevertRequest: _may_revert,
-}
+def may_list_alarms(access: Access, request: AlarmRequest, _: Leases) -> bool:
+    return request.action == AlarmAction.GET
+
+
+def is_own_user(access: Access, request: AuthUserGetRequest, _: Leases) -> bool:
+    return request.name == access.user
+
+
+def is_own_role(access: Access, request: AuthRoleGetRequest, _: Leases) -> bool:
+    return request.role in access.roles

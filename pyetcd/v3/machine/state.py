@@ -28,6 +28,7 @@ from pyetcd.v3.machine.commands import (
 )
 from pyetcd.v3.machine.compaction_times import CompactionTimes
 from pyetcd.v3.machine.past import Reversion
+from pyetcd.v3.machine.permissions import may_change_lease
 from pyetcd.v3.machine.requests import check_delete_range, check_put, check_txn
 from pyetcd.v3.machine.revision_times import RevisionTimes
 from pyetcd.v3.machine.users import BadAuth, V3Auth
@@ -179,7 +180,7 @@ class V3State:
                 if owner:
                     # The lease can have got keys since a member checked the permission.
                     access = self.auth.access_of(owner)
-                    access.check(LeaseRevokeRequest(lease_id), store.leases)
+                    access.check(may_change_lease, LeaseRevokeRequest(lease_id), store.leases)
                 store.revoke_lease(lease_id)
             case Compact(revision):
                 store.compact(revision)

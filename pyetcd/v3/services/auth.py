@@ -8,12 +8,11 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any, Final
 
-from pyetcd.authentication.passwords import VISIBLE_BYTES, Passwords, hash_and_turn
+from pyetcd.authentication.passwords import VISIBLE_BYTES, Passwords, hash_and_requester
 from pyetcd.config import Config
-from pyetcd.errors import EtcdError
 from pyetcd.server.permission_changes import PermissionChanges
 from pyetcd.server.server import MemberServer
-from pyetcd.server.waiting import PermissionsChanged, Result
+from pyetcd.server.waiting import Done
 from pyetcd.system.logs import NOTICE
 from pyetcd.v3.errors import (
     AUTH_FAILED,
@@ -24,7 +23,6 @@ from pyetcd.v3.errors import (
     USER_NOT_FOUND,
     USER_WITHOUT_PASSWORD,
     V3Error,
-    unavailable,
 )
 from pyetcd.v3.machine.commands import (
     AddRole,
@@ -41,12 +39,14 @@ from pyetcd.v3.machine.commands import (
     RevokeRole,
 )
 from pyetcd.v3.machine.users import ROOT
-from pyetcd.v3.messages import SERVICES, Message
+from pyetcd.v3.messages import Message
 from pyetcd.v3.messages import auth_service as api
 from pyetcd.v3.messages.auth import Permission, Type
+from pyetcd.v3.methods import BY_REQUEST
+from pyetcd.v3.services.coroutines import until, until_or_cancel
 from pyetcd.v3.services.guard import Guard
-from pyetcd.v3.services.service import Service
 from pyetcd.v3.services.tokens import Tokens
+from pyetcd.v3.services.waiting import WaitingService
 from pyetcd.v3.store import Store
 from pyetcd.v3.transport.call import Call
 
@@ -74,7 +74,6 @@ COMMANDS: Final[Mapping[type[Message], Callable[[Any], AuthCommand]]] = {
     api.AuthRoleGrantPermissionRequest: _grant_permission,
     api.AuthRoleRevokePermissionRequest: lambda it: RevokePermission(it.role, it.key, it.range_end),
 }
-_RESPONSES: Final = {method.request: method.response for method in SERVICES.values()}
 # Log lines about the first fields of commands; without keys, which can be secret
 _NOTICES: Final[Mapping[type[AuthCommand], str]] = {
     EnableAuth: "auth: enabled auth",
@@ -91,7 +90,7 @@ _NOTICES: Final[Mapping[type[AuthCommand], str]] = {
 }
 
 
-class AuthService(Service):
+class AuthService(WaitingService):
     """The methods of the service."""
 
     def __init__(
@@ -115,107 +114,70 @@ class AuthService(Service):
 
     # --------------------------------------------------------------------------------- tokens
 
-    def authenticate(self, request: api.AuthenticateRequest, call: Call) -> None:
+    async def authenticate(self, request: api.AuthenticateRequest, call: Call) -> Message:
         """Return a token for a user with the right password."""
         # Another member may have changed the password.
-        self.server.read_index(partial(self._check_password, request, call))
+        await self.catch_up(request, call)
+        while True:
+            stored = await self._check_password(request, call)
+            issue = partial(self._issue_token, request.name, stored)
+            if token := await self.retrying(request, call, issue):
+                return api.AuthenticateResponse(self.header(), token)
 
-    def _check_password(
-        self, request: api.AuthenticateRequest, call: Call, refused: EtcdError | None = None
-    ) -> None:
+    async def _check_password(self, request: api.AuthenticateRequest, call: Call) -> str:
+        """Return the hash that the password matches. Raises V3Error."""
         name = request.name
         known = self._auth.password_hash(name)
-        if refused is not None:
-            call.fail(unavailable(refused))
-        elif not self._auth.enabled:
-            call.fail(V3Error(*AUTH_NOT_ENABLED))
-        elif known is None and name in self._auth.users:
-            call.fail(V3Error(*USER_WITHOUT_PASSWORD))
-        else:
-            stored, turn = hash_and_turn(known, call.remote_address, name)
-            done = partial(self._on_checked, request, call, stored)
-            call.on_cancel(self._passwords.check(request.password.encode(), stored, turn, done))
+        if not self._auth.enabled:
+            raise V3Error(*AUTH_NOT_ENABLED)
+        if known is None and name in self._auth.users:
+            raise V3Error(*USER_WITHOUT_PASSWORD)
+        stored, requester = hash_and_requester(known, call.remote_address, name)
+        check = partial(self._passwords.check, request.password.encode(), stored, requester)
+        if await until_or_cancel(check):
+            return stored
+        if name in self._auth.users:
+            log.warning("auth: incorrect password for user %r from %s", name, call.remote_address)
+        raise V3Error(*AUTH_FAILED)
 
-    def _on_checked(
-        self, request: api.AuthenticateRequest, call: Call, stored: str, is_right: bool
-    ) -> None:
-        name = request.name
-        if not is_right:
-            if name in self._auth.users:
-                log.warning(
-                    "auth: incorrect password for user %r from %s", name, call.remote_address
-                )
-            call.fail(V3Error(*AUTH_FAILED))
-        elif self._auth.password_hash(name) == stored:
-            self._tokens.issue(name, partial(self._on_issued, request, call, stored))
+    def _issue_token(self, name: str, checked_hash: str, done: Done, _last_sweep: int) -> None:
+        """Call `done` with a token, or with None if the password has changed since its check."""
+        if self._auth.password_hash(name) == checked_hash:
+            self._tokens.issue(name, done)
         else:
-            self._check_password(request, call)
-
-    def _on_issued(
-        self, request: api.AuthenticateRequest, call: Call, stored: str, result: Result
-    ) -> None:
-        error = self.refusal(result)
-        if error is None:
-            call.answer(api.AuthenticateResponse(self.header(), result))
-        elif isinstance(result, PermissionsChanged):
-            self._on_checked(request, call, stored, is_right=True)
-        else:
-            call.fail(error)
+            done(None)
 
     # -------------------------------------------------------------------------------- changes
 
-    def change(self, request: Message, call: Call) -> None:
+    async def change(self, request: Message, call: Call) -> Message:
         """Change a user or a role, or enable or disable auth."""
-        self._propose(COMMANDS[type(request)](request), request, call)
+        return await self._apply_change(request, call, COMMANDS[type(request)](request))
 
-    def user_add(self, request: api.AuthUserAddRequest, call: Call) -> None:
+    async def user_add(self, request: api.AuthUserAddRequest, call: Call) -> Message:
         """Create a user."""
-        if request.options is not None and request.options.no_password:
-            self._propose(AddUser(request.name, None), request, call)
-        else:
-            self._hash(request, call, AddUser)
+        has_password = request.options is None or not request.options.no_password
+        password_hash = await self._hash(request, call) if has_password else None
+        return await self._apply_change(request, call, AddUser(request.name, password_hash))
 
-    def user_change_password(self, request: api.AuthUserChangePasswordRequest, call: Call) -> None:
+    async def user_change_password(
+        self, request: api.AuthUserChangePasswordRequest, call: Call
+    ) -> Message:
         """Replace a password. As in etcd, nobody can authenticate with an empty one after that."""
-        if request.password:
-            self._hash(request, call, ChangePassword)
-        else:
-            self._propose(ChangePassword(request.name, ""), request, call)
+        password_hash = await self._hash(request, call) if request.password else ""
+        return await self._apply_change(request, call, ChangePassword(request.name, password_hash))
 
-    def _hash(
-        self,
-        request: api.AuthUserAddRequest | api.AuthUserChangePasswordRequest,
-        call: Call,
-        command: type[AddUser | ChangePassword],
-    ) -> None:
+    async def _hash(
+        self, request: api.AuthUserAddRequest | api.AuthUserChangePasswordRequest, call: Call
+    ) -> str:
         password = request.password.encode()
         if len(password) > VISIBLE_BYTES:
             raise V3Error(UNKNOWN, f"bcrypt: password length exceeds {VISIBLE_BYTES} bytes")
+        return str(await self.wait(request, call, until(partial(self._passwords.hash, password))))
 
-        def done(password_hash: str) -> None:
-            propose = partial(self._propose, command(request.name, password_hash))
-            # The permission may have been revoked meanwhile.
-            self.guard.admit_now(request, call, propose, call.fail)
-
-        self._passwords.hash(password, done)
-
-    def _propose(
-        self, command: AuthCommand, request: Message, call: Call, last_sweep: int = 0
-    ) -> None:
-        """Propose a change that the sender may make. `last_sweep` is the deadline of a retry."""
-        done = partial(self._answer, command, request, call)
-        self._changes.propose(command, done, last_sweep, call)
-
-    def _answer(self, command: AuthCommand, request: Message, call: Call, result: Result) -> None:
-        error = self.refusal(result)
-        if error is None:
-            call.answer(self._changed(command, request))
-        elif isinstance(result, PermissionsChanged):
-            # The command was not applied.
-            again = partial(self._propose, command, last_sweep=result.last_sweep)
-            self._changes.retry(partial(self.guard.admit_now, request, call, again, call.fail))
-        else:
-            call.fail(error)
+    async def _apply_change(self, request: Message, call: Call, command: AuthCommand) -> Message:
+        propose = partial(self._changes.propose, command, client=call)
+        await self.retrying(request, call, propose, self._changes.retry)
+        return self._changed(command, request)
 
     def _changed(self, command: AuthCommand, request: Message) -> Message:
         notice = _NOTICES[type(command)]
@@ -231,43 +193,32 @@ class AuthService(Service):
                     " restart this member with https URLs, -client-cert-auth and -trusted-ca-file,"
                     " and use a certificate with the common name root"
                 )
-        response: Callable[..., Message] = _RESPONSES[type(request)]
+        response: Callable[..., Message] = BY_REQUEST[type(request)].method.response
         return response(self.header())
 
     # ---------------------------------------------------------------------------------- reads
 
-    def status(self, request: api.AuthStatusRequest, call: Call) -> None:
-        """Tell whether auth is enabled, and the revision of users and roles."""
-        auth = self._auth
-        self.read(
-            request,
-            call,
-            lambda _: api.AuthStatusResponse(self.header(), auth.enabled, auth.revision),
-        )
+    async def status(self, request: api.AuthStatusRequest, call: Call) -> Message:
+        """Return whether auth is enabled, and the revision of users and roles."""
+        await self.catch_up(request, call)
+        return api.AuthStatusResponse(self.header(), self._auth.enabled, self._auth.revision)
 
-    def user_get(self, request: api.AuthUserGetRequest, call: Call) -> None:
+    async def user_get(self, request: api.AuthUserGetRequest, call: Call) -> Message:
         """Return the roles of a user."""
-        self.read(request, call, self._user_get)
-
-    def _user_get(self, request: api.AuthUserGetRequest) -> api.AuthUserGetResponse:
+        await self.catch_up(request, call)
         user = self._auth.users.get(request.name)
         if user is None:
             raise V3Error(*USER_NOT_FOUND)
         return api.AuthUserGetResponse(self.header(), [*user.roles])
 
-    def user_list(self, request: api.AuthUserListRequest, call: Call) -> None:
+    async def user_list(self, request: api.AuthUserListRequest, call: Call) -> Message:
         """List the users by name."""
-        self.read(
-            request,
-            call,
-            lambda _: api.AuthUserListResponse(self.header(), sorted(self._auth.users)),
-        )
+        await self.catch_up(request, call)
+        return api.AuthUserListResponse(self.header(), sorted(self._auth.users))
 
-    def role_get(self, request: api.AuthRoleGetRequest, call: Call) -> None:
+    async def role_get(self, request: api.AuthRoleGetRequest, call: Call) -> Message:
         """Return the permissions of a role."""
-        self.read(request, call, self._role_get)
-
-    def _role_get(self, request: api.AuthRoleGetRequest) -> api.AuthRoleGetResponse:
+        await self.catch_up(request, call)
         permissions = self._auth.roles.get(request.role)
         if permissions is None:
             raise V3Error(*ROLE_NOT_FOUND)
@@ -277,10 +228,7 @@ class AuthService(Service):
             self.header(), [Permission(it.kind, it.key, it.range_end) for it in permissions]
         )
 
-    def role_list(self, request: api.AuthRoleListRequest, call: Call) -> None:
+    async def role_list(self, request: api.AuthRoleListRequest, call: Call) -> Message:
         """List the roles by name."""
-        self.read(
-            request,
-            call,
-            lambda _: api.AuthRoleListResponse(self.header(), sorted(self._auth.roles)),
-        )
+        await self.catch_up(request, call)
+        return api.AuthRoleListResponse(self.header(), sorted(self._auth.roles))

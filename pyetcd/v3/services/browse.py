@@ -3,44 +3,31 @@
 The methods answer from the state of this member, so the page works without a leader, too.
 """
 
-from typing import Final
-
 from pyetcd.v3.machine import browse
-from pyetcd.v3.messages import Message, Method
+from pyetcd.v3.messages import Message
 from pyetcd.v3.messages.browse import (
     ChildrenRequest,
-    ChildrenResponse,
     OutlineResponse,
     SearchRequest,
     SearchResponse,
     UsageRequest,
-    UsageResponse,
     Writing,
 )
 from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse
 from pyetcd.v3.services.pagination import divided_listing
-from pyetcd.v3.services.service import Service
+from pyetcd.v3.services.waiting import WaitingService
 from pyetcd.v3.transport.call import Call
 
-# Only the JSON gateway offers them.
-METHODS: Final = (
-    Method(ChildrenRequest, ChildrenResponse, ("/ui/keys/children",), name="Browse.Children"),
-    Method(ChildrenRequest, OutlineResponse, ("/ui/keys/outline",), name="Browse.Outline"),
-    Method(UsageRequest, UsageResponse, ("/ui/keys/usage",), name="Browse.Usage"),
-    Method(SearchRequest, SearchResponse, ("/ui/keys/search",), name="Browse.Search"),
-    Method(RangeRequest, RangeResponse, ("/ui/keys/history",), name="Browse.History"),
-)
 
-
-class BrowseService(Service):
+class BrowseService(WaitingService):
     """The methods of the service."""
 
-    def children(self, request: ChildrenRequest, call: Call) -> None:
+    async def children(self, request: ChildrenRequest, call: Call) -> Message:
         """Return the first children of a folder."""
         response = browse.children(self.store.keys, request, self.guard.readable(call))
-        call.answer(divided_listing(response, "children"))
+        return divided_listing(response, "children")
 
-    def outline(self, request: ChildrenRequest, call: Call) -> None:
+    async def outline(self, request: ChildrenRequest, call: Call) -> Message:
         """Return the places of all children in a folder."""
         readable, response = self.guard.readable(call), OutlineResponse()
         remaining = ChildrenRequest(request.folder, request.start, request.end)
@@ -49,15 +36,16 @@ class BrowseService(Service):
             remaining.start = browse.outline(self.store.keys, remaining, readable, response)
             return bool(remaining.start)
 
-        self.answer_after(iter(step, False), call, lambda: response)
+        await self.in_steps(request, call, iter(step, False))
+        return response
 
-    def usage(self, request: UsageRequest, call: Call) -> None:
+    async def usage(self, request: UsageRequest, call: Call) -> Message:
         """Return what takes the space in a folder."""
         usage = browse.Usage(self.guard.readable(call), request.folder)
-        steps = iter(lambda: usage.step(self.store.keys), False)
-        self.answer_after(steps, call, lambda: usage.response)
+        await self.in_steps(request, call, iter(lambda: usage.step(self.store.keys), False))
+        return usage.response
 
-    def search(self, request: SearchRequest, call: Call) -> None:
+    async def search(self, request: SearchRequest, call: Call) -> Message:
         """Return the keys that contain a text."""
         ranges = self.guard.readable(call).within(b"", b"\0")
         search = browse.Search(
@@ -71,18 +59,16 @@ class BrowseService(Service):
         def step() -> bool:
             return search.step(self.store.keys, self.store.compact_revision)
 
-        def respond() -> Message:
-            revisions = {it.mod_revision for it in search.found} if request.deleted else ()
-            writings = []
-            for revision in sorted(revisions, reverse=True):
-                time, user = self.guard.state.revision_times.origin_of(revision)
-                writings.append(Writing(revision, time, user or ""))
-            return divided_listing(SearchResponse(self.header(), search.found, writings), "kvs")
+        await self.in_steps(request, call, iter(step, False))
+        revisions = {it.mod_revision for it in search.found} if request.deleted else ()
+        writings = []
+        for revision in sorted(revisions, reverse=True):
+            time, user = self.guard.state.revision_times.origin_of(revision)
+            writings.append(Writing(revision, time, user or ""))
+        return divided_listing(SearchResponse(self.header(), search.found, writings), "kvs")
 
-        self.answer_after(iter(step, False), call, respond)
-
-    def history(self, request: RangeRequest, call: Call) -> None:
+    async def history(self, request: RangeRequest, call: Call) -> Message:
         """Return the versions of a key without their values, the newest first."""
         store = self.store
         versions = browse.history(store.keys, request.key, store.compact_revision)
-        call.answer(divided_listing(RangeResponse(self.header(), versions), "kvs"))
+        return divided_listing(RangeResponse(self.header(), versions), "kvs")

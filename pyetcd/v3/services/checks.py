@@ -14,23 +14,11 @@ from pyetcd.v3.errors import (
     unavailable,
 )
 from pyetcd.v3.messages import Message
-from pyetcd.v3.messages.browse import ChildrenRequest, SearchRequest, UsageRequest
-from pyetcd.v3.messages.candidates import CandidatesRequest
-from pyetcd.v3.messages.history import ChangesRequest, CompareRequest, MomentRequest
-from pyetcd.v3.messages.maintenance import SnapshotRequest, StatusRequest
-from pyetcd.v3.messages.rpc import (
-    DeleteRangeRequest,
-    PutRequest,
-    RangeRequest,
-    TxnRequest,
-)
-from pyetcd.v3.messages.slow_requests import SlowRequestsRequest
+from pyetcd.v3.row import Effect, Keys, Lifetime, Row, Served
 from pyetcd.v3.services.guard import Guard
 from pyetcd.v3.services.leader_check import LeaderCheck
 from pyetcd.v3.transport.call import Call, Receiver, StreamMethod, UnaryMethod
 
-# Everybody may call these methods. Locks and elections check the permissions for their keys.
-_PUBLIC: Final = ("Auth.Authenticate", "Auth.AuthStatus", "Health.", "Lock.", "Election.")
 # What a client can send on a stream before the member has caught up, and the memory that a message
 # needs besides its content.
 _MAX_WAITING_BYTES: Final = 1024**2
@@ -38,21 +26,26 @@ _MESSAGE_BYTES: Final = 1_000
 
 
 def checked(
-    server: MemberServer, leader_check: LeaderCheck, guard: Guard, name: str, method: UnaryMethod
+    server: MemberServer, leader_check: LeaderCheck, guard: Guard, row: Row, method: UnaryMethod
 ) -> UnaryMethod:
     """Refuse calls that learners do not answer, without permission, or without a needed leader.
 
     Calls wait until the member has caught up, except those that ask for its health.
     """
     auth = guard.auth
-    guarded = method if name.startswith(_PUBLIC) else guard.guarded(method)
-    is_health = name.startswith("Health.")
+    guarded = guard.guarded(method)
+    served = row.served
+    waits_for_start = served is not Served.STARTING
+    is_endless = row.lifetime is Lifetime.ENDLESS
 
     def checked(request: Message, call: Call) -> None:
-        if not server.is_ready and not is_health:
-            server.wait_ready(partial(_go_on, checked, request, call))
+        if is_endless:
+            # Transports apply the deadline, and do not wait at shutdown, if a call is cancellable.
+            call.on_cancel(_do_nothing)
+        if not server.is_ready and waits_for_start:
+            server.wait_ready(partial(_go_on, row, checked, request, call))
             return
-        if server.is_learner and not _is_for_learners(request):
+        if server.is_learner and not _is_for_learners(served, request):
             raise V3Error(*NOT_SUPPORTED_BY_LEARNERS)
         leader_check.check(call)
         if auth.enabled:
@@ -63,23 +56,29 @@ def checked(
     return checked
 
 
-def checked_stream(server: MemberServer, method: StreamMethod) -> StreamMethod:
-    """Refuse streams on learners. Streams wait until the member has caught up."""
+def checked_stream(server: MemberServer, row: Row, method: StreamMethod) -> StreamMethod:
+    """Like `checked`, for a stream of requests. Its method must pass each one to `Guard.admit`."""
 
     def checked(call: Call) -> Receiver:
         if not server.is_ready:
             return _WaitingReceiver(server, checked, call)
-        if server.is_learner:
+        if server.is_learner and row.served is not Served.LEARNERS:
             raise V3Error(*NOT_SUPPORTED_BY_LEARNERS)
         return method(call)
 
     return checked
 
 
-def _go_on(method: UnaryMethod, request: Message, call: Call, refused: EtcdError | None) -> None:
+def _do_nothing() -> None: ...
+
+
+def _go_on(
+    row: Row, method: UnaryMethod, request: Message, call: Call, refused: EtcdError | None
+) -> None:
     """Call a method when the member has caught up."""
     if refused is not None:
-        is_write = isinstance(request, (PutRequest, DeleteRangeRequest, TxnRequest))
+        # Clients retry this error on another member, although they retry no other write.
+        is_write = row.keys is Keys.KEYS and row.effect is not Effect.READS
         call.fail(V3Error(*NOT_SENT) if is_write else unavailable(refused))
         return
     if call.has_left:
@@ -144,17 +143,7 @@ class _WaitingReceiver:
             receiver.on_end()
 
 
-def _is_for_learners(request: Message) -> bool:
-    """Tell whether a learner answers the request, as in etcd. The web page can read, too."""
-    if isinstance(request, (RangeRequest, ChangesRequest, CompareRequest, MomentRequest)):
-        return request.serializable
-    return isinstance(
-        request,
-        StatusRequest
-        | SnapshotRequest
-        | ChildrenRequest
-        | SearchRequest
-        | UsageRequest
-        | CandidatesRequest
-        | SlowRequestsRequest,
-    )
+def _is_for_learners(served: Served, request: Any) -> bool:
+    if served is Served.LEARNERS_IF_STALE:
+        return bool(request.serializable)
+    return served is Served.LEARNERS

@@ -1,11 +1,11 @@
 """The service Cluster: lists, adds, promotes, changes and removes members."""
 
-from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from pyetcd.parsers.urls import UrlError, Urls, parse_urls
 from pyetcd.server import membership
-from pyetcd.server.waiting import Result
+from pyetcd.server.waiting import Done, Result
 from pyetcd.v3.errors import (
     FAILED_PRECONDITION,
     INVALID_ARGUMENT,
@@ -17,7 +17,8 @@ from pyetcd.v3.errors import (
 from pyetcd.v3.messages import Message
 from pyetcd.v3.messages import cluster as api
 from pyetcd.v3.messages.rpc import ResponseHeader
-from pyetcd.v3.services.service import Service
+from pyetcd.v3.services.coroutines import until
+from pyetcd.v3.services.waiting import WaitingService
 from pyetcd.v3.transport.call import Call
 
 _BAD_URLS: Final = (INVALID_ARGUMENT, "etcdserver: given member URLs are invalid")
@@ -38,62 +39,48 @@ _REFUSALS: Final[dict[type[membership.MembershipError], tuple[int, str]]] = {
 }
 
 
-class ClusterService(Service):
+class ClusterService(WaitingService):
     """The methods of the service. `pyetcd.server` decides, for the v2 API as well."""
 
-    def member_list(self, request: api.MemberListRequest, call: Call) -> None:
+    async def member_list(self, request: api.MemberListRequest, call: Call) -> Message:
         """List the members."""
         if request.linearizable:
-            self.read(request, call, self._member_list)
-        else:
-            call.answer(self._member_list(request))
-
-    def _member_list(self, _: api.MemberListRequest) -> api.MemberListResponse:
+            await self.catch_up(request, call)
         return api.MemberListResponse(self._header(), self._members())
 
-    def member_add(self, request: api.MemberAddRequest, call: Call) -> None:
+    async def member_add(self, request: api.MemberAddRequest, call: Call) -> Message:
         """Add a member, which can be started afterwards."""
-
-        def respond(header: ResponseHeader, members: list[api.Member]) -> api.MemberAddResponse:
-            return api.MemberAddResponse(header, _message(added), members)
-
         peer_urls = _read_urls(request.peerURLs)
-        done = self._answer(call, respond)
-        added = self.server.add_member(peer_urls, done, call, is_learner=request.isLearner)
+        added: list[membership.Member] = []
 
-    def member_promote(self, request: api.MemberPromoteRequest, call: Call) -> None:
+        def add(done: Done) -> None:
+            is_learner = request.isLearner
+            added.append(self.server.add_member(peer_urls, done, call, is_learner=is_learner))
+
+        self.accepted(await until(add))
+        return api.MemberAddResponse(self._header(), _message(added[0]), self._members())
+
+    async def member_promote(self, request: api.MemberPromoteRequest, call: Call) -> Message:
         """Give a learner a vote."""
-        self.server.promote_member(request.ID, self._answer(call, api.MemberPromoteResponse), call)
+        self.accepted(await until(partial(self.server.promote_member, request.ID, client=call)))
+        return api.MemberPromoteResponse(self._header(), self._members())
 
-    def member_update(self, request: api.MemberUpdateRequest, call: Call) -> None:
+    async def member_update(self, request: api.MemberUpdateRequest, call: Call) -> Message:
         """Change the peer URLs of a member."""
-        peer_urls = _read_urls(request.peerURLs)
-        done = self._answer(call, api.MemberUpdateResponse)
-        self.server.update_member(request.ID, peer_urls, done, call)
+        update = partial(self.server.update_member, request.ID, _read_urls(request.peerURLs))
+        self.accepted(await until(partial(update, client=call)))
+        return api.MemberUpdateResponse(self._header(), self._members())
 
-    def member_remove(self, request: api.MemberRemoveRequest, call: Call) -> None:
+    async def member_remove(self, request: api.MemberRemoveRequest, call: Call) -> Message:
         """Remove a member permanently."""
-        self.server.remove_member(request.ID, self._answer(call, api.MemberRemoveResponse), call)
+        self.accepted(await until(partial(self.server.remove_member, request.ID, client=call)))
+        return api.MemberRemoveResponse(self._header(), self._members())
 
     def refusal(self, result: Result) -> V3Error | None:
         """Return the error for the result of a change; None if it succeeded."""
         if isinstance(result, membership.MembershipError):
             return V3Error(*_REFUSALS[type(result)])
         return super().refusal(result)
-
-    def _answer(
-        self, call: Call, respond: Callable[[ResponseHeader, list[api.Member]], Message]
-    ) -> Callable[[Result], None]:
-        """Return a function that answers a change with the members, or with its refusal."""
-
-        def done(result: Result) -> None:
-            error = self.refusal(result)
-            if error is None:
-                call.answer(respond(self._header(), self._members()))
-            else:
-                call.fail(error)
-
-        return done
 
     def _members(self) -> list[api.Member]:
         return [_message(member) for member in self.server.cluster.in_order()]

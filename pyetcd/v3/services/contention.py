@@ -6,9 +6,9 @@ up only one other.
 """
 
 from collections.abc import Callable
-from typing import Any, Final
+from functools import partial
+from typing import Any, Final, NamedTuple
 
-from pyetcd.errors import EtcdError
 from pyetcd.scheduler import Scheduler, Work
 from pyetcd.v3.errors import UNKNOWN, V3Error
 from pyetcd.v3.messages import Message, Parts
@@ -23,9 +23,9 @@ from pyetcd.v3.messages.rpc import (
     ResponseHeader,
     SortTarget,
     TxnRequest,
-    TxnResponse,
 )
-from pyetcd.v3.services.candidate_queue import CandidateQueues
+from pyetcd.v3.services.candidate_queue import CandidateQueue, CandidateQueues
+from pyetcd.v3.services.coroutines import ClientLeft, Resume, as_callback, until, until_or_cancel
 from pyetcd.v3.services.kv import KVService
 from pyetcd.v3.services.lease import LeaseService
 from pyetcd.v3.store import Change, RangeWatcher
@@ -37,135 +37,98 @@ _TTL: Final = 60
 _RETRY_SECONDS: Final = 1.0
 
 
-class Candidate:
-    """A call that puts a key, and waits until this key is the oldest one."""
+class Winner(NamedTuple):
+    """A candidate whose key is the oldest one."""
 
-    def __init__(
-        self,
-        kv: KVService,
-        queues: CandidateQueues,
-        call: Call,
-        name: bytes,
-        value: bytes,
-        *,
-        on_oldest: Callable[["Candidate"], None],
-        lost: tuple[int, str],
-    ) -> None:
-        """`lost` is the error for a candidate whose key is deleted while it waits."""
-        self.name = name
-        self.lease = 0
-        self.key = b""
-        self.create_revision = 0
-        # Of the first transaction
-        self.header: ResponseHeader | None = None
-        self._kv = kv
-        self._queue = queues.get(name)
-        self._txn = kv.guard.guarded(kv.txn)
-        self._call = call
-        self._value = value
-        self._on_oldest = on_oldest
-        self._lost = lost
-        self._watcher: RangeWatcher | None = None
-        # An earlier call can have put the key of the same lease.
-        self._has_created_key = False
-        self._is_canceled = False
-        call.on_cancel(self._cancel)
+    key: bytes
+    create_revision: int
+    lease: int
+    # Of the transaction that put or found the key
+    header: ResponseHeader | None
 
-    def start(self, lease: int) -> None:
-        """Put the key, unless the lease already has it."""
-        self.lease = lease
-        self.key = b"%b/%x" % (self.name, lease)
-        # As in etcd, the client must be permitted to read all keys of the lock or election.
-        every = RangeRequest(self.name + b"/", oldest_key(self.name).range_end, count_only=True)
-        count = RequestOp(request_range=every)
-        txn = TxnRequest(
-            [is_created_at(self.key, 0)],
-            success=[RequestOp(request_put=PutRequest(self.key, self._value, lease)), count],
-            failure=[RequestOp(request_range=RangeRequest(self.key)), count],
-        )
-        ask(self._txn, txn, self._call, self._on_started)
 
-    def _on_started(self, response: TxnResponse) -> None:
-        assert response.header is not None, "a transaction without a header"
-        self.header = response.header
-        self._has_created_key = response.succeeded
+class Contention:
+    """What locks and elections share. The client's permissions apply to every request."""
+
+    def __init__(self, kv: KVService, leases: LeaseService) -> None:
+        self.kv = kv
+        self.queues = CandidateQueues(kv.store)
+        self.txn = kv.guard.guarded(kv.txn)
+        self._grant = kv.guard.guarded(as_callback(leases.grant))
+
+    async def lease_for(self, lease: int, call: Call) -> int:
+        """Return the lease of a request, or a new one if it has none."""
+        return lease or int((await ask(self._grant, LeaseGrantRequest(_TTL), call)).ID)
+
+    async def contend(self, name: bytes, value: bytes, lease: int, call: Call) -> Winner | None:
+        """Put the key of a lease and wait until it is the oldest; None if it is deleted first."""
+        # Held from the start, because a queue lives only as long as somebody refers to it.
+        queue = self.queues.get(name)
+        lease = await self.lease_for(lease, call)
+        key = b"%b/%x" % (name, lease)
+        response = await ask(self.txn, _entry(name, key, value, lease), call)
         if response.succeeded:
-            self.create_revision = response.header.revision
-            self._wait()
-            return
-        found = response.responses[0].response_range
-        assert found is not None, "a read without a response"
-        self.create_revision = found.kvs[0].create_revision
-        if found.kvs[0].value == self._value:
-            self._wait()
+            created = response.header.revision
         else:
-            txn = replacement(self.key, self.create_revision, self._value, self.lease)
-            ask(self._txn, txn, self._call, lambda _: self._wait())
-
-    def _wait(self) -> None:
-        """Wait until there is no older key."""
-        store = self._kv.store
-        self._unwatch()
-        if self._is_canceled:
-            self._delete_key()
-            return
+            # An earlier call has put the key of the same lease.
+            (found,) = response.responses[0].response_range.kvs
+            created = found.create_revision
+            if found.value != value:
+                await ask(self.txn, replacement(key, created, value, lease), call)
+        try:
+            await self._wait_for_older_keys(queue, created)
+            if call.is_closed:
+                raise ClientLeft
+        except ClientLeft:
+            if response.succeeded:
+                self._withdraw(key, created, call)
+            raise
         # A key that was deleted and created again has lost its place.
-        created = self.create_revision
-        own = RangeRequest(self.key, min_create_revision=created, max_create_revision=created)
-        older = self._queue.newest_before(created)
-        if older is not None:
-            start = store.revision + 1
-            self._watcher = RangeWatcher(older, b"", start, self._on_changes, self._catch_up)
-            store.watch(self._watcher, limit=1)
-        elif store.range(own).kvs:
-            self._on_oldest(self)
-        else:
-            self._call.fail(V3Error(*self._lost))
+        own = RangeRequest(key, min_create_revision=created, max_create_revision=created)
+        if not self.kv.store.range(own).kvs:
+            return None
+        return Winner(key, created, lease, response.header)
 
-    def _on_changes(self, revision: int, changes: list[Change]) -> None:
-        if any(change.is_deletion for change in changes):
-            self._catch_up()
+    async def _wait_for_older_keys(self, queue: CandidateQueue, create_revision: int) -> None:
+        server = self.kv.server
+        while (older := queue.newest_before(create_revision)) is not None:
+            await until_or_cancel(partial(self._watch_for_deletion, older))
+            # If this member lags behind, the lease may have expired, and another may own the lock.
+            while await until(server.read_index) is not None:
+                await until(partial(server.call_later, _RETRY_SECONDS))
 
-    def _catch_up(self) -> None:
-        """Continue when this member has applied all changes.
+    def _watch_for_deletion(self, key: bytes, resume: Resume) -> Callable[[], None]:
+        """Call `resume` when the key may have been deleted; return what stops the watch."""
 
-        On a member that lags behind, the lease may have expired, and another may own the lock.
+        def on_changes(revision: int, changes: list[Change]) -> None:
+            if any(change.is_deletion for change in changes):
+                resume()
+
+        store = self.kv.store
+        watcher = RangeWatcher(key, b"", store.revision + 1, on_changes, resume)
+        store.watch(watcher, limit=1)
+        return partial(store.unwatch, watcher)
+
+    def _withdraw(self, key: bytes, create_revision: int, call: Call) -> None:
+        """Delete the key of a client that has left, even if it has lost its permission meanwhile.
+
+        There is no second attempt: a late one could take the lock from the client, which may be
+        waiting with the same key at another member.
         """
-        self._unwatch()
-        self._kv.server.read_index(self._on_caught_up)
-
-    def _on_caught_up(self, refused: EtcdError | None) -> None:
-        if refused is None:
-            self._wait()
-        else:
-            self._kv.server.call_later(_RETRY_SECONDS, self._catch_up)
-
-    def _unwatch(self) -> None:
-        watcher, self._watcher = self._watcher, None
-        if watcher is not None:
-            self._kv.store.unwatch(watcher)
-
-    def _cancel(self) -> None:
-        self._is_canceled = True
-        # Otherwise a transaction or a read index is in flight, and `_wait` follows.
-        if self._watcher is not None:
-            self._wait()
-
-    def _delete_key(self) -> None:
-        if self._has_created_key:
-            txn = removal(self.key, self.create_revision)
-            # Also if the client has lost its permission meanwhile. A late second attempt could take
-            # the lock from the client, which can wait with the same key at another member.
-            ask(self._kv.txn, txn, self._call, lambda _: None, is_cleanup=True)
+        inner = _InnerCall(call, lambda _: None, None, is_cleanup=True)
+        inner.invoke(self.kv.txn, removal(key, create_revision))
 
 
-def with_lease(leases: LeaseService, lease: int, call: Call, then: Callable[[int], None]) -> None:
-    """Call `then` with a lease, which is new if the request has none."""
-    if lease:
-        then(lease)
-    else:
-        grant = leases.guard.guarded(leases.grant)
-        ask(grant, LeaseGrantRequest(_TTL), call, lambda response: then(response.ID))
+def _entry(name: bytes, key: bytes, value: bytes, lease: int) -> TxnRequest:
+    """Return the transaction that puts a candidate's key, or reads it if it exists."""
+    # As in etcd, the client must be permitted to read all keys of the lock or election.
+    every = RangeRequest(name + b"/", oldest_key(name).range_end, count_only=True)
+    count = RequestOp(request_range=every)
+    return TxnRequest(
+        [is_created_at(key, 0)],
+        success=[RequestOp(request_put=PutRequest(key, value, lease)), count],
+        failure=[RequestOp(request_range=RangeRequest(key)), count],
+    )
 
 
 def oldest_key(name: bytes) -> RangeRequest:
@@ -191,30 +154,26 @@ def removal(key: bytes, create_revision: int) -> TxnRequest:
     return TxnRequest([is_created_at(key, create_revision)], [deletion])
 
 
-def ask(
-    method: UnaryMethod,
-    request: Message,
-    call: Call,
-    done: Callable[[Any], None],
-    *,
-    is_cleanup: bool = False,
-    scheduler: Scheduler | None = None,
-) -> None:
-    """Call another service on behalf of a client; `done` receives the response.
+async def ask(
+    method: UnaryMethod, request: Message, call: Call, scheduler: Scheduler | None = None
+) -> Any:
+    """Call another service on behalf of a client, and return the response.
 
-    An error ends the client's call. As in etcd, its code is UNKNOWN. A cleanup is retried even if
-    the client has left. Requests that can examine thousands of keys need `scheduler`.
+    Raises V3Error, whose code is UNKNOWN as in etcd. Requests that can examine thousands of keys
+    need `scheduler`.
     """
-    inner = _InnerCall(call, done, scheduler, is_cleanup=is_cleanup)
-    try:
-        method(request, inner)
-    except V3Error as error:
-        inner.fail(error)
+    result = await until(
+        lambda done: _InnerCall(call, done, scheduler, is_cleanup=False).invoke(method, request)
+    )
+    if isinstance(result, V3Error):
+        raise V3Error(UNKNOWN, result.message)
+    return result
 
 
 class _InnerCall:
     """The call of a method with one response by another service.
 
+    `done` receives the response or a V3Error. A cleanup is retried even if the client has left.
     Everything else is that of the client's call.
     """
 
@@ -235,6 +194,12 @@ class _InnerCall:
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._call, name)
+
+    def invoke(self, method: UnaryMethod, request: Message) -> None:
+        try:
+            method(request, self)
+        except V3Error as error:
+            self.fail(error)
 
     @property
     def has_left(self) -> bool:
@@ -258,7 +223,7 @@ class _InnerCall:
         self._done(Parts(message.name, iter(drawn)).whole())
 
     def fail(self, error: V3Error) -> None:
-        self._call.fail(V3Error(UNKNOWN, error.message))
+        self._done(error)
 
     def on_cancel(self, callback: Callable[[], None]) -> None:
         """Do nothing, because the other service answers soon."""

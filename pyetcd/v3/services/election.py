@@ -5,18 +5,16 @@ from typing import Final
 
 from pyetcd.v3.errors import UNKNOWN, V3Error
 from pyetcd.v3.messages import election as api
-from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse, TxnResponse
+from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse
 from pyetcd.v3.services.candidate_queue import CandidateQueues
 from pyetcd.v3.services.contention import (
-    Candidate,
+    Contention,
     ask,
     oldest_key,
     removal,
     replacement,
-    with_lease,
 )
 from pyetcd.v3.services.kv import KVService
-from pyetcd.v3.services.lease import LeaseService
 from pyetcd.v3.store import Change, RangeWatcher
 from pyetcd.v3.transport.call import Call
 
@@ -25,79 +23,53 @@ NOT_LEADER: Final = (UNKNOWN, "election: not leader")
 NO_ELECTED_LEADER: Final = (UNKNOWN, "election: no leader")
 
 
-class ElectionService:
+class ElectionService(Contention):
     """The methods of the service."""
 
-    def __init__(self, kv: KVService, leases: LeaseService) -> None:
-        self._kv = kv
-        self._leases = leases
-        self._queues = CandidateQueues(kv.store)
-        self._txn = kv.guard.guarded(kv.txn)
-        self._range = kv.guard.guarded(kv.range)
+    async def campaign(self, request: api.CampaignRequest, call: Call) -> api.CampaignResponse:
+        """Wait until the lease leads, and return the key that `proclaim` needs."""
+        winner = await self.contend(request.name, request.value, request.lease, call)
+        if winner is None:
+            raise V3Error(*NOT_LEADER)
+        leader = api.LeaderKey(request.name, winner.key, winner.create_revision, winner.lease)
+        return api.CampaignResponse(winner.header, leader)
 
-    def campaign(self, request: api.CampaignRequest, call: Call) -> None:
-        """Answer when the lease leads; the response has the key that `proclaim` needs."""
-
-        def on_oldest(winner: Candidate) -> None:
-            leader = api.LeaderKey(request.name, winner.key, winner.create_revision, winner.lease)
-            call.answer(api.CampaignResponse(winner.header, leader))
-
-        candidate = Candidate(
-            self._kv,
-            self._queues,
-            call,
-            request.name,
-            request.value,
-            on_oldest=on_oldest,
-            lost=NOT_LEADER,
-        )
-        with_lease(self._leases, request.lease, call, candidate.start)
-
-    def proclaim(self, request: api.ProclaimRequest, call: Call) -> None:
+    async def proclaim(self, request: api.ProclaimRequest, call: Call) -> api.ProclaimResponse:
         """Change the value of the leader."""
         leader = _leader_of(request)
+        lease = await self.lease_for(leader.lease, call)
+        txn = replacement(leader.key, leader.rev, request.value, lease)
+        response = await ask(self.txn, txn, call)
+        if not response.succeeded:
+            raise V3Error(*NOT_LEADER)
+        return api.ProclaimResponse(response.header)
 
-        def propose(lease: int) -> None:
-            txn = replacement(leader.key, leader.rev, request.value, lease)
-            ask(self._txn, txn, call, on_replaced)
-
-        def on_replaced(response: TxnResponse) -> None:
-            if response.succeeded:
-                call.answer(api.ProclaimResponse(response.header))
-            else:
-                call.fail(V3Error(*NOT_LEADER))
-
-        with_lease(self._leases, leader.lease, call, propose)
-
-    def resign(self, request: api.ResignRequest, call: Call) -> None:
-        """Let the next candidate lead. A key that has already ended is no error."""
+    async def resign(self, request: api.ResignRequest, call: Call) -> api.ResignResponse:
+        """Let the next candidate lead. A key that is already deleted is no error."""
         leader = _leader_of(request)
-        ask(
-            self._txn,
-            removal(leader.key, leader.rev),
-            call,
-            lambda response: call.answer(api.ResignResponse(response.header)),
-        )
+        response = await ask(self.txn, removal(leader.key, leader.rev), call)
+        return api.ResignResponse(response.header)
 
-    def leader(self, request: api.LeaderRequest, call: Call) -> None:
+    async def leader(self, request: api.LeaderRequest, call: Call) -> api.LeaderResponse:
         """Return the key and value of the leader."""
+        response = await self._read(oldest_key(request.name), call)
+        if not response.kvs:
+            raise V3Error(*NO_ELECTED_LEADER)
+        return api.LeaderResponse(response.header, response.kvs[0])
 
-        def on_read(response: RangeResponse) -> None:
-            if response.kvs:
-                call.answer(api.LeaderResponse(response.header, response.kvs[0]))
-            else:
-                call.fail(V3Error(*NO_ELECTED_LEADER))
-
-        scheduler = self._kv.scheduler
-        ask(self._range, oldest_key(request.name), call, on_read, scheduler=scheduler)
-
-    def observe(self, request: api.LeaderRequest, call: Call) -> None:
+    async def observe(self, request: api.LeaderRequest, call: Call) -> None:
         """Send the key and value of the leader, and again after each change."""
-        observer = _Observer(self._kv, self._queues, request.name, call)
-        # This also checks the permissions of the client.
         count = oldest_key(request.name)
         count.count_only = True
-        ask(self._range, count, call, lambda _: observer.start())
+        # This also checks the permissions of the client.
+        await self._read(count, call)
+        if not call.is_closed:
+            _Observer(self.kv, self.queues, request.name, call).look()
+
+    async def _read(self, request: RangeRequest, call: Call) -> RangeResponse:
+        kv = self.kv
+        response: RangeResponse = await ask(kv.guard.guarded(kv.range), request, call, kv.scheduler)
+        return response
 
 
 class _Observer:
@@ -117,14 +89,8 @@ class _Observer:
         self._sent_revision = 0
         self._watcher: RangeWatcher | None = None
         self._is_canceled = False
-        self._user = ""
+        self._login = kv.guard.login_of(call)
         call.on_cancel(self._cancel)
-
-    def start(self) -> None:
-        """Send the leader, after the client was permitted to read it."""
-        # Before auth is enabled, only a certificate can name the user of the time after that.
-        self._user = self._kv.guard.user_of(self._call) or self._call.common_name
-        self.look()
 
     def look(self) -> None:
         """Send the leader if it is new or has another value, and wait for the next change."""
@@ -134,7 +100,7 @@ class _Observer:
         if self._is_canceled:
             return
         try:
-            self._kv.guard.check_user(self._oldest, self._user)
+            self._kv.guard.check_login(self._oldest, self._login)
         except V3Error as error:
             self._call.fail(V3Error(UNKNOWN, error.message))
             return

@@ -6,27 +6,18 @@ another look after the member has applied all acknowledged changes.
 
 from collections.abc import Callable
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final, NamedTuple, TypeVar
 
 from pyetcd.errors import EtcdError
 from pyetcd.scheduler import Work
 from pyetcd.server.server import MemberServer
 from pyetcd.step_size import StepSize
-from pyetcd.v3.errors import OLD_AUTH_REVISION, USER_NAME_EMPTY, V3Error, unavailable
+from pyetcd.v3.errors import INVALID_TOKEN, OLD_AUTH_REVISION, USER_NAME_EMPTY, V3Error, unavailable
 from pyetcd.v3.machine.permissions import ALL_KEYS, KeyRanges
 from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.messages import Message
-from pyetcd.v3.messages.browse import ChildrenRequest, SearchRequest, UsageRequest
-from pyetcd.v3.messages.candidates import CandidatesRequest
-from pyetcd.v3.messages.history import ChangesRequest, CompareRequest, RevertRequest
-from pyetcd.v3.messages.lease import LeaseRevokeRequest
-from pyetcd.v3.messages.rpc import (
-    DeleteRangeRequest,
-    PutRequest,
-    RangeRequest,
-    TxnRequest,
-    WatchCreateRequest,
-)
+from pyetcd.v3.methods import BY_REQUEST
+from pyetcd.v3.row import Keys, Unchecked
 from pyetcd.v3.services.tokens import Identity, Tokens
 from pyetcd.v3.transport.call import Call, UnaryMethod
 
@@ -34,19 +25,18 @@ R = TypeVar("R", bound=Message)
 
 # The streams whose tokens are renewed in one step
 STREAMS_PER_STEP: Final[StepSize] = 100
-# As in etcd, most other requests accept the outdated tokens of `JsonWebTokens`.
-ON_KEYS: Final = (RangeRequest, PutRequest, DeleteRangeRequest, TxnRequest, WatchCreateRequest)
-# Those that also read or delete keys. etcd has only the first one.
-_ALSO_ON_KEYS: Final = (
-    LeaseRevokeRequest,
-    ChangesRequest,
-    CompareRequest,
-    RevertRequest,
-    ChildrenRequest,
-    SearchRequest,
-    UsageRequest,
-    CandidatesRequest,
-)
+
+
+class Login(NamedTuple):
+    """Who opened a stream, which can outlive both its token and the user's password."""
+
+    user: str
+    # The revision of users and roles at which the token was valid; None for a certificate
+    revision: int | None
+    password_hash: str | None
+
+
+_ANONYMOUS: Final = Login("", None, None)
 
 
 class Guard:
@@ -112,18 +102,38 @@ class Guard:
         """Raise V3Error if the sender of a request has no permission."""
         auth = self.auth
         if auth.enabled:
+            row = BY_REQUEST[type(request)]
+            rule = row.permission
+            if isinstance(rule, Unchecked):
+                return
             user, revision = self._identify(call)
-            is_on_keys = type(request) in ON_KEYS or type(request) in _ALSO_ON_KEYS
-            if is_on_keys and not auth.accepts_token_of(user, revision):
+            if row.keys is Keys.KEYS and not auth.accepts_token_of(user, revision):
                 raise V3Error(*OLD_AUTH_REVISION)
-            self.check_user(request, user)
-
-    def check_user(self, request: Message, user: str) -> None:
-        """Raise V3Error if a user has no permission for a request."""
-        if self.auth.enabled:
             if not user:
                 raise V3Error(*USER_NAME_EMPTY)
-            self.auth.access_of(user).check(request, self.state.store.leases)
+            auth.access_of(user).check(rule, request, self.state.store.leases)
+
+    def login_of(self, call: Call) -> Login:
+        """Return the sender of an admitted request, for `check_login`."""
+        if self.auth.enabled and _token_of(call):
+            user, revision = self._identify(call)
+            return Login(user, revision, self.auth.password_hash(user))
+        # This also names the user of a stream that begins before auth is enabled.
+        return Login(call.common_name, None, None) if call.common_name else _ANONYMOUS
+
+    def check_login(self, request: Message, login: Login) -> None:
+        """Raise V3Error if a stream's user has lost the permission, or has a new password."""
+        auth = self.auth
+        if auth.enabled:
+            user, revision, password_hash = login
+            if not user:
+                raise V3Error(*USER_NAME_EMPTY)
+            check_permission(self.state, user, request)
+            if revision is not None and not auth.accepts_token_of(user, revision):
+                # After restoring a snapshot, a member does not know when passwords changed. Hashes
+                # are salted, so an equal one proves that this password did not.
+                if not password_hash or password_hash != auth.password_hash(user):
+                    raise V3Error(*INVALID_TOKEN)
 
     def user_of(self, call: Call) -> str:
         """Return the sender of an admitted request; "" while auth is disabled."""
@@ -139,7 +149,7 @@ class Guard:
         return ALL_KEYS if access is None or access.is_root else access.readable
 
     def _identify(self, call: Call) -> Identity:
-        token = call.metadata("token") or call.metadata("authorization")
+        token = _token_of(call)
         if token:
             token = token.removeprefix("Bearer ")
             identity = self._tokens.identify(token)
@@ -153,7 +163,7 @@ class Guard:
 
     def _renew(self, token: str) -> None:
         """Keep a token valid whose connection is open."""
-        # There can be thousands in the same turn of the event loop.
+        # There can be thousands in the same event-loop iteration.
         self._server.scheduler.call(self._renew_now, token, None)
 
     def _renew_now(self, token: str) -> None:
@@ -190,3 +200,14 @@ class Guard:
                 pass  # The token was invalid before.
             if count % STREAMS_PER_STEP == 0:
                 yield None
+
+
+def check_permission(state: V3State, user: str, request: Message) -> None:
+    """Raise V3Error if the method table does not permit a user to send this request."""
+    rule = BY_REQUEST[type(request)].permission
+    if not isinstance(rule, Unchecked):
+        state.auth.access_of(user).check(rule, request, state.store.leases)
+
+
+def _token_of(call: Call) -> str:
+    return call.metadata("token") or call.metadata("authorization")

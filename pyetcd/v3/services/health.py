@@ -24,11 +24,11 @@ class HealthService:
         self._sent: dict[Call, ServingStatus] = {}
         self._has_timer = False
 
-    def check(self, request: HealthCheckRequest, call: Call) -> None:
+    async def check(self, request: HealthCheckRequest, call: Call) -> HealthCheckResponse:
         """Return the current status."""
         if request.service:
             raise V3Error(*UNKNOWN_SERVICE)
-        call.answer(HealthCheckResponse(self.status()))
+        return HealthCheckResponse(self.status())
 
     def watch(self, request: HealthCheckRequest, call: Call) -> None:
         """Send the current status, and then each change."""

@@ -3,9 +3,9 @@
 etcd has no such service. `pyetcd/v3/messages/history.py` describes the messages.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from functools import partial
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Final
 
 from pyetcd.config import Config
 from pyetcd.errors import EtcdError
@@ -21,8 +21,8 @@ from pyetcd.v3.errors import (
 from pyetcd.v3.machine.clocks import SECOND
 from pyetcd.v3.machine.commands import Revert, Undo
 from pyetcd.v3.machine.past import Changes, Comparison, Reversion, count_examined
-from pyetcd.v3.machine.revision_times import RevisionTimes, UncertainTime
-from pyetcd.v3.messages import Message, Method
+from pyetcd.v3.machine.revision_times import UncertainTime
+from pyetcd.v3.messages import Message
 from pyetcd.v3.messages.history import (
     MAX_UNDONE_REVISIONS,
     ChangesRequest,
@@ -34,21 +34,12 @@ from pyetcd.v3.messages.history import (
     RevertRequest,
     RevertResponse,
 )
+from pyetcd.v3.services.coroutines import until
 from pyetcd.v3.services.guard import Guard
 from pyetcd.v3.services.quota import Quota
-from pyetcd.v3.services.service import Service
+from pyetcd.v3.services.waiting import WaitingService
 from pyetcd.v3.store import Store
 from pyetcd.v3.transport.call import Call
-
-# Only the JSON gateway offers them.
-METHODS: Final = (
-    Method(MomentRequest, MomentResponse, ("/v3/history/moment",), name="History.Moment"),
-    Method(ChangesRequest, ChangesResponse, ("/v3/history/changes",), name="History.Changes"),
-    Method(CompareRequest, CompareResponse, ("/v3/history/compare",), name="History.Compare"),
-    Method(RevertRequest, RevertResponse, ("/v3/history/revert",), name="History.Revert"),
-)
-Request: TypeAlias = MomentRequest | ChangesRequest | CompareRequest | RevertRequest
-F = TypeVar("F", Changes, Comparison)
 
 # The keys that one revert changes at most. Nothing else runs meanwhile, for about half a second.
 MAX_REVERTED: Final = 100_000
@@ -56,7 +47,7 @@ MAX_REVERTED: Final = 100_000
 MAX_EXAMINED: Final = 500_000
 
 
-class HistoryService(Service):
+class HistoryService(WaitingService):
     """The methods of the service."""
 
     def __init__(
@@ -71,23 +62,16 @@ class HistoryService(Service):
         self._quota = quota
         self._times = guard.state.revision_times
 
-    def moment(self, request: MomentRequest, call: Call) -> None:
+    async def moment(self, request: MomentRequest, call: Call) -> MomentResponse:
         """Return the newest revision at a time."""
-
-        def respond() -> None:
-            call.answer(self._moment(request))
-
-        def on_synced(result: object) -> None:
-            if isinstance(result, EtcdError):
-                call.fail(unavailable(result))
-            else:
-                self._begin_after_read(request, call, respond)
-
-        if request.serializable or self.server.is_leader:
-            self._begin_after_read(request, call, respond)
-        else:
-            # An idle follower has no recent entry from which to tell the leader's time.
-            self.server.propose(Sync(1), on_synced)
+        if not request.serializable:
+            if not self.server.is_leader:
+                # An idle follower has no recent entry from which to tell the leader's time.
+                result = await until(partial(self.server.propose, Sync(1)))
+                if isinstance(result, EtcdError):
+                    raise unavailable(result)
+            await self.catch_up(request, call)
+        return self._moment(request)
 
     def _now(self, request: MomentRequest) -> int:
         """Return the Unix time by the clock that dates the revisions, which is the leader's."""
@@ -109,103 +93,52 @@ class HistoryService(Service):
             revision = store.revision
         return MomentResponse(self.header(), revision, first, first_time, now)
 
-    def changes(self, request: ChangesRequest, call: Call) -> None:
+    async def changes(self, request: ChangesRequest, call: Call) -> ChangesResponse:
         """Return the newest changes of a key or a range."""
-        self._find(
-            request, call, Changes, lambda it: ChangesResponse(self.header(), it.found, it.more)
-        )
-
-    def compare(self, request: CompareRequest, call: Call) -> None:
-        """Return the keys that differ between two revisions."""
-        self._find(
-            request, call, Comparison, lambda it: CompareResponse(self.header(), it.found, it.count)
-        )
-
-    def _find(
-        self,
-        request: ChangesRequest | CompareRequest,
-        call: Call,
-        search: Callable[[Store, RevisionTimes, Any], F],
-        respond: Callable[[F], Message],
-    ) -> None:
         _check_key(request.key)
+        if not request.serializable:
+            await self.catch_up(request, call)
+        changes = Changes(self.store, self._times, request)
+        await self._read_past(request, call, changes.steps())
+        return ChangesResponse(self.header(), changes.found, changes.more)
 
-        def begin() -> None:
-            found = search(self.store, self._times, request)
-            self._end_after(found.steps(), call, lambda: call.answer(respond(found)))
+    async def compare(self, request: CompareRequest, call: Call) -> CompareResponse:
+        """Return the keys that differ between two revisions."""
+        _check_key(request.key)
+        if not request.serializable:
+            await self.catch_up(request, call)
+        comparison = Comparison(self.store, self._times, request)
+        await self._read_past(request, call, comparison.steps())
+        return CompareResponse(self.header(), comparison.found, comparison.count)
 
-        self._begin_after_read(request, call, begin)
-
-    def revert(self, request: RevertRequest, call: Call) -> None:
+    async def revert(self, request: RevertRequest, call: Call) -> RevertResponse | None:
         """Give the keys of a range the content of a revision, or tell what that would change."""
         _check_key(request.key)
         command = _command_for(request)
-
-        def begin() -> None:
-            reversion = Reversion(self.store, command, self.guard.writable(call))
-            if (
-                count_examined(self.store, command.key, command.range_end, command.revision)
-                > MAX_EXAMINED
-            ):
-                raise _too_many("too much has changed since")
-            propose = partial(self._propose, request, command, reversion, call)
-            self._end_after(reversion.steps(), call, propose)
-
-        self._begin_after_read(request, call, begin)
-
-    def _propose(
-        self, request: RevertRequest, command: Revert | Undo, reversion: Reversion, call: Call
-    ) -> None:
+        await self.catch_up(request, call)
+        reversion = Reversion(self.store, command, self.guard.writable(call))
+        examined = count_examined(self.store, command.key, command.range_end, command.revision)
+        if examined > MAX_EXAMINED:
+            raise _too_many("too much has changed since")
+        await self._read_past(request, call, reversion.steps())
         if request.dry_run or reversion.size == 0:
-            call.answer(self._reverted(reversion.response()))
+            response = reversion.response()
         elif reversion.size > MAX_REVERTED:
-            call.fail(_too_many(f"{reversion.size} keys would change"))
+            raise _too_many(f"{reversion.size} keys would change")
         elif self._quota.admit(max(reversion.growth, 0), call):
-            # The permissions can have changed since the beginning.
-            propose = partial(self.write, command=command, respond=self._reverted)
-            self.guard.admit(request, call, propose, call.fail)
-
-    def _reverted(self, response: RevertResponse) -> Message:
+            response = await self.apply(request, call, command)
+        else:
+            return None  # The quota rejects the call.
         response.header = self.header()
         return response
 
-    def _begin_after_read(self, request: Request, call: Call, begin: Callable[[], object]) -> None:
-        """Call `begin` when all acknowledged writes are applied here.
-
-        A `serializable` request does not wait for that.
-        """
-
-        def confirmed(refused: EtcdError | None) -> None:
-            if refused is not None:
-                call.fail(unavailable(refused))
-                return
-            try:
-                self.guard.check(request, call)
-                begin()
-            except V3Error as error:
-                call.fail(error)
-
-        if isinstance(request, RevertRequest) or not request.serializable:
-            self.server.read_index(confirmed, call, request)
-        else:
-            begin()
-
-    def _end_after(self, steps: Iterator[Any], call: Call, end: Callable[[], object]) -> None:
-        """Call `end` after some steps of work that read old versions, unless the client leaves."""
+    async def _read_past(self, request: Message, call: Call, steps: Iterator[object]) -> None:
+        """Take steps that read old versions, which a compaction must not free meanwhile."""
         reader = self.store.keep_history()
-
-        def work() -> Iterator[None]:
-            try:
-                for _ in steps:
-                    if call.is_closed:
-                        return
-                    yield None
-            finally:
-                reader.release()
-            if not call.is_closed:
-                end()
-
-        self.scheduler.add(work(), call)
+        try:
+            await self.in_steps(request, call, steps)
+        finally:
+            reader.release()
 
 
 def _command_for(request: RevertRequest) -> Revert | Undo:

@@ -12,20 +12,14 @@ from pyetcd.config import Config
 from pyetcd.server.server import MemberServer
 from pyetcd.step_size import StepSize
 from pyetcd.v3.machine.permissions import KeyRanges
-from pyetcd.v3.messages import Method
 from pyetcd.v3.messages.candidates import Candidate, CandidatesRequest, CandidatesResponse
 from pyetcd.v3.services.guard import Guard
-from pyetcd.v3.services.lease import LeaseService
-from pyetcd.v3.services.service import Service
+from pyetcd.v3.services.keep_alive import KeepAliveService
+from pyetcd.v3.services.waiting import WaitingService
 from pyetcd.v3.store import Store
 from pyetcd.v3.store.leases import NANOSECONDS, Leases
 from pyetcd.v3.store.version import Version
 from pyetcd.v3.transport.call import Call
-
-# Only the JSON gateway offers it.
-METHOD: Final = Method(
-    CandidatesRequest, CandidatesResponse, ("/ui/locks",), name="Candidates.List"
-)
 
 # The oldest candidates in an answer
 MAX_CANDIDATES: Final = 1000
@@ -34,7 +28,7 @@ _VALUE_BYTES: Final = 200
 _STEP_KEYS: Final[StepSize] = 2000
 
 
-class CandidatesService(Service):
+class CandidatesService(WaitingService):
     """The methods of the service."""
 
     def __init__(
@@ -43,19 +37,16 @@ class CandidatesService(Service):
         store: Store,
         config: Config,
         guard: Guard,
-        leases: LeaseService,
+        keep_alive: KeepAliveService,
     ) -> None:
         super().__init__(server, store, config, guard)
-        self._leases = leases
+        self._keep_alive = keep_alive
 
-    def list(self, request: CandidatesRequest, call: Call) -> None:
+    async def list(self, request: CandidatesRequest, call: Call) -> CandidatesResponse:
         """List the candidates whose keys the user may read."""
         found: dict[tuple[bytes, bytes], Candidate] = {}
-
-        def respond() -> CandidatesResponse:
-            return CandidatesResponse(_oldest_first(found)[:MAX_CANDIDATES])
-
-        self.answer_after(self._find(self.guard.readable(call), found), call, respond)
+        await self.in_steps(request, call, self._find(self.guard.readable(call), found))
+        return CandidatesResponse(_oldest_first(found)[:MAX_CANDIDATES])
 
     def _find(
         self, readable: KeyRanges, found: dict[tuple[bytes, bytes], Candidate]
@@ -100,7 +91,7 @@ class CandidatesService(Service):
             value=version.value[:_VALUE_BYTES],
             create_revision=version.create_revision,
             lease=lease,
-            client=self._leases.holders.get(lease, ""),
+            client=self._keep_alive.holders.get(lease, ""),
             seconds=None if age is None else age // NANOSECONDS,
         )
 

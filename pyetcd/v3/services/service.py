@@ -1,6 +1,6 @@
 """What all services share: response headers, writes, reads and the errors of the cluster."""
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from functools import partial
 from typing import Any, TypeVar
 
@@ -8,7 +8,6 @@ from mypy_extensions import mypyc_attr
 
 from pyetcd.config import Config
 from pyetcd.errors import EtcdError, NotSent
-from pyetcd.scheduler import Work
 from pyetcd.server.commands import Command
 from pyetcd.server.server import MemberServer
 from pyetcd.server.waiting import PermissionsChanged, Result
@@ -126,26 +125,6 @@ class Service:
             call.fail(error)
         else:
             call.answer(response)
-
-    def answer_after(
-        self, steps: Iterable[object], call: Call, respond: Callable[[], Message]
-    ) -> None:
-        """Answer with `respond()` after some steps of work, unless the client leaves."""
-        # Otherwise, the call would not end when its client leaves.
-        call.on_cancel(_do_nothing)
-        self.scheduler.add(_work(steps, call, respond), call)
-
-
-def _do_nothing() -> None: ...
-
-
-def _work(steps: Iterable[object], call: Call, respond: Callable[[], Message]) -> Work:
-    for _ in steps:
-        if call.is_closed:
-            return
-        yield None
-    if not call.is_closed:
-        call.answer(respond())
 
 
 class _Write:

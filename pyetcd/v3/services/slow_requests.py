@@ -1,9 +1,7 @@
 """Shows the recent slow requests of a member. etcd has no such service."""
 
 from datetime import UTC, datetime
-from typing import Final
 
-from pyetcd.v3.messages import Method
 from pyetcd.v3.messages.slow_requests import (
     LeaderChange,
     SlowRequest,
@@ -13,19 +11,11 @@ from pyetcd.v3.messages.slow_requests import (
 from pyetcd.v3.services.service import Service
 from pyetcd.v3.transport.call import Call
 
-# Only the JSON gateway offers it.
-METHOD: Final = Method(
-    SlowRequestsRequest,
-    SlowRequestsResponse,
-    ("/v3/maintenance/slow",),
-    name="SlowRequests.List",
-)
-
 
 class SlowRequestsService(Service):
     """The methods of the service."""
 
-    def list(self, request: SlowRequestsRequest, call: Call) -> None:
+    async def list(self, request: SlowRequestsRequest, call: Call) -> SlowRequestsResponse:
         """Answer GET or POST `/v3/maintenance/slow`; with authentication, only for root.
 
             {"requests": [{"ended_at": "2026-12-22T20:30:01.234Z", "seconds": 1.25, "kind": "Put",
@@ -74,7 +64,7 @@ class SlowRequestsService(Service):
             )
             for it in reversed(self.server.leaders.latest)
         ]
-        call.answer(SlowRequestsResponse(requests, slow.count, leaders))
+        return SlowRequestsResponse(requests, slow.count, leaders)
 
 
 def _time_text(nanoseconds: int) -> str:

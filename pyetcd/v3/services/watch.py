@@ -367,8 +367,7 @@ class OneWatch:
         self._id = watch_id
         self._request = request
         self._guard = stream.service.guard
-        # Before auth is enabled, only a certificate can name the user of the time after that.
-        self._user = self._guard.user_of(stream.call) or stream.call.common_name
+        self._login = self._guard.login_of(stream.call)
         # The revision of users and roles at which the user had permission
         self._auth_revision = self._guard.auth.revision_in_force
         self._events = Events(watch_id, request, stream.service.config.max_request_bytes)
@@ -454,7 +453,7 @@ class OneWatch:
     def _check_permission(self) -> V3Error | None:
         """Return the reason why the user may not receive more events, or None."""
         try:
-            self._guard.check_user(self._request, self._user)
+            self._guard.check_login(self._request, self._login)
         except V3Error as error:
             return error
         return None

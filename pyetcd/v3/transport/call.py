@@ -98,5 +98,5 @@ class Receiver(Protocol):
 
 UnaryMethod: TypeAlias = Callable[[Any, Call], None]
 StreamMethod: TypeAlias = Callable[[Call], Receiver]
-# The methods that a server offers, by their names in `SERVICES`, such as "KV.Range"
+# The methods that a server offers, by their names in `METHODS`, such as "KV.Range"
 Methods: TypeAlias = dict[str, UnaryMethod | StreamMethod]

@@ -35,9 +35,11 @@ from pyetcd.v3.errors import (
     UNIMPLEMENTED,
     V3Error,
 )
-from pyetcd.v3.messages import SERVICES, Encoded, Message, Method, Parts
+from pyetcd.v3.messages import Encoded, Message, Method, Parts
 from pyetcd.v3.messages.message import PREFIX_BYTES
 from pyetcd.v3.messages.parts import json_steps
+from pyetcd.v3.methods import METHODS
+from pyetcd.v3.row import Json, JsonOrGet, Lifetime, Row
 from pyetcd.v3.transport.call import Methods, Receiver, StreamMethod, UnaryMethod
 from pyetcd.v3.transport.counts import CallCounts
 from pyetcd.v3.transport.deadline import Deadline
@@ -60,9 +62,6 @@ _STATUSES: Final = {
 _MESSAGES_PER_STEP: Final[StepSize] = 20
 # Larger requests are read in their client's turn, because many can come at once.
 _SMALL_BYTES: Final[StepSize] = 4 << 10
-# Streams that end by themselves. They are sent to their end if the client closes its side of the
-# connection; all others end then.
-_FINITE_STREAMS: Final = ("Maintenance.Snapshot", "Lease.LeaseKeepAlive")
 _BLANKS: Final = re.compile(r"[ \t\r\n]*")
 # Numbers stay as they are written, because converting many digits takes long.
 _DECODER: Final = json.JSONDecoder(parse_int=str.encode, parse_float=str.encode)
@@ -91,21 +90,20 @@ class Gateway:
         # values have none of them.
         self._max_signs = 4 * max_fields
         self._counts = counts
-        self.routes = [
-            Route(
-                prefix + path.removeprefix("/v3").encode(),
-                {b"POST": self.handler(method, methods[method.name]), None: _refuse_method},
-            )
-            for method in SERVICES.values()
-            if method.name in methods
-            for path in method.http_paths
-            for prefix in (b"/v3", b"/v3beta")
-        ]
+        self.routes: list[Route] = []
+        # Those that exist only while the web UI is enabled
+        self.ui_routes: list[Route] = []
+        for name, function in methods.items():
+            row = METHODS[name]
+            for route in _routes(row, self._handler(row, function)):
+                (self.ui_routes if route.pattern.startswith(b"/ui/") else self.routes).append(route)
 
-    def handler(self, method: Method, function: UnaryMethod | StreamMethod) -> Handler:
+    def _handler(self, row: Row, function: UnaryMethod | StreamMethod) -> Handler:
         """Return the handler for the requests of a method."""
+        method = row.method
         counts = self._counts.setdefault(method.name, CallCounts())
-        is_finite = method.name in _FINITE_STREAMS
+        # Such a stream is sent to its end even if the client closes its side of the connection.
+        is_finite = method.server_streams and row.lifetime is Lifetime.FINITE
 
         def handle(request: Request) -> None:
             request.is_finite = is_finite
@@ -490,6 +488,17 @@ def _error_json(error: V3Error, codes: Mapping[str, int] = MappingProxyType({}))
     # Clients for etcd 3.4 and older read `error` instead of `message`.
     content = {"error": error.message, "code": error.code, "message": error.message, **codes}
     return json.dumps(content, ensure_ascii=False, separators=(",", ":")).encode()
+
+
+def _routes(row: Row, handler: Handler) -> list[Route]:
+    if isinstance(row.messages, Json):
+        verbs = (b"GET", b"POST") if isinstance(row.messages, JsonOrGet) else (b"POST",)
+        return [Route(row.messages.path.encode(), dict.fromkeys(verbs, handler), b",".join(verbs))]
+    return [
+        Route(prefix + path.removeprefix("/v3").encode(), {b"POST": handler, None: _refuse_method})
+        for path in row.method.http_paths
+        for prefix in (b"/v3", b"/v3beta")
+    ]
 
 
 def _refuse_method(request: Request) -> None:

@@ -7,14 +7,13 @@ from prometheus_client.parser import text_string_to_metric_families
 import pyetcd.monitoring.exposition  # noqa: F401 (otherwise the first page comes later)
 from pyetcd.config import parse
 from pyetcd.monitoring.prometheus import MetricsPage
-from pyetcd.scheduler import Scheduler
 from pyetcd.v3.errors import OK, UNAVAILABLE
 from pyetcd.v3.machine.alarms import Alarm
 from pyetcd.v3.messages.lease import LeaseGrantRequest
 from pyetcd.v3.messages.maintenance import AlarmType
 from pyetcd.v3.messages.rpc import CompactionRequest, DeleteRangeRequest, PutRequest
 from pyetcd.v3.metrics import v3_metrics
-from pyetcd.v3.transport.grpc import GrpcServer
+from pyetcd.v3.transport.counts import CallCounts
 from tests.http import Wire, request
 from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.fake_services import Timers
@@ -29,17 +28,17 @@ def test_metrics_have_the_names_of_etcd_3():
     client.ask("KV.Put", PutRequest(b"a", lease=404))
     server = client.member.server
     client.ask("KV.DeleteRange", DeleteRangeRequest(b"a"))
-    routes = GrpcServer(client.methods, Scheduler(server.call_later, float)).routes
-    puts = routes[b"/etcdserverpb.KV/Put"].counts
+    counts = {name: CallCounts() for name in client.methods}
+    puts = counts["KV.Put"]
     for _ in range(7):
         puts.begin(b"3.6")
     for number in range(1000):
-        routes[b"/etcdserverpb.KV/Range"].counts.begin(b"%d" % number)
+        counts["KV.Range"].begin(b"%d" % number)
     client.ask("Lease.LeaseGrant", LeaseGrantRequest(100))
     client.ask("KV.Compact", CompactionRequest(3))
     puts.ended.update({OK: 4, UNAVAILABLE: 2})
     client.member.v3_state.alarms.add(Alarm(10, AlarmType.NOSPACE))
-    metrics = partial(v3_metrics, server, client.member.v3_state, parse([], {}), routes)
+    metrics = partial(v3_metrics, server, client.member.v3_state, parse([], {}), counts)
     timers = Timers()
     wire = Wire(MetricsPage(timers.call_later, metrics).get).send(request("GET", "/metrics"))
     timers.run()
@@ -76,6 +75,7 @@ def test_metrics_have_the_names_of_etcd_3():
         ("grpc_server_started_total", "Put", "etcdserverpb.KV", "unary"): 7,
         ("grpc_server_handled_total", "OK", "Put", "etcdserverpb.KV", "unary"): 4,
         ("grpc_server_handled_total", "Put", "Unavailable", "etcdserverpb.KV", "unary"): 2,
+        ("grpc_server_started_total", "Revert", "pyetcd.History", "unary"): 0,
         ("grpc_server_handled_total", "OK", "Watch", "bidi_stream", "etcdserverpb.Watch"): 0,
     }
     assert {name: figures.get(name) for name in expected} == expected

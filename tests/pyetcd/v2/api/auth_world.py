@@ -5,7 +5,7 @@ import json
 from collections.abc import Callable
 from typing import Any
 
-from pyetcd.authentication.passwords import Turn
+from pyetcd.authentication.passwords import Requester
 from pyetcd.errors import RaftInternal
 from pyetcd.http import Request, Route, Router
 from pyetcd.scheduler import Scheduler
@@ -35,15 +35,15 @@ class FakePasswords:
         # The passwords whose check was started, and those whose check was cancelled.
         self.checked: list[bytes] = []
         self.cancelled: list[bytes] = []
-        self.turns: list[Turn] = []
+        self.requesters: list[Requester] = []
 
     def hash(self, password: bytes, done: Callable[[str], None]) -> None:
         self.jobs.append(lambda: done(hash_of(password)))
 
     def check(
-        self, password: bytes, stored: str, turn: Turn, done: Callable[[bool], None]
+        self, password: bytes, stored: str, requester: Requester, done: Callable[[bool], None]
     ) -> Callable[[], object]:
-        self.turns.append(turn)
+        self.requesters.append(requester)
         self.checked.append(password)
         self.jobs.append(lambda: done(hash_of(password) == stored))
         return lambda: self.cancelled.append(password)
@@ -69,7 +69,7 @@ class AuthWorld:
         )
         self.proposals: list[tuple[Command, Done, int]] = []
         self.readers: list[ReadDone] = []
-        # What the event loop would call in its next turn.
+        # What the event loop would call in its next requester.
         self.soon: list[Callable[[], object]] = []
         self.scheduler = Scheduler(self.call_later, float)
         self.budget = Budget(-1, [], float)

@@ -97,7 +97,7 @@ def test_password_checks_take_turns_by_address_and_user(address, origin):
     world = world_with_joe()
     for who in ("joe:wrong", "nobody:x", "somebody:x"):
         world.begin("GET", "/v2/keys/a", who=who, peer=address)
-    assert world.passwords.turns == [(origin, "joe"), (origin, ""), (origin, "")]
+    assert world.passwords.requesters == [(origin, "joe"), (origin, ""), (origin, "")]
 
 
 @pytest.mark.parametrize("header", ["Bearer x", "Basic %%%"])

@@ -5,11 +5,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pyetcd.v3.errors import V3Error
-from pyetcd.v3.machine.permissions import ALL_KEYS, Access, KeyRange, KeyRanges
+from pyetcd.v3.machine.permissions import ALL_KEYS, Access, KeyRange, KeyRanges, may_put
 from pyetcd.v3.messages import Message
 from pyetcd.v3.messages.auth_service import (
     AuthRoleGetRequest,
-    AuthStatusRequest,
     AuthUserGetRequest,
     AuthUserListRequest,
 )
@@ -38,6 +37,7 @@ from pyetcd.v3.messages.rpc import (
     TxnRequest,
     WatchCreateRequest,
 )
+from pyetcd.v3.methods import BY_REQUEST
 from pyetcd.v3.store.leases import Lease, Leases
 
 KEYS = [bytes((first, *rest)) for first in b"\0ab" for rest in ((), b"\0", b"a", b"b")]
@@ -91,7 +91,7 @@ def is_permitted(request: Message, *, is_root: bool = False) -> bool:
     writable = KeyRanges([(b"w", b""), (b"rw", b"")])
     access = Access("alice", ("own",), is_root=is_root, readable=readable, writable=writable)
     try:
-        access.check(request, LEASES)
+        access.check(BY_REQUEST[type(request)].permission, request, LEASES)
     except V3Error:
         return False
     return True
@@ -166,7 +166,6 @@ def test_user_may_send_request(request_: Message) -> None:
         AlarmRequest(AlarmAction.ACTIVATE),
         DefragmentRequest(),
         SnapshotRequest(),
-        AuthStatusRequest(),
         AuthUserListRequest(),
         AuthUserGetRequest("root"),
         AuthRoleGetRequest("other"),
@@ -196,12 +195,12 @@ def test_keys_of_a_lease_are_examined_once_for_each_user():
     for number in range(100):
         for writable in (first, second):
             user = Access("u", [], is_root=False, readable=ALL_KEYS, writable=writable)
-            user.check(PutRequest(b"w%d" % number, lease=1), leases)
+            user.check(may_put, PutRequest(b"w%d" % number, lease=1), leases)
             leases.attach(b"w-%d" % number, 1)
     assert first.examined + second.examined < 3000
     leases.attach(b"secret", 1)
     with pytest.raises(V3Error):
-        user.check(PutRequest(b"w", lease=1), leases)
+        user.check(may_put, PutRequest(b"w", lease=1), leases)
 
 
 def test_lease_remembers_the_permissions_of_sixteen_users() -> None:

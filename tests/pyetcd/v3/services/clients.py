@@ -9,18 +9,15 @@ from pyetcd.scheduler import AHEAD_BYTES
 from pyetcd.server.budget import UNLIMITED
 from pyetcd.sim.member import SimulatedMember, SlowPasswords
 from pyetcd.v3.errors import UNAVAILABLE, V3Error
-from pyetcd.v3.messages import SERVICES, Message, Parts
+from pyetcd.v3.messages import Message, Parts
 from pyetcd.v3.messages.rpc import RangeStreamResponse
+from pyetcd.v3.methods import METHODS
 from pyetcd.v3.services import methods
-from pyetcd.v3.services.browse import METHODS as BROWSE_METHODS
 from pyetcd.v3.services.quota import Quota
-from pyetcd.v3.services.slow_requests import METHOD as SLOW_REQUESTS
 from pyetcd.v3.transport.call import Receiver
 from tests.pyetcd.server.cluster import SimulatedCluster
 
-RESPONSES = {
-    method.name: method.response for method in (*SERVICES.values(), *BROWSE_METHODS, SLOW_REQUESTS)
-}
+RESPONSES = {name: row.method.response for name, row in METHODS.items()}
 
 
 def cut_off(member: SimulatedMember) -> tuple[int, str]:
@@ -91,6 +88,10 @@ class RecordedCall:
     def fail(self, error: V3Error) -> None:
         assert self.ended is None, "an error after the end"
         self.ended = (error.code, error.message)
+
+    def crash(self, error: Exception) -> None:
+        self.fail(V3Error(13, "etcdserver: internal error"))
+        raise error
 
     def on_cancel(self, callback: Callable[[], None]) -> None:
         self._canceled.append(callback)

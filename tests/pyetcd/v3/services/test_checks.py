@@ -4,6 +4,7 @@ import pytest
 
 from pyetcd.v3.errors import V3Error
 from pyetcd.v3.messages.rpc import LeaseKeepAliveRequest, WatchCreateRequest, WatchRequest
+from pyetcd.v3.methods import METHODS
 from pyetcd.v3.services.checks import checked_stream
 
 
@@ -40,7 +41,7 @@ def fill(receiver, message):
 )
 def test_waiting_messages_have_a_limit_and_are_delivered(message, most):
     server, received = StartingServer(), []
-    receiver = checked_stream(server, Receiver)(received)
+    receiver = checked_stream(server, METHODS["Watch.Watch"], Receiver)(received)
     count = fill(receiver, message)
     assert most // 2 < count <= most
     assert not received

@@ -30,13 +30,14 @@ from pyetcd.v3.messages.rpc import (
     WatchCreateRequest,
     WatchRequest,
 )
+from pyetcd.v3.methods import BY_REQUEST
 from pyetcd.v3.services import history
 from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.services.clients import Client
 from tests.pyetcd.v3.services.test_auth import secured
 from tests.pyetcd.v3.services.test_browse import JsonCall
 
-METHODS = {method.request: method for method in history.METHODS}
+METHODS = {request: row.method for request, row in BY_REQUEST.items()}
 FOLDER = (b"f/", b"f0")
 
 

@@ -10,7 +10,7 @@ import pytest
 from pyetcd.http import Router
 from pyetcd.scheduler import TURN_SECONDS, Scheduler
 from pyetcd.v3.errors import CANCELED, INVALID_ARGUMENT, LEASE_NOT_FOUND, OK, UNAVAILABLE, V3Error
-from pyetcd.v3.messages import SERVICES, Encoded, Message, Parts
+from pyetcd.v3.messages import Encoded, Message, Parts
 from pyetcd.v3.messages.kv import KeyValue
 from pyetcd.v3.messages.rpc import (
     LeaseKeepAliveResponse,
@@ -24,7 +24,7 @@ from pyetcd.v3.messages.rpc import (
 )
 from pyetcd.v3.transport.call import Call
 from pyetcd.v3.transport.counts import CallCounts
-from pyetcd.v3.transport.gateway import _FINITE_STREAMS, Gateway
+from pyetcd.v3.transport.gateway import Gateway
 from tests.cpu_time import assert_below
 from tests.http import Response, Wire, request
 from tests.pyetcd.v3.fake_services import Timers
@@ -103,12 +103,6 @@ def post(wire: Wire, path: str, body: str, *headers: str) -> Response:
     """Send a request; return the newest response."""
     wire.send(request("POST", path, body.encode(), headers))
     return wire.responses()[-1]
-
-
-def test_each_new_stream_is_known_to_end_by_itself_or_not():
-    """One that is missing in `_FINITE_STREAMS` is cut off when its client closes its side."""
-    streams = {it.name for it in SERVICES.values() if it.server_streams and it.http_paths}
-    assert streams - {*_FINITE_STREAMS} == {"Watch.Watch", "Election.Observe"}
 
 
 def test_half_closed_connection_receives_whole_answer(wire, timers):

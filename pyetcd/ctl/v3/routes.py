@@ -1,0 +1,39 @@
+"""Looks up where to send a request, in the table of all v3 methods."""
+
+from typing import Final, NamedTuple
+
+from pyetcd.v3.messages import Message, rpc
+
+
+class Route(NamedTuple):
+    """What a client needs to know about the method of a request."""
+
+    path: str
+    response: type[Message]
+    # If so, the client may send the request twice.
+    only_reads: bool
+
+
+# A cache for get, put and del, because importing the table slows the start by several percent
+CACHED: Final[dict[type[Message], Route]] = {
+    rpc.RangeRequest: Route("kv/range", rpc.RangeResponse, only_reads=True),
+    rpc.PutRequest: Route("kv/put", rpc.PutResponse, only_reads=False),
+    rpc.DeleteRangeRequest: Route("kv/deleterange", rpc.DeleteRangeResponse, only_reads=False),
+}
+
+
+def route_of(request: Message, name: str = "", *, streams: bool = False) -> Route:
+    """Return the route of the named method, or else of the first one that takes this request.
+
+    `streams` selects a method that responds with a stream. Raises LookupError if there is none.
+    """
+    if not name and type(request) in CACHED:
+        return CACHED[type(request)]
+    from pyetcd.v3.methods import METHODS
+
+    for row in [METHODS[name]] if name else METHODS.values():
+        method = row.method
+        if method.request is type(request) and method.server_streams is streams:
+            path = method.http_paths[0].removeprefix("/v3/")
+            return Route(path, method.response, row.only_reads(request))
+    raise LookupError(f"no row in pyetcd/v3/methods.py takes a {type(request).__name__}")

@@ -1,0 +1,233 @@
+"""The table of all v3 methods, one row each.
+
+Routes, permission checks, metrics and the paths that pyetcdctl calls are all derived from it.
+`row.py` explains the columns, and ARCHITECTURE.md shows how to add a method. pyetcdctl imports this
+module, so a row names its function instead of importing it.
+"""
+
+from typing import Final
+
+from pyetcd.v3.machine.permissions import (
+    any_user,
+    is_own_role,
+    is_own_user,
+    may_change_lease,
+    may_delete_range,
+    may_list_alarms,
+    may_list_leases,
+    may_put,
+    may_range,
+    may_read_lease,
+    may_revert,
+    may_txn,
+    root_only,
+)
+from pyetcd.v3.messages import browse, history, maintenance, rpc
+from pyetcd.v3.messages.candidates import CandidatesRequest, CandidatesResponse
+from pyetcd.v3.messages.slow_requests import SlowRequestsRequest, SlowRequestsResponse
+from pyetcd.v3.row import (
+    Effect,
+    Json,
+    JsonOrGet,
+    Keys,
+    Lifetime,
+    Proto,
+    Row,
+    Served,
+    Unchecked,
+    by_name,
+    by_request,
+)
+
+PROTO: Final = Proto.PROTO
+PUBLIC, DELEGATED = Unchecked.PUBLIC, Unchecked.DELEGATED
+KEYS, NO_KEYS = Keys.KEYS, Keys.NO_KEYS
+READS, WRITES = Effect.READS, Effect.WRITES
+VOTERS, STARTING = Served.VOTERS, Served.STARTING
+LEARNERS, LEARNERS_IF_STALE = Served.LEARNERS, Served.LEARNERS_IF_STALE
+FINITE, ENDLESS = Lifetime.FINITE, Lifetime.ENDLESS
+
+
+def _has_only_ranges(request: rpc.TxnRequest) -> bool:
+    return all(it.request_range is not None for it in (*request.success, *request.failure))
+
+
+def _lists_alarms(request: maintenance.AlarmRequest) -> bool:
+    return request.action == maintenance.AlarmAction.GET
+
+
+def _only_validates(request: maintenance.DowngradeRequest) -> bool:
+    return request.action == maintenance.DowngradeAction.VALIDATE
+
+
+def _is_dry_run(request: history.RevertRequest) -> bool:
+    return request.dry_run
+
+
+# fmt: off
+METHODS: Final = by_name(
+    #   name, messages, function,
+    #   permission        keys     effect            served             lifetime
+    Row("KV.Range", PROTO, "kv.range",
+        may_range,        KEYS,    READS,            LEARNERS_IF_STALE, FINITE),
+    Row("KV.RangeStream", PROTO, "kv.range_stream",
+        may_range,        KEYS,    READS,            LEARNERS_IF_STALE, FINITE),
+    Row("KV.Put", PROTO, "kv.put",
+        may_put,          KEYS,    WRITES,           VOTERS,            FINITE),
+    Row("KV.DeleteRange", PROTO, "kv.delete_range",
+        may_delete_range, KEYS,    WRITES,           VOTERS,            FINITE),
+    Row("KV.Txn", PROTO, "kv.txn",
+        may_txn,          KEYS,    _has_only_ranges, VOTERS,            FINITE),
+    Row("KV.Compact", PROTO, "kv.compact",
+        root_only,        KEYS,    WRITES,           VOTERS,            FINITE),
+
+    Row("Watch.Watch", PROTO, "watch.watch",
+        may_range,        KEYS,    READS,            VOTERS,            ENDLESS),
+
+    Row("Lease.LeaseGrant", PROTO, "lease.grant",
+        any_user,         NO_KEYS, WRITES,           VOTERS,            FINITE),
+    Row("Lease.LeaseRevoke", PROTO, "lease.revoke",
+        may_change_lease, KEYS,    WRITES,           VOTERS,            FINITE),
+    Row("Lease.LeaseKeepAlive", PROTO, "keep_alive.keep_alive",
+        may_change_lease, NO_KEYS, WRITES,           VOTERS,            FINITE),
+    Row("Lease.LeaseTimeToLive", PROTO, "lease.time_to_live",
+        may_read_lease,   KEYS,    READS,            VOTERS,            FINITE),
+    Row("Lease.LeaseLeases", PROTO, "lease.leases",
+        may_list_leases,  NO_KEYS, READS,            VOTERS,            FINITE),
+
+    Row("Lock.Lock", PROTO, "lock.lock",
+        DELEGATED,        KEYS,    WRITES,           VOTERS,            ENDLESS),
+    Row("Lock.Unlock", PROTO, "lock.unlock",
+        DELEGATED,        KEYS,    WRITES,           VOTERS,            FINITE),
+
+    Row("Election.Campaign", PROTO, "election.campaign",
+        DELEGATED,        KEYS,    WRITES,           VOTERS,            ENDLESS),
+    Row("Election.Proclaim", PROTO, "election.proclaim",
+        DELEGATED,        KEYS,    WRITES,           VOTERS,            FINITE),
+    Row("Election.Leader", PROTO, "election.leader",
+        DELEGATED,        KEYS,    READS,            VOTERS,            FINITE),
+    Row("Election.Observe", PROTO, "election.observe",
+        DELEGATED,        KEYS,    READS,            VOTERS,            ENDLESS),
+    Row("Election.Resign", PROTO, "election.resign",
+        DELEGATED,        KEYS,    WRITES,           VOTERS,            FINITE),
+
+    Row("Cluster.MemberList", PROTO, "cluster.member_list",
+        any_user,         NO_KEYS, READS,            VOTERS,            FINITE),
+    Row("Cluster.MemberAdd", PROTO, "cluster.member_add",
+        root_only,        NO_KEYS, WRITES,           VOTERS,            FINITE),
+    Row("Cluster.MemberPromote", PROTO, "cluster.member_promote",
+        root_only,        NO_KEYS, WRITES,           VOTERS,            FINITE),
+    Row("Cluster.MemberUpdate", PROTO, "cluster.member_update",
+        root_only,        NO_KEYS, WRITES,           VOTERS,            FINITE),
+    Row("Cluster.MemberRemove", PROTO, "cluster.member_remove",
+        root_only,        NO_KEYS, WRITES,           VOTERS,            FINITE),
+
+    Row("Maintenance.Status", PROTO, "maintenance.status",
+        any_user,         NO_KEYS, READS,            LEARNERS,          FINITE),
+    Row("Maintenance.Alarm", PROTO, "maintenance.alarm",
+        may_list_alarms,  NO_KEYS, _lists_alarms,    VOTERS,            FINITE),
+    Row("Maintenance.Defragment", PROTO, "maintenance.defragment",
+        root_only,        NO_KEYS, WRITES,           VOTERS,            FINITE),
+    Row("Maintenance.Downgrade", PROTO, "maintenance.downgrade",
+        root_only,        NO_KEYS, _only_validates,  VOTERS,            FINITE),
+    Row("Maintenance.Hash", PROTO, "maintenance.hash",
+        root_only,        KEYS,    READS,            VOTERS,            FINITE),
+    Row("Maintenance.HashKV", PROTO, "maintenance.hash_kv",
+        root_only,        KEYS,    READS,            VOTERS,            FINITE),
+    Row("Maintenance.MoveLeader", PROTO, "maintenance.move_leader",
+        root_only,        NO_KEYS, WRITES,           VOTERS,            FINITE),
+    Row("Maintenance.Snapshot", PROTO, "maintenance.snapshot",
+        root_only,        KEYS,    READS,            LEARNERS,          FINITE),
+
+    Row("Auth.Authenticate", PROTO, "auth.authenticate",
+        PUBLIC,           NO_KEYS, WRITES,           VOTERS,            FINITE),
+    Row("Auth.AuthStatus", PROTO, "auth.status",
+        PUBLIC,           NO_KEYS, READS,            VOTERS,            FINITE),
+    Row("Auth.AuthEnable", PROTO, "auth.change",
+        root_only,        NO_KEYS, WRITES,           VOTERS,            FINITE),
+    Row("Auth.AuthDisable", PROTO, "auth.change",
+        root_only,        NO_KEYS, WRITES,           VOTERS,            FINITE),
+    Row("Auth.UserAdd", PROTO, "auth.user_add",
+        root_only,        NO_KEYS, WRITES,           VOTERS,            FINITE),
+    Row("Auth.UserDelete", PROTO, "auth.change",
+        root_only,        NO_KEYS, WRITES,           VOTERS,            FINITE),
+    Row("Auth.UserChangePassword", PROTO, "auth.user_change_password",
+        root_only,        NO_KEYS, WRITES,           VOTERS,            FINITE),
+    Row("Auth.UserGrantRole", PROTO, "auth.change",
+        root_only,        NO_KEYS, WRITES,           VOTERS,            FINITE),
+    Row("Auth.UserRevokeRole", PROTO, "auth.change",
+        root_only,        NO_KEYS, WRITES,           VOTERS,            FINITE),
+    Row("Auth.UserGet", PROTO, "auth.user_get",
+        is_own_user,      NO_KEYS, READS,            VOTERS,            FINITE),
+    Row("Auth.UserList", PROTO, "auth.user_list",
+        root_only,        NO_KEYS, READS,            VOTERS,            FINITE),
+    Row("Auth.RoleAdd", PROTO, "auth.change",
+        root_only,        NO_KEYS, WRITES,           VOTERS,            FINITE),
+    Row("Auth.RoleDelete", PROTO, "auth.change",
+        root_only,        NO_KEYS, WRITES,           VOTERS,            FINITE),
+    Row("Auth.RoleGrantPermission", PROTO, "auth.change",
+        root_only,        NO_KEYS, WRITES,           VOTERS,            FINITE),
+    Row("Auth.RoleRevokePermission", PROTO, "auth.change",
+        root_only,        NO_KEYS, WRITES,           VOTERS,            FINITE),
+    Row("Auth.RoleGet", PROTO, "auth.role_get",
+        is_own_role,      NO_KEYS, READS,            VOTERS,            FINITE),
+    Row("Auth.RoleList", PROTO, "auth.role_list",
+        root_only,        NO_KEYS, READS,            VOTERS,            FINITE),
+
+    Row("Health.Check", PROTO, "health.check",
+        PUBLIC,           NO_KEYS, READS,            STARTING,          FINITE),
+    Row("Health.Watch", PROTO, "health.watch",
+        PUBLIC,           NO_KEYS, READS,            STARTING,          ENDLESS),
+
+    Row("History.Moment",
+        Json(history.MomentRequest, history.MomentResponse, "/v3/history/moment"),
+        "history.moment",
+        any_user,         NO_KEYS, READS,            LEARNERS_IF_STALE, FINITE),
+    Row("History.Changes",
+        Json(history.ChangesRequest, history.ChangesResponse, "/v3/history/changes"),
+        "history.changes",
+        may_range,        KEYS,    READS,            LEARNERS_IF_STALE, FINITE),
+    Row("History.Compare",
+        Json(history.CompareRequest, history.CompareResponse, "/v3/history/compare"),
+        "history.compare",
+        may_range,        KEYS,    READS,            LEARNERS_IF_STALE, FINITE),
+    Row("History.Revert",
+        Json(history.RevertRequest, history.RevertResponse, "/v3/history/revert"),
+        "history.revert",
+        may_revert,       KEYS,    _is_dry_run,      VOTERS,            FINITE),
+
+    Row("SlowRequests.List",
+        JsonOrGet(SlowRequestsRequest, SlowRequestsResponse, "/v3/maintenance/slow"),
+        "slow_requests.list",
+        root_only,        KEYS,    READS,            LEARNERS,          FINITE),
+
+    Row("Browse.History",
+        Json(rpc.RangeRequest, rpc.RangeResponse, "/ui/keys/history"),
+        "browse.history",
+        may_range,        KEYS,    READS,            LEARNERS_IF_STALE, FINITE),
+    # Any user may call these, because their responses contain only the keys that the user may read.
+    Row("Browse.Children",
+        Json(browse.ChildrenRequest, browse.ChildrenResponse, "/ui/keys/children"),
+        "browse.children",
+        any_user,         KEYS,    READS,            LEARNERS,          FINITE),
+    Row("Browse.Outline",
+        Json(browse.ChildrenRequest, browse.OutlineResponse, "/ui/keys/outline"),
+        "browse.outline",
+        any_user,         KEYS,    READS,            LEARNERS,          FINITE),
+    Row("Browse.Usage",
+        Json(browse.UsageRequest, browse.UsageResponse, "/ui/keys/usage"),
+        "browse.usage",
+        any_user,         KEYS,    READS,            LEARNERS,          FINITE),
+    Row("Browse.Search",
+        Json(browse.SearchRequest, browse.SearchResponse, "/ui/keys/search"),
+        "browse.search",
+        any_user,         KEYS,    READS,            LEARNERS,          FINITE),
+    Row("Candidates.List",
+        Json(CandidatesRequest, CandidatesResponse, "/ui/locks"),
+        "candidates.list",
+        any_user,         KEYS,    READS,            LEARNERS,          FINITE),
+)
+# fmt: on
+
+# The permission for a watch is checked for each one that a stream creates.
+BY_REQUEST: Final = by_request(METHODS.values()) | {rpc.WatchCreateRequest: METHODS["Watch.Watch"]}

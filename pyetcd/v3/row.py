@@ -1,0 +1,135 @@
+"""The columns of the table in `methods.py`, and the values that they can have."""
+
+from collections.abc import Callable, Iterable
+from enum import Enum
+from typing import Any, NamedTuple
+
+from pyetcd.v3.machine.permissions import Rule
+from pyetcd.v3.messages import Message, Method
+from pyetcd.v3.messages.services import SERVICES
+
+_DEFINED = {method.name: method for method in SERVICES.values()}
+
+
+class Proto(Enum):
+    """The messages and paths are those that `pyetcd/v3/proto` defines under the method's name."""
+
+    PROTO = 1
+
+
+class Json(NamedTuple):
+    """The messages and path of a method that etcd lacks, and only the JSON gateway serves.
+
+    Paths below /ui/ exist only while the web UI is enabled.
+    """
+
+    request: type[Message]
+    response: type[Message]
+    path: str
+
+
+class JsonOrGet(Json):
+    """The same, for a method without arguments that also accepts GET requests."""
+
+
+class Unchecked(Enum):
+    """Why a method has no permission rule."""
+
+    # Anybody may call it, even without logging in.
+    PUBLIC = 1
+    # It only calls other methods on the client's behalf, and their rules apply.
+    DELEGATED = 2
+
+
+class Keys(Enum):
+    """Whether a method reads, changes or names keys.
+
+    If so, it rejects signed tokens from before a password change. As in etcd, the other methods
+    accept such a token until it expires.
+    """
+
+    KEYS = 1
+    NO_KEYS = 2
+
+
+class Effect(Enum):
+    """Whether a method changes anything. A client may send a read twice."""
+
+    READS = 1
+    WRITES = 2
+
+
+class Served(Enum):
+    """Which members serve a method. Requests to a starting member wait until it has caught up."""
+
+    VOTERS = 1
+    # Voters respond even while they start.
+    STARTING = 2
+    # Voters and learners
+    LEARNERS = 3
+    # Voters, and learners if the request has `serializable` set
+    LEARNERS_IF_STALE = 4
+
+
+class Lifetime(Enum):
+    """Whether a call completes on its own."""
+
+    FINITE = 1
+    # It can wait for events indefinitely, so it is cancelled when the client or the member leaves.
+    ENDLESS = 2
+
+
+class Row(NamedTuple):
+    """Everything about one method. No column has a default, so none can be forgotten."""
+
+    name: str
+    messages: Proto | Json
+    # The service and its function; `services/__init__.py` lists the services.
+    function: str
+    # The rule for users without the root role
+    permission: Rule | Unchecked
+    keys: Keys
+    # If this depends on the request, a function that returns whether the request only reads
+    effect: Effect | Callable[[Any], bool]
+    served: Served
+    lifetime: Lifetime
+
+    @property
+    def method(self) -> Method:
+        """The messages and paths, in the form that the transports use."""
+        if isinstance(self.messages, Json):
+            request, response, path = self.messages
+            return Method(request, response, (path,), name=self.name)
+        return _DEFINED[self.name]
+
+    def only_reads(self, request: Message) -> bool:
+        """Return whether this request changes nothing."""
+        effect = self.effect
+        return effect is Effect.READS if isinstance(effect, Effect) else effect(request)
+
+
+def by_name(*rows: Row) -> dict[str, Row]:
+    """Index the table. Raises ValueError unless each method has exactly one row."""
+    table = {row.name: row for row in rows}
+    defined = {row.name for row in rows if row.messages is Proto.PROTO}
+    if wrong := defined ^ _DEFINED.keys():
+        raise ValueError(f"{sorted(wrong)} must be in both pyetcd/v3/proto and the method table")
+    if len(table) < len(rows):
+        raise ValueError("two rows of the method table have the same name")
+    return table
+
+
+def by_request(rows: Iterable[Row]) -> dict[type[Message], Row]:
+    """Return the first row of each request class, by which permissions are looked up.
+
+    Raises ValueError if methods that share a request class are guarded differently.
+    """
+    found: dict[type[Message], Row] = {}
+    for row in rows:
+        first = found.setdefault(row.method.request, row)
+        if (first.permission, first.keys) != (row.permission, row.keys):
+            raise ValueError(
+                f"{row.name} is guarded differently from {first.name},"
+                " so it needs a request class of its own"
+            )
+    return found

@@ -1,0 +1,130 @@
+"""The method LeaseKeepAlive, which is on the hot path."""
+
+from functools import partial
+from typing import TypeAlias
+
+from pyetcd.config import Config
+from pyetcd.server.server import MemberServer
+from pyetcd.server.waiting import PermissionsChanged, Result
+from pyetcd.v3.errors import V3Error
+from pyetcd.v3.machine.commands import RenewLeases
+from pyetcd.v3.messages.rpc import (
+    LeaseKeepAliveRequest,
+    LeaseKeepAliveResponse,
+)
+from pyetcd.v3.services.guard import Guard
+from pyetcd.v3.services.leader_check import LeaderCheck
+from pyetcd.v3.services.service import Service
+from pyetcd.v3.store import Store
+from pyetcd.v3.transport.call import Call
+
+
+class KeepAliveService(Service):
+    """Batches the renewals of all streams into one command per event-loop iteration."""
+
+    def __init__(
+        self,
+        server: MemberServer,
+        store: Store,
+        config: Config,
+        guard: Guard,
+        leader_check: LeaderCheck,
+    ) -> None:
+        super().__init__(server, store, config, guard)
+        self.leader_check = leader_check
+        # The `host:port` of the last client that granted or renewed a lease through this member
+        self.holders: dict[int, str] = {}
+        # The renewals that are not proposed yet
+        self._renewals: list[Renewal] = []
+
+    def keep_alive(self, call: Call) -> "KeepAlive":
+        """Renew the lease of each request of a stream."""
+        return KeepAlive(self, call)
+
+    def note_holder(self, lease: int, client: str) -> None:
+        """Remember the client that keeps a lease."""
+        self.holders[lease] = client
+        leases = self.store.leases
+        if len(self.holders) > 2 * len(leases) + 1000:
+            self.holders = {id: it for id, it in self.holders.items() if leases.get(id)}
+
+    def renew(self, renewal: "Renewal") -> None:
+        """Renew a lease, together with all others of this event-loop iteration."""
+        if not self._renewals:
+            self.server.call_later(0, self._propose_renewals)
+        self._renewals.append(renewal)
+
+    def _propose_renewals(self) -> None:
+        renewals, self._renewals = self._renewals, []
+        command = RenewLeases(tuple([request.ID for _, request in renewals]))
+        self.server.propose(command, partial(self._on_renewed, renewals))
+
+    def _on_renewed(self, renewals: "list[Renewal]", result: Result) -> None:
+        if isinstance(result, PermissionsChanged):
+            for stream, request in renewals:
+                stream.try_renewal(request)
+            return
+        error = self.refusal(result)
+        if error is not None:
+            for stream, _ in renewals:
+                stream.fail(error)
+            return
+        header = self.header()
+        for (stream, request), ttl in zip(renewals, result, strict=True):
+            stream.answer(LeaseKeepAliveResponse(header, request.ID, ttl))
+
+
+class KeepAlive:
+    """A stream of renewals. It ends when the client has ended it and has all responses."""
+
+    def __init__(self, service: KeepAliveService, call: Call) -> None:
+        self._service = service
+        self._call = call
+        self._client = call.remote_address
+        self._waiting = 0
+        # Whether the client has sent all its requests
+        self._is_ended = False
+        self._is_open = True
+        service.leader_check.add(call, self.fail)
+
+    def on_message(self, request: LeaseKeepAliveRequest) -> None:
+        self._waiting += 1
+        self.try_renewal(request)
+
+    def try_renewal(self, request: LeaseKeepAliveRequest) -> None:
+        """Renew a lease if the client may change its keys; otherwise end the stream."""
+        self._service.guard.admit(request, self._call, self._renew, self.fail)
+
+    def _renew(self, request: LeaseKeepAliveRequest, _: Call) -> None:
+        self._service.note_holder(request.ID, self._client)
+        self._service.renew((self, request))
+
+    def on_end(self) -> None:
+        self._is_ended = True
+        self._end_if_answered()
+
+    def on_cancel(self) -> None:
+        self._is_open = False
+        self._service.leader_check.remove(self._call)
+
+    def answer(self, response: LeaseKeepAliveResponse) -> None:
+        """Send the response to one request."""
+        self._waiting -= 1
+        if self._is_open:
+            self._call.send(response)
+            self._end_if_answered()
+
+    def fail(self, error: V3Error) -> None:
+        """End the stream with an error, unless it has ended."""
+        if self._is_open:
+            self.on_cancel()
+            self._call.fail(error)
+
+    def _end_if_answered(self) -> None:
+        if self._is_ended and not self._waiting:
+            self.on_cancel()
+            self._call.end()
+
+
+# A request of a stream
+Renewal: TypeAlias = tuple[KeepAlive, LeaseKeepAliveRequest]

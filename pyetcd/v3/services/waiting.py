@@ -1,0 +1,99 @@
+"""What a coroutine method can wait for: a read index, a command, or steps of long work.
+
+Permissions can change during any wait. `wait` checks them again afterwards, and `retrying` proposes
+a command again that such a change has invalidated, so a method does neither itself.
+"""
+
+from collections.abc import Awaitable, Callable, Iterable
+from typing import Any, Final
+
+from pyetcd.scheduler import Work
+from pyetcd.server.commands import Command
+from pyetcd.server.waiting import Done, PermissionsChanged, Result
+from pyetcd.v3.errors import V3Error, unavailable
+from pyetcd.v3.messages import Message
+from pyetcd.v3.services.coroutines import Resume, until, until_or_cancel
+from pyetcd.v3.services.service import Service
+from pyetcd.v3.transport.call import Call
+
+_END: Final = object()
+
+
+class WaitingService(Service):
+    """The base class of services whose methods are coroutines. All waits can raise V3Error."""
+
+    async def catch_up(self, request: Message, call: Call) -> None:
+        """Wait until this member has applied every acknowledged write, for a linearizable read."""
+
+        async def confirmed() -> None:
+            refused = await until(lambda resume: self.server.read_index(resume, call, request))
+            if refused is not None:
+                raise unavailable(refused)
+
+        await self.wait(request, call, confirmed())
+
+    async def in_steps(self, request: Message, call: Call, steps: Iterable[object]) -> None:
+        """Exhaust an iterator, serving other clients between its items."""
+        is_stopped = False
+
+        def work(resume: Resume) -> Work:
+            try:
+                remaining = iter(steps)
+                while not is_stopped and next(remaining, _END) is not _END:
+                    yield None
+            except V3Error as error:
+                resume(error)
+            else:
+                resume(None)
+
+        def start(resume: Resume) -> Callable[[], None]:
+            self.scheduler.add(work(resume), call)
+            return stop
+
+        def stop() -> None:
+            nonlocal is_stopped
+            is_stopped = True
+
+        if (error := await self.wait(request, call, until_or_cancel(start))) is not None:
+            raise error
+
+    async def apply(self, request: Message, call: Call, command: Command) -> Result:
+        """Propose a command, and return its result once this member has applied it."""
+
+        def propose(done: Done, last_sweep: int) -> None:
+            self.server.propose(command, done, last_sweep, call, self.guard.user_of(call))
+
+        return await self.retrying(request, call, propose)
+
+    async def retrying(
+        self,
+        request: Message,
+        call: Call,
+        propose: Callable[[Done, int], object],
+        queue: Callable[[Resume], object] = lambda resume: resume(),
+    ) -> Result:
+        """Return the result of `propose(done, last_sweep)`; see `MemberServer.propose`.
+
+        Each retry waits until `queue` resumes it.
+        """
+        last_sweep = 0
+
+        def attempt(done: Done) -> None:
+            propose(done, last_sweep)
+
+        while isinstance(result := await until(attempt), PermissionsChanged):
+            last_sweep = result.last_sweep
+            await self.wait(request, call, until(queue))
+        return self.accepted(result)
+
+    def accepted(self, result: Result) -> Result:
+        """Return the result of a command, or raise the error that it stands for."""
+        if (error := self.refusal(result)) is not None:
+            raise error
+        return result
+
+    async def wait(self, request: Message, call: Call, event: Awaitable[Any]) -> Any:
+        """Return the result of a wait, provided that the client is still permitted after it."""
+        result = await event
+        self.guard.check(request, call)
+        return result

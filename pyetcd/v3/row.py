@@ -41,15 +41,18 @@ class Unchecked(Enum):
     DELEGATED = 2
 
 
-class Keys(Enum):
-    """Whether a method reads, changes or names keys.
+class Touches(Enum):
+    """What a method reads or changes.
 
-    If so, it rejects signed tokens from before a password change. As in etcd, the other methods
-    accept such a token until it expires.
+    Only a method that touches neither accepts a signed token from before a password change, as
+    etcd does, so that leases do not expire while their holder logs in again.
     """
 
+    # Values or names of keys
     KEYS = 1
-    NO_KEYS = 2
+    # What only root may see or change, such as users, members and alarms
+    ADMIN = 2
+    NEITHER = 3
 
 
 class Effect(Enum):
@@ -88,7 +91,7 @@ class Row(NamedTuple):
     function: str
     # The rule for users without the root role
     permission: Rule | Unchecked
-    keys: Keys
+    touches: Touches
     # If this depends on the request, a function that returns whether the request only reads
     effect: Effect | Callable[[Any], bool]
     served: Served
@@ -127,7 +130,7 @@ def by_request(rows: Iterable[Row]) -> dict[type[Message], Row]:
     found: dict[type[Message], Row] = {}
     for row in rows:
         first = found.setdefault(row.method.request, row)
-        if (first.permission, first.keys) != (row.permission, row.keys):
+        if (first.permission, first.touches) != (row.permission, row.touches):
             raise ValueError(
                 f"{row.name} is guarded differently from {first.name},"
                 " so it needs a request class of its own"

@@ -14,7 +14,7 @@ from pyetcd.v3.errors import (
     unavailable,
 )
 from pyetcd.v3.messages import Message
-from pyetcd.v3.row import Effect, Keys, Lifetime, Row, Served
+from pyetcd.v3.row import Effect, Lifetime, Row, Served, Touches
 from pyetcd.v3.services.guard import Guard
 from pyetcd.v3.services.leader_check import LeaderCheck
 from pyetcd.v3.transport.call import Call, Receiver, StreamMethod, UnaryMethod
@@ -78,7 +78,7 @@ def _go_on(
     """Call a method when the member has caught up."""
     if refused is not None:
         # Clients retry this error on another member, although they retry no other write.
-        is_write = row.keys is Keys.KEYS and row.effect is not Effect.READS
+        is_write = row.touches is Touches.KEYS and row.effect is not Effect.READS
         call.fail(V3Error(*NOT_SENT) if is_write else unavailable(refused))
         return
     if call.has_left:

@@ -17,7 +17,7 @@ from pyetcd.v3.machine.permissions import ALL_KEYS, KeyRanges
 from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.messages import Message
 from pyetcd.v3.methods import BY_REQUEST
-from pyetcd.v3.row import Keys, Unchecked
+from pyetcd.v3.row import Touches, Unchecked
 from pyetcd.v3.services.tokens import Identity, Tokens
 from pyetcd.v3.transport.call import Call, UnaryMethod
 
@@ -107,7 +107,7 @@ class Guard:
             if isinstance(rule, Unchecked):
                 return
             user, revision = self._identify(call)
-            if row.keys is Keys.KEYS and not auth.accepts_token_of(user, revision):
+            if row.touches is not Touches.NEITHER and not auth.accepts_token_of(user, revision):
                 raise V3Error(*OLD_AUTH_REVISION)
             if not user:
                 raise V3Error(*USER_NAME_EMPTY)

@@ -245,7 +245,7 @@ def test_signed_token_has_the_present_permissions_of_its_user(signed: Secured):
     assert ask("KV.Range", RangeRequest(b"a"), token=signed.alice) == PERMISSION_REFUSED
 
 
-def test_signed_token_ends_with_password_user_or_auth_for_keys_only(signed: Secured):
+def test_signed_token_ends_with_password_user_or_auth(signed: Secured):
     ask = signed.client.ask
     token = signed.alice
 

@@ -32,6 +32,7 @@ from pyetcd.monitoring.metric import Metric
 from pyetcd.parsers.urls import Urls, is_loopback, is_secure
 from pyetcd.server.apply import ApiState
 from pyetcd.server.interfaces import Peers, RaftNode
+from pyetcd.server.leader_priority import introduce
 from pyetcd.server.membership import Membership
 from pyetcd.server.memory_guard import MemoryGuard, quota_warning
 from pyetcd.server.server import MemberServer
@@ -40,7 +41,6 @@ from pyetcd.v2.state import V2State
 from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.services.tokens import check_keys
 from pyetcd.v3.transport.call import Methods
-from pyetcd.version import VERSION
 from raft.transport import Transport, Tuning
 
 if TYPE_CHECKING:
@@ -128,7 +128,7 @@ class RunningMember:
                 files=disk,
                 random=random.Random(),
                 peer_urls=own.peer_urls,
-                server_version=VERSION,
+                server_version=introduce(config.leader_priority),
                 tuning=Tuning.for_election_timeout(config.election_milliseconds / 1000),
                 server_tls=certificates.peers.server,
                 client_tls=certificates.peers.client,

@@ -128,6 +128,7 @@ class Config:
     initial_cluster_token: str
     strict_reconfig_check: bool
     max_learners: int
+    leader_priority: int
     # If one of these two is set, it replaces `initial_cluster`; "" if not set.
     discovery_url: str
     discovery_srv: str
@@ -280,6 +281,7 @@ def parse(argv: Sequence[str], environ: Mapping[str, str]) -> Config:
         initial_cluster_token=read_token(settings),
         strict_reconfig_check=settings.switch("strict-reconfig-check"),
         max_learners=settings.number("max-learners"),
+        leader_priority=settings.number("leader-priority"),
         discovery_url=settings.text("discovery"),
         discovery_srv=settings.text("discovery-srv"),
         discovery_srv_name=settings.text("discovery-srv-name"),

@@ -218,6 +218,9 @@ strict-reconfig-check SWITCH true
     refuse to add or remove a member if the running members would then have no majority
 max-learners NUMBER 1
     largest number of members without a vote
+leader-priority NUMBER 0
+    preference for this member as the leader; the leadership moves to the healthy, caught-up member
+    with the highest value
 """)
 
 _PROXY = read_rows("""

@@ -98,6 +98,9 @@ class Peers(Protocol):
     def is_connected(self, peer_id: int) -> bool:
         """Tell whether messages can be exchanged in both directions."""
 
+    def introduction(self, peer_id: int) -> str:
+        """Return what the member said about itself when it last connected."""
+
     def stats(self, peer_id: int) -> PeerStats | None:
         """Return the counters of this member's connection."""
 

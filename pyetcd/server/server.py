@@ -38,6 +38,7 @@ from pyetcd.server.expiry import Expiry
 from pyetcd.server.first_election import FirstElection
 from pyetcd.server.interfaces import Peers, RaftNode, RaftObserver
 from pyetcd.server.leader_changes import LeaderChanges
+from pyetcd.server.leader_priority import LeaderPriority
 from pyetcd.server.membership import (
     IdNotFound,
     LastMember,
@@ -151,6 +152,13 @@ class MemberServer:
             is_count_given="snapshot-count" in config.explicit,
         )
         self._first_election = FirstElection(member, self.node, self.transport)
+        self._priority = LeaderPriority(
+            config.leader_priority,
+            config.election_milliseconds / 1000,
+            self.node,
+            self.transport,
+            self.move_leader,
+        )
         self._transfers: set[asyncio.Task[None]] = set()
         # Answers members that have lost their data.
         self.replacements = Replacements(self)
@@ -185,24 +193,26 @@ class MemberServer:
         self._readiness.start(self._publish)
 
     async def transfer_leadership(self) -> None:
-        """Prepare to stop: if this member leads, let its most advanced follower lead.
+        """Prepare to stop: if this member leads, hand over to a follower.
 
-        Requests are answered meanwhile.
+        That is the healthy one with the highest priority, or else the most advanced one. Requests
+        are answered meanwhile.
         """
         self._stopping = True
         self._first_election.stop()
+        self._priority.stop()
         if not self.is_leader:
             return
         voters = self.node.core.configuration.voters
         active = [
-            (progress.match_index, follower)
+            (self._priority.rank(follower), progress.match_index, follower)
             for follower, progress in sorted(self.node.core.status().followers.items())
             if follower in voters
             and progress.recent_active
             and self.transport.active_since(follower) is not None
         ]
         if active:
-            await self._transfer_to(max(active)[1])
+            await self._transfer_to(max(active)[-1])
 
     async def _transfer_to(self, transferee: int) -> bool:
         """Let another member lead; return whether it does."""
@@ -220,6 +230,7 @@ class MemberServer:
         """Answer all waiting requests with an error, and stop all timers."""
         self._stopping = True
         self._first_election.stop()
+        self._priority.stop()
         self._expiry.stop()
         self._snapshots.stop()
         self.pending.stop()
@@ -228,6 +239,7 @@ class MemberServer:
     def fail(self, error: BaseException) -> None:
         """Answer all present and future requests with the error that has ended this member."""
         self._stopping = True
+        self._priority.stop()
         self.failure = f"member {self.member_id:x} has failed: {error}"
         self._end_requests(f"etcdserver: {self.failure}")
 
@@ -525,6 +537,7 @@ class MemberServer:
         self.pending.on_leader_changed(leadership.leader)
         self.leaders.note(leadership.term, leadership.leader)
         self._readiness.on_leader(leadership.leader)
+        self._priority.on_leadership()
         if leadership.leader != 0:
             self.leader_since = self._loop.time()
             self.leader_changes += 1

@@ -104,6 +104,9 @@ class SimulatedPeers:
     def is_connected(self, peer_id: int) -> bool:
         return self.active_since(peer_id) is not None
 
+    def introduction(self, peer_id: int) -> str:
+        return ""
+
     def stats(self, peer_id: int) -> PeerStats | None:
         return None
 

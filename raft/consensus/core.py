@@ -104,6 +104,12 @@ class Core:
         return self._state.expected_leader
 
     @property
+    def transferred_by(self) -> int:
+        """The leader that asked this server to take over in the current term; 0 for none."""
+        state = self._state
+        return state.transferred_by if state.transfer_term == state.term else 0
+
+    @property
     def configuration(self) -> Configuration:
         """The configuration in force."""
         return self._state.configuration

@@ -263,5 +263,6 @@ class Follower:
                 reason,
             )
             return None
+        state.transferred_by, state.transfer_term = leader, state.term + 1
         # Without pre-votes, because the others still hear the leader and would refuse them.
         return Campaign(pre_vote=False, transfer=True)

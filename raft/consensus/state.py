@@ -82,6 +82,9 @@ class State:
     log_is_complete: bool = False
     # How often `draw_retry` was called since this server last knew a leader.
     retries: int = 0
+    # The leader that last asked this server to take over, and the term of that election.
+    transferred_by: int = 0
+    transfer_term: int = 0
     # A leader calls this before it appends the proposal of another server.
     check_proposal: CheckProposal = accept_proposal
 

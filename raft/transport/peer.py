@@ -44,6 +44,8 @@ class Peer:
         self.channel = Channel(peer_id, local)
         # Those that the peer has named on its incoming stream.
         self.own_urls: tuple[str, ...] = ()
+        # What it said about itself when it last connected.
+        self.introduction = ""
         # The latest version of the peer protocol that it speaks.
         self._newest_version = OLDEST_VERSION
         self._local = local
@@ -85,6 +87,7 @@ class Peer:
     def accept(self, stream: Stream, hello: Hello) -> None:
         """Receive on a stream that the peer has dialed; it replaces an older one."""
         self.own_urls = hello.peer_urls
+        self.introduction = hello.text
         self._newest_version = hello.newest
         older = self.channel.incoming
         self.channel.begin_receiving(stream)

@@ -206,6 +206,11 @@ class Transport:
         peer = self._peers.get(peer_id)
         return peer.channel.stats if peer is not None else None
 
+    def introduction(self, peer_id: int) -> str:
+        """Return the `server_version` of a peer as of its last connection; "" if it had none."""
+        peer = self._peers.get(peer_id)
+        return peer.introduction if peer is not None else ""
+
     def command_version(self, peer_id: int) -> int:
         """Return the latest version of the commands that the peer understands.
 

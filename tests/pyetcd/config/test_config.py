@@ -60,6 +60,7 @@ def test_config_without_flags_has_etcds_defaults() -> None:
         initial_cluster_token="etcd-cluster",
         strict_reconfig_check=True,
         max_learners=1,
+        leader_priority=0,
         discovery_url="",
         discovery_srv="",
         discovery_srv_name="",
@@ -124,7 +125,7 @@ def test_each_flag_reaches_its_field() -> None:
         " -initial-advertise-peer-urls http://a:3"
         " -advertise-client-urls http://a:4 -initial-cluster a=http://a:3,b=http://b:3"
         " -initial-cluster-state existing -initial-cluster-token t -strict-reconfig-check=false"
-        " -max-learners 2"
+        " -max-learners 2 --leader-priority 3"
         " -force-new-cluster -enable-v2=false -ui off -max-request-bytes 8 -max-txn-ops 9"
         " -quota-backend-bytes 10 -auto-compaction-retention 0 -watch-progress-notify-interval 3s"
         " -auth-token jwt,sign-method=HS256,priv-key=k -auth-token-ttl 11"
@@ -138,7 +139,7 @@ def test_each_flag_reaches_its_field() -> None:
     assert [note.text.partition(" on ")[0] for note in given.pop("notes")] == [
         "-auth-token-ttl has no effect"
     ]
-    assert len(explicit) == 41
+    assert len(explicit) == 42
     assert given == {
         "name": "a",
         "data_dir": Path("/d"),
@@ -162,6 +163,7 @@ def test_each_flag_reaches_its_field() -> None:
         "initial_cluster_token": "t",
         "strict_reconfig_check": False,
         "max_learners": 2,
+        "leader_priority": 3,
         "discovery_url": "",
         "discovery_srv": "",
         "discovery_srv_name": "",

@@ -65,3 +65,11 @@ def test_transferee_campaigns_at_once_without_pre_votes() -> None:
     server = make_server()
     sent = server.receive(2, TimeoutNow())
     assert sent == [Envelope(1, it, 2, Vote(1, 1, True)) for it in (2, 3)]
+
+
+def test_transferee_knows_its_predecessor_only_in_the_term_of_the_transfer() -> None:
+    server = make_server(2)
+    server.receive(1, TimeoutNow())
+    assert (server.core.role, server.core.transferred_by) == ("candidate", 1)
+    server.receive(3, HeartbeatResponse(0), term=server.core.term + 1)
+    assert server.core.transferred_by == 0

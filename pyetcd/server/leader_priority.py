@@ -1,0 +1,179 @@
+"""Moves the leadership to the healthy member with the highest `--leader-priority`.
+
+Any voter can win an election; the winner then hands over by an ordinary leadership transfer. Each
+member names its priority in the handshake of its peer connections, which earlier releases ignore,
+so nothing about priorities is in the log.
+"""
+
+import asyncio
+import logging
+import re
+from collections.abc import Callable
+from typing import Final, NamedTuple
+
+from pyetcd.server.interfaces import Peers, RaftNode
+from pyetcd.version import VERSION
+
+log = logging.getLogger(__name__)
+
+# A member must be healthy for this many election timeouts before it receives the leadership.
+WAIT_ELECTION_TIMEOUTS: Final = 5
+# The wait doubles, up to this time, whenever a member fails to take over or leads for less than
+# this time. Otherwise one that keeps crashing would interrupt writes twice with each crash.
+STABLE_SECONDS: Final = 600.0
+# How long priorities are suspended after an operator has moved the leadership against them.
+SUSPENSION_SECONDS: Final = 600.0
+
+_PRIORITY: Final = re.compile(r" leader-priority=([0-9]{1,20})\b")
+
+# See `MemberServer.move_leader`.
+MoveLeader = Callable[[int, Callable[[bool], None]], None]
+
+
+def introduce(priority: int) -> str:
+    """Return what a member says about itself when it connects to a peer."""
+    return f"{VERSION} leader-priority={priority}" if priority else VERSION
+
+
+class _Streak(NamedTuple):
+    """A period in which a member was in some state, without reconnecting."""
+
+    connected_at: float | None
+    began: float
+
+
+class LeaderPriority:
+    """Watches the followers while this member leads, and leadership changes at all times."""
+
+    def __init__(
+        self,
+        priority: int,
+        election_seconds: float,
+        node: RaftNode,
+        peers: Peers,
+        move_leader: MoveLeader,
+    ) -> None:
+        self._priority = priority
+        self._election_seconds = election_seconds
+        self._node = node
+        self._peers = peers
+        self._move_leader = move_leader
+        self._loop = asyncio.get_running_loop()
+        self._timer: asyncio.TimerHandle | None = None
+        self._is_stopped = False
+        # The last known leader, and since when it leads.
+        self._leader = 0
+        self._leader_since = 0.0
+        # The wait of each member that has failed as a leader.
+        self._waits: dict[int, float] = {}
+        # The followers that were healthy at the last check, and the commit index at that time.
+        self._healthy: dict[int, _Streak] = {}
+        self._commit_index = 0
+        # The member that handed over to this one although its priority is not lower; 0 for none.
+        self._predecessor = 0
+        self._suspension = _Streak(None, 0.0)
+        self._is_moving = False
+
+    def stop(self) -> None:
+        """Start no more transfers."""
+        self._is_stopped = True
+        self._cancel_check()
+
+    def rank(self, follower: int) -> int:
+        """Return the priority of a follower as a successor, which is 0 unless it is healthy."""
+        return self._priority_of(follower) if follower in self._healthy else 0
+
+    def on_leadership(self) -> None:
+        """Note a new leader, term or role."""
+        leadership, now = self._node.leadership, self._loop.time()
+        if leadership.leader not in (0, self._leader):
+            if now - self._leader_since >= STABLE_SECONDS:
+                self._waits.pop(self._leader, None)
+            elif self._leader:
+                self._double_wait(self._leader)
+            self._leader, self._leader_since = leadership.leader, now
+        self._cancel_check()
+        self._healthy = {}
+        if leadership.role == "leader" and not self._is_stopped:
+            predecessor = self._node.core.transferred_by
+            is_against_priority = self._priority_of(predecessor) >= self._priority
+            self._predecessor = predecessor if is_against_priority else 0
+            self._suspension = _Streak(self._peers.active_since(predecessor), now)
+            self._schedule_check()
+
+    def _schedule_check(self) -> None:
+        self._commit_index = self._node.core.log.commit_index
+        self._timer = self._loop.call_later(self._election_seconds / 2, self._check)
+
+    def _cancel_check(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+
+    def _check(self) -> None:
+        now = self._loop.time()
+        self._healthy = self._find_healthy(now)
+        self._schedule_check()
+        if self._is_moving or self._is_suspended(now):
+            return
+        candidates = [
+            follower
+            for follower, streak in sorted(self._healthy.items())
+            if self._priority_of(follower) > self._priority
+            and now - streak.began >= self._wait_of(follower)
+        ]
+        if candidates:
+            self._hand_over(max(candidates, key=self._priority_of))
+
+    def _find_healthy(self, now: float) -> dict[int, _Streak]:
+        """Return the voters that respond, and have all that was committed at the last check."""
+        core, healthy = self._node.core, {}
+        for follower, progress in core.status().followers.items():
+            if (
+                follower in core.configuration.voters
+                and self._peers.is_connected(follower)
+                and progress.recent_active
+                and progress.match_index >= self._commit_index
+            ):
+                new = _Streak(self._peers.active_since(follower), now)
+                old = self._healthy.get(follower, new)
+                healthy[follower] = old if old.connected_at == new.connected_at else new
+        return healthy
+
+    def _is_suspended(self, now: float) -> bool:
+        """Return whether this member leads because of a recent `move-leader`.
+
+        A leader that shuts down hands over in the same way, but then loses its connection.
+        """
+        connected_at, began = self._suspension
+        return (
+            self._predecessor != 0
+            and connected_at is not None
+            and self._peers.active_since(self._predecessor) == connected_at
+            and now - began < SUSPENSION_SECONDS
+        )
+
+    def _hand_over(self, transferee: int) -> None:
+        def done(_: bool) -> None:
+            self._is_moving = False
+            if self._node.leadership.leader != transferee:
+                self._healthy.pop(transferee, None)
+                self._double_wait(transferee)
+
+        log.info(
+            "moving the leadership to %x, whose leader priority %d is higher than this member's %d",
+            transferee,
+            self._priority_of(transferee),
+            self._priority,
+        )
+        self._is_moving = True
+        self._move_leader(transferee, done)
+
+    def _priority_of(self, member_id: int) -> int:
+        found = _PRIORITY.search(self._peers.introduction(member_id))
+        return int(found[1]) if found else 0
+
+    def _wait_of(self, member_id: int) -> float:
+        return self._waits.get(member_id, WAIT_ELECTION_TIMEOUTS * self._election_seconds)
+
+    def _double_wait(self, member_id: int) -> None:
+        self._waits[member_id] = min(2 * self._wait_of(member_id), STABLE_SECONDS)

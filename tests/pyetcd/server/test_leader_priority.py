@@ -1,0 +1,152 @@
+"""The leadership moves to the healthy member with the highest priority, without flapping."""
+
+import asyncio
+from collections.abc import Callable
+from types import SimpleNamespace
+from typing import Any, cast
+
+import pytest
+
+from pyetcd.server.leader_priority import LeaderPriority, introduce
+from raft import Configuration, Leadership
+from raft.consensus.progress import ProgressState
+from raft.consensus.state import FollowerStatus
+from raft.testing import virtual_time
+
+
+class World:
+    """The node and the peers of member 1, with an election timeout of one second."""
+
+    def __init__(self, *priorities: int, transferred_by: int = 0) -> None:
+        self._clock = asyncio.get_running_loop().time
+        self.core = self
+        self.log = SimpleNamespace(commit_index=10)
+        self.configuration = Configuration(tuple(range(1, len(priorities) + 1)))
+        self.introductions = {at: introduce(it) for at, it in enumerate(priorities, 1)}
+        self.followers = {
+            it: FollowerStatus(10, 11, ProgressState.REPLICATE, True)
+            for it in self.configuration.voters[1:]
+        }
+        self.connections = dict.fromkeys(self.followers, 0.0)
+        self.refuses = False
+        self.moves: list[int] = []
+        self.priority = LeaderPriority(
+            priorities[0], 1, cast(Any, self), cast(Any, self), self.move
+        )
+        self.elect(1, transferred_by)
+
+    def status(self) -> "World":
+        return self
+
+    def introduction(self, peer_id: int) -> str:
+        return self.introductions.get(peer_id, "")
+
+    def active_since(self, peer_id: int) -> float | None:
+        return self.connections.get(peer_id)
+
+    def is_connected(self, peer_id: int) -> bool:
+        return peer_id in self.connections
+
+    def move(self, transferee: int, done: Callable[[bool], None]) -> None:
+        self.moves.append(transferee)
+        if not self.refuses:
+            self.elect(transferee)
+        done(not self.refuses)
+
+    def elect(self, leader: int, transferred_by: int = 0) -> None:
+        self.transferred_by = transferred_by
+        self.leadership = Leadership(1, leader, "leader" if leader == 1 else "follower")
+        self.priority.on_leadership()
+
+    def restart(self, member: int) -> None:
+        self.connections[member] = self._clock()
+        if self.leadership.leader == member:
+            self.elect(1)
+
+    async def seconds_until_move(self) -> int | None:
+        """Return the whole seconds until the next transfer; None if 15 minutes pass without."""
+        count = len(self.moves)
+        await asyncio.sleep(0.9)
+        for seconds in range(900):
+            if len(self.moves) > count:
+                return seconds
+            await asyncio.sleep(1)
+        return None
+
+
+@pytest.mark.parametrize(
+    ("priorities", "moves"),
+    [((0, 0, 0), []), ((2, 2, 1), []), ((0, 1, 2), [3]), ((1, 10, 9), [2]), ((0, 1, 1), [2])],
+)
+@virtual_time
+async def test_leader_hands_over_to_the_highest_priority_above_its_own(
+    priorities: tuple[int, ...], moves: list[int]
+) -> None:
+    world = World(*priorities)
+    assert await world.seconds_until_move() == (5 if moves else None)
+    assert world.moves == moves
+
+
+FAULTS: dict[str, Callable[[World], object]] = {
+    "disconnected": lambda it: it.connections.pop(3),
+    "silent": lambda it: setattr(it.followers[3], "recent_active", False),
+    "behind": lambda it: setattr(it.followers[3], "match_index", 9),
+    "learner": lambda it: setattr(it, "configuration", Configuration((1, 2), learners=(3,))),
+    "restarted": lambda it: it.restart(3),
+}
+
+
+@pytest.mark.parametrize("fault", FAULTS)
+@virtual_time
+async def test_member_that_is_not_healthy_for_the_whole_wait_is_passed_over(fault: str) -> None:
+    world = World(0, 1, 2)
+    await asyncio.sleep(4)
+    FAULTS[fault](world)
+    await world.seconds_until_move()
+    assert world.moves == [2]
+
+
+@virtual_time
+async def test_wait_doubles_with_each_crash_until_the_member_has_led_for_long() -> None:
+    world, waits = World(0, 1), []
+    for led_seconds in [1] * 8 + [600, 1]:
+        waits.append(await world.seconds_until_move())
+        await asyncio.sleep(led_seconds)
+        world.restart(2)
+    assert waits == [5, 10, 20, 40, 80, 160, 320, 600, 600, 5]
+
+
+@virtual_time
+async def test_wait_doubles_after_a_failed_transfer() -> None:
+    world = World(0, 1)
+    world.refuses = True
+    await asyncio.sleep(60)
+    assert world.moves == [2, 2, 2]
+
+
+@pytest.mark.parametrize(
+    ("priorities", "seconds"), [((0, 1, 0), 600), ((0, 0, 1), 600), ((1, 0, 2), 5)]
+)
+@virtual_time
+async def test_move_against_the_priorities_holds_for_ten_minutes(
+    priorities: tuple[int, ...], seconds: int
+) -> None:
+    assert await World(*priorities, transferred_by=2).seconds_until_move() == seconds
+
+
+@virtual_time
+async def test_restart_of_the_previous_leader_ends_the_suspension() -> None:
+    world = World(0, 1, transferred_by=2)
+    await asyncio.sleep(60.1)
+    world.restart(2)
+    assert await world.seconds_until_move() == 5
+
+
+@virtual_time
+async def test_member_that_shuts_down_ranks_only_healthy_successors_and_moves_nothing() -> None:
+    world = World(0, 1, 2)
+    FAULTS["behind"](world)
+    await asyncio.sleep(1)
+    world.priority.stop()
+    assert await world.seconds_until_move() is None
+    assert [world.priority.rank(it) for it in (2, 3)] == [1, 0]

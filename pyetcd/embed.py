@@ -10,6 +10,7 @@ the member goes to the loggers "pyetcd" and "raft".
 import asyncio
 import logging
 from dataclasses import replace
+from pathlib import Path
 from typing import Self
 
 import pyetcd.system.installation  # noqa: F401 (checks it)
@@ -27,11 +28,13 @@ def _with_absolute_paths(config: Config) -> Config:
     else:
         data_dir = config.data_dir.absolute()
     backups, wal_dir = config.backups, config.dedicated_wal_dir
+    if backups is not None and isinstance(backups.directory, Path):
+        backups = backups._replace(directory=backups.directory.absolute())
     return replace(
         config,
         data_dir=data_dir,
         dedicated_wal_dir=wal_dir and wal_dir.absolute(),
-        backups=backups and backups._replace(directory=backups.directory.absolute()),
+        backups=backups,
         client_tls=config.client_tls.with_absolute_paths(),
         peer_tls=config.peer_tls.with_absolute_paths(),
     )

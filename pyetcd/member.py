@@ -44,7 +44,7 @@ from pyetcd.v3.transport.call import Methods
 from raft.transport import Transport, Tuning
 
 if TYPE_CHECKING:
-    from pyetcd.maintenance.own_backups import OwnBackups
+    from pyetcd.maintenance.archive.schedule import ScheduledBackups
 
 # Programs written for earlier releases import `Member` and `first_entries` from here.
 __all__ = ["FIRST_TIME", "PRODUCTION", "Environment", "Member", "RunningMember", "first_entries"]
@@ -163,7 +163,7 @@ class RunningMember:
             first_request=random.getrandbits(48),
             on_removed=on_removed,
         )
-        self._backups = _own_backups(config, self.server, v3)
+        self._backups = _scheduled_backups(config, self.server, v3)
         self._listeners = Listeners(
             config, self.server, v2, v3, self._metrics, environment.wrap_methods
         )
@@ -362,13 +362,15 @@ class RunningMember:
 Member: Final = RunningMember
 
 
-def _own_backups(config: Config, server: MemberServer, v3: V3State) -> "OwnBackups | None":
+def _scheduled_backups(
+    config: Config, server: MemberServer, v3: V3State
+) -> "ScheduledBackups | None":
     if config.backups is None:
         return None
     # Imported here, so that other members start faster.
-    from pyetcd.maintenance.own_backups import OwnBackups
+    from pyetcd.maintenance.archive.schedule import ScheduledBackups
 
-    return OwnBackups(config.backups, server, v3)
+    return ScheduledBackups(config.backups, server, v3)
 
 
 def _warnings(peer_urls: Urls) -> list[str]:

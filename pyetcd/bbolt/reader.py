@@ -73,10 +73,21 @@ class Database:
 
     def pages(self, bucket: bytes) -> Iterator[list[Row]]:
         """Yield the rows of a bucket page by page, which is faster for many rows."""
+        if (root := self._find_root(bucket)) is not None:
+            yield from self._leaves(root)
+
+    def last_row(self, bucket: bytes) -> Row | None:
+        """Return the last row of a bucket, without reading the others. Raises CorruptDatabase."""
+        if (root := self._find_root(bucket)) is None:
+            return None
+        rows = next(self._leaves(root, backwards=True), None)
+        return rows[-1] if rows else None
+
+    def _find_root(self, bucket: bytes) -> _Page | None:
         for name, value in chain.from_iterable(self._leaves(self._load_page(self._meta.root))):
             if name == bucket:
-                yield from self._leaves(self._load_root(value))
-                return
+                return self._load_root(value)
+        return None
 
     def _find_meta(self) -> _Meta:
         """Return the newest valid meta."""
@@ -130,7 +141,7 @@ class Database:
         _, kind, count, _ = PAGE.unpack_from(data)
         return _Page(kind, count, data)
 
-    def _leaves(self, root: _Page) -> Iterator[list[Row]]:
+    def _leaves(self, root: _Page, *, backwards: bool = False) -> Iterator[list[Row]]:
         """Yield the rows of each leaf below a page."""
         last = b""
         left = self._meta.page_count
@@ -145,10 +156,10 @@ class Database:
             if left < 0:
                 raise CorruptDatabase("some pages are used twice")
             if page.kind == BRANCH:
-                pages.append(map(self._load_page, _children(page)))
+                pages.append(map(self._load_page, _children(page)[:: -1 if backwards else 1]))
             elif page.kind == LEAF:
                 if rows := _leaf_rows(page, last):
-                    last = rows[-1][0]
+                    last = b"" if backwards else rows[-1][0]
                     yield rows
             else:
                 raise CorruptDatabase(f"a page has the unknown kind {page.kind}")

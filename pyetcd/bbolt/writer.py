@@ -38,7 +38,7 @@ class DatabaseWriter:
 
     def __init__(self, buckets: Mapping[bytes, Callable[[], Iterable[Row]]]) -> None:
         """Each function is called twice, and must return the same rows, sorted by their keys."""
-        self._buckets = sorted(buckets.items())
+        self.buckets = dict(buckets)
         # Of the file, in bytes; 0 before `measure`
         self.size = 0
         self._root = 0
@@ -61,7 +61,7 @@ class DatabaseWriter:
         """Yield all pages after the metas."""
         self._page_count = 2
         roots: list[_Item] = []
-        for name, rows in self._buckets:
+        for name, rows in sorted(self.buckets.items()):
             root = yield from self._encode_tree((key, value, 0) for key, value in rows())
             roots.append((name, BUCKET.pack(root, 0), IS_BUCKET))
         self._root = yield from self._encode_tree(roots)

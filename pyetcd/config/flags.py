@@ -155,12 +155,18 @@ max-snapshots NUMBER 5
 max-wals NUMBER 5
     number of log files that always stay; 0 keeps all
 backup-dir TEXT
-    existing directory in which this member saves backups by itself. If several members share it,
-    one of them saves each backup
+    existing directory, or s3://bucket/prefix, for scheduled and continuous backups. If several
+    members share it, one of them saves each backup
 backup-interval DURATION 1h
-    time between two backups in -backup-dir
+    time between two full backups in --backup-dir
+backup-changes-interval DURATION 3s
+    how often changes are shipped to --backup-dir between full backups; 0 disables continuous backup
 max-backups NUMBER 24
-    number of backups to keep in -backup-dir; 0 keeps all
+    number of recent full backups to keep, with their changes; 0 keeps everything
+max-daily-backups NUMBER 7
+    number of days whose last full backup is kept as well
+max-weekly-backups NUMBER 4
+    number of weeks whose last full backup is kept as well
 cors TEXT
     origins whose web pages may use this server (CORS), separated by commas. * allows all
 host-whitelist TEXT *

@@ -31,6 +31,8 @@ def backup(data_dir: str, wal_dir: str, backup_dir: str, backup_wal_dir: str) ->
 
     if not data_dir or not backup_dir:
         raise refuse("Provide --data-dir and --backup-dir")
+    if backup_dir.startswith("s3://"):
+        raise refuse("The copy is a local data directory; for S3, set --backup-dir on members")
     try:
         with Notes() as seen, progress("reading") as reading, progress("copying") as copying:
             identity = back_up(

@@ -6,7 +6,6 @@ It imports `pyetcd.maintenance` when it runs, because the other commands start f
 import re
 import shlex
 import socket
-import time
 from collections.abc import Sequence
 from itertools import chain, count
 from pathlib import Path
@@ -14,10 +13,11 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
+from pyetcd.ctl.archive import full_backups, is_file, local_path, parse_source, read_location
 from pyetcd.ctl.grammar import GoCommand, arguments, past_time, string, switch
 from pyetcd.ctl.long_work import Notes, progress, text_of
 from pyetcd.ctl.v3.connection import bad_arguments, failure
-from pyetcd.parsers.moment import parse_moment, show_moment
+from pyetcd.parsers.backup_location import S3Url
 from pyetcd.parsers.urls import (
     UrlError,
     Urls,
@@ -31,6 +31,7 @@ from pyetcd.system.process import interrupted_by_signals
 
 if TYPE_CHECKING:
     from pyetcd.maintenance.backup import Summary, Target
+    from pyetcd.maintenance.etcd import Data
 
 # The name and the peer URLs of a member without flags
 DEFAULT_NAME: Final = "default"
@@ -54,7 +55,8 @@ CLIENT_PORT: Final = 2379
 @string("--bump-revision", text="how much to increase the revision (a billion)")
 @switch("--mark-compacted", text="compact all earlier revisions, as always")
 @string("--initial-memory-map-size", text="has no effect")
-@past_time("--at", text="choose the last backup before this time, in a directory of -backup-dir")
+@past_time("--at", text="restore the state at this time, from a --backup-dir")
+@click.option("--from", "start", default="", help="full backup to start from, in a --backup-dir")
 @interrupted_by_signals()
 def restore(
     args: tuple[str, ...],
@@ -69,94 +71,70 @@ def restore(
     mark_compacted: bool,
     initial_memory_map_size: str,
     at: str,
+    start: str,
 ) -> None:
     """Create the data directories of a new cluster from a backup.
 
-    This can be a file, the data directory of a member, from pyetcd, etcd 2 or etcd 3, or a
-    directory of -backup-dir, whose newest backup is used. The new cluster has its keys, TTLs and
-    users, but new IDs and higher revisions.
+    This can be a file or the data directory of a member, from pyetcd, etcd 2 or etcd 3. It can also
+    be a --backup-dir (a directory or s3://bucket/prefix), which is restored up to its last change.
+    The new cluster has the keys, TTLs and users, but new IDs and higher revisions.
     """
-    from pyetcd.maintenance.backup import BackupError, Summary
-    from pyetcd.maintenance.backup import restore as make
+    from pyetcd.maintenance.backup import BackupError, check_targets, create_members, new_identities
 
     if len(args) != 1:
         raise bad_arguments("snapshot restore requires exactly one argument")
     if initial_memory_map_size:
         _natural("--initial-memory-map-size", initial_memory_map_size)
     skipped_revisions = _skipped_revisions(bump_revision, mark_compacted)
-    path = Path(args[0])
+    source = parse_source(args[0])
     urls_map = _new_cluster(name, initial_cluster, initial_advertise_peer_urls)
     if initial_advertise_peer_urls or len(urls_map) == 1:
         name = name or (DEFAULT_NAME if DEFAULT_NAME in urls_map else next(iter(urls_map)))
     targets = _targets(urls_map, name, data_dir, wal_dir)
-    summaries: list[Summary] = []
     try:
-        path = _choose(path, at)
-        with (
-            Notes() as seen,
-            progress("reading", path) as reading,
-            progress("restoring") as writing,
-        ):
-            identities = make(
-                path,
-                targets,
-                initial_cluster=urls_map,
-                token=initial_cluster_token,
-                progress=writing,
-                reading=reading,
-                skip_hash_check=skip_hash_check,
-                skipped_revisions=skipped_revisions,
-                on_read=summaries.append,
-            )
+        if isinstance(source, Path):
+            source.stat()  # A missing backup is reported first.
+        check_targets(targets, urls_map)
+        with Notes() as seen:
+            data, salt = _read(source, at, start, skip_hash_check=skip_hash_check)
+            identities = new_identities(urls_map, initial_cluster_token, salt)
+            members = [(target, identities[target.name]) for target in targets]
+            with progress("restoring") as writing:
+                summary = create_members(data, members, skipped_revisions, writing)
     except (BackupError, OSError) as error:
         raise failure(text_of(error)) from error
-    for target, identity in zip(targets, identities, strict=True):
+    for target, identity in members:
         click.echo(
             f"added member {identity.member_id:x} ({target.name}) of cluster"
             f" {identity.cluster_id:x} in {target.data_dir}"
         )
-    click.echo(f"{_describe(summaries[0], path)}; {_start_advice(targets, urls_map)}")
+    click.echo(f"{_describe(summary, source)}; {_start_advice(targets, urls_map)}")
     if name and data_dir:
         _link_former_place(targets[0])
     seen.check()
 
 
-def _choose(path: Path, at: str) -> Path:
-    """Return one of the backups that members have saved in a directory, and say how old it is.
+def _read(
+    source: Path | S3Url, at: str, start: str, *, skip_hash_check: bool
+) -> tuple["Data", str]:
+    """Return the data, and a string that identifies it. Raises Failed, BackupError or OSError."""
+    from pyetcd.maintenance.backup import digest_of, read
 
-    Any other path is returned as it is. Raises Failed, BackupError or OSError.
-    """
-    from pyetcd.maintenance.backup_files import choose_backup, list_backups
-
-    if not at and not (path.is_dir() and list_backups(path)):
-        return path
-    if path.is_file():
-        raise bad_arguments(
-            f"--at chooses a backup in a directory, and {path} is a file", "leave out --at"
-        )
-    now = time.time()
-    try:
-        moment = parse_moment(at, now) if at else now
-    except ValueError as error:
-        raise bad_arguments(f"--at: {error}") from None
-    chosen, later = choose_backup(path, moment)
-    text = f"restoring {chosen.path}, which was saved {_duration(moment - chosen.time)} before"
-    text += f" {show_moment(moment)}" if at else ""
-    if later is not None:
-        text += f"; the next one was saved {_duration(later.time - moment)} after it"
-    click.echo(text if at else text.replace(" before", " ago"))
-    return chosen.path
-
-
-def _duration(seconds: float) -> str:
-    """Return a duration in its two largest units."""
-    left = round(seconds)
-    parts: list[str] = []
-    for unit, size in (("d", 86_400), ("h", 3600), ("min", 60), ("s", 1)):
-        number, left = divmod(left, size)
-        if number:
-            parts.append(f"{number} {unit}")
-    return " ".join(parts[:2]) or "0 s"
+    if is_file(source):
+        if at or start:
+            flag = "--at" if at else "--from"
+            raise bad_arguments(
+                f"{flag} chooses a backup in a directory, and {source} is a file",
+                f"leave out {flag}",
+            )
+    elif at or start or isinstance(source, S3Url) or full_backups(source):
+        with progress("reading") as reading:
+            restored = read_location(
+                source, at, start, skip_hash_check=skip_hash_check, progress=reading
+            )
+        return restored.data, restored.salt
+    with local_path(source) as path, progress("reading", path) as reading:
+        return read(path, skip_hash_check=skip_hash_check, progress=reading), digest_of(path)
 
 
 def _skipped_revisions(bump: str, mark_compacted: bool) -> int:
@@ -212,14 +190,14 @@ def _resolved(urls: Urls) -> list[tuple[str, int]]:
     return sorted(found)
 
 
-def _describe(summary: "Summary", path: Path) -> str:
+def _describe(summary: "Summary", source: Path | S3Url) -> str:
     """Say what is in the new data directories."""
     text = (
         f"restored {_count(summary.keys, 'key')} and {_count(summary.users, 'user')}"
         f" at revision {summary.revision}"
     )
     if not summary.keys and not summary.v2_keys:
-        text = f"there are no keys in {path}: {text}"
+        text = f"there are no keys in {source}: {text}"
     if summary.v2_keys or summary.v2_users:
         keys, users = _count(summary.v2_keys, "key"), _count(summary.v2_users, "user")
         text += f", and {keys} and {users} of the v2 API"

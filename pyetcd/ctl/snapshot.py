@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from pyetcd.client import ClientError
+from pyetcd.ctl.archive import full_backups, is_file, local_path, parse_source
 from pyetcd.ctl.grammar import GoGroup, arguments
 from pyetcd.ctl.long_work import progress, text_of
 from pyetcd.ctl.restore import restore
@@ -48,6 +49,10 @@ def save(settings: Settings, args: tuple[str, ...]) -> None:
     """
     if len(args) != 1:
         raise bad_arguments("snapshot save expects one argument <filename>")
+    if not isinstance(parse_source(args[0]), Path):
+        raise bad_arguments(
+            "snapshot save writes a local file; for S3, set --backup-dir on members"
+        )
     version, has_leader = asyncio.run(_save(settings, Path(args[0])))
     if not has_leader:
         click.echo(
@@ -64,25 +69,31 @@ def save(settings: Settings, args: tuple[str, ...]) -> None:
 @arguments("<file>")
 @pass_settings
 def status(settings: Settings, args: tuple[str, ...]) -> None:
-    """Check a backup, also one of etcd, or all backups in a directory of -backup-dir.
+    """Check a backup, also one of etcd, or all backups and changes in a --backup-dir.
 
     Prints the hash of each one, its revision, the number of its keys, its size, and the version of
     its format. For a directory, the name of the file comes first.
     """
+    from pyetcd.maintenance.archive.location import open_location
+    from pyetcd.maintenance.archive.verification import check_changes
     from pyetcd.maintenance.backup import BackupError
-    from pyetcd.maintenance.backup_files import list_backups
     from pyetcd.maintenance.status import read_status
 
     if len(args) != 1:
         raise bad_arguments("snapshot status requires exactly one argument")
-    path = Path(args[0])
-    files = [it.path for it in list_backups(path)] if path.is_dir() else []
+    source = parse_source(args[0])
+    try:
+        names = full_backups(source)
+        problems = list(check_changes(open_location(source))) if names else []
+    except (BackupError, OSError) as error:
+        raise failure(text_of(error)) from error
+    if not names and not isinstance(source, Path) and not is_file(source):
+        raise failure(f"{source} has no backups that a member has saved (--backup-dir)")
     found: list[tuple[str, Status]] = []
-    problems: list[str] = []
-    for file in files or [path]:
+    for name in names or [""]:
         try:
-            with progress("reading", file) as reading:
-                found.append((file.name if files else "", read_status(file, reading)))
+            with local_path(source, name) as file, progress("reading", file) as reading:
+                found.append((name, read_status(file, reading)))
         except (BackupError, OSError) as error:
             problems.append(text_of(error))
     if found:

@@ -26,10 +26,10 @@ from pyetcd.bootstrap.data_dir import UNFINISHED, flush
 from pyetcd.certificates.clients import context_for
 from pyetcd.client.connections import reason_of
 from pyetcd.config.flags import FLAGS
-from pyetcd.maintenance.backup_files import private
+from pyetcd.maintenance.archive.directory import private
 from pyetcd.maintenance.creating import Target, create, require_empty
 from pyetcd.maintenance.errors import BackupError, NotServed
-from pyetcd.maintenance.etcd import ignore, open_snapshot_file
+from pyetcd.maintenance.etcd import Data, ignore, open_snapshot_file
 from pyetcd.maintenance.reading import (
     NoObserver,
     Progress,
@@ -218,7 +218,9 @@ def backup(
     """
     old, last, applier = read_member(raft.StorageConfig(data_dir, wal_dir), reading)
     token = old.token or DEFAULT_TOKEN
-    identity = _identities({old.name: old.member.peer_urls}, token, secrets.token_hex(8))[old.name]
+    identity = new_identities({old.name: old.member.peer_urls}, token, secrets.token_hex(8))[
+        old.name
+    ]
     applier.cluster = identity.cluster()
     chunks = with_progress(applier.capture(), progress)
     _create(Target(old.name, backup_dir, backup_wal_dir), identity, last, chunks)
@@ -246,6 +248,16 @@ def restore(
     """
     path.stat()  # a missing backup is reported first
     targets = list(targets)
+    check_targets(targets, initial_cluster)
+    data = read(path, skip_hash_check=skip_hash_check, progress=reading)
+    identities = new_identities(initial_cluster, token, digest_of(path))
+    members = [(target, identities[target.name]) for target in targets]
+    on_read(create_members(data, members, skipped_revisions, progress))
+    return [identity for _, identity in members]
+
+
+def check_targets(targets: Iterable[Target], initial_cluster: UrlsMap) -> None:
+    """Raise BackupError if these members cannot be created, before a long restore begins."""
     for target in targets:
         if target.name not in initial_cluster:
             raise BackupError(
@@ -253,18 +265,23 @@ def restore(
                 f"add {target.name}=PEER-URL to --initial-cluster"
             )
         require_empty(target)
-    last, v2, v3 = read(path, skip_hash_check=skip_hash_check, progress=reading)
+
+
+def create_members(
+    data: Data,
+    members: Iterable[tuple[Target, Identity]],
+    skipped_revisions: int = SKIPPED_REVISIONS,
+    progress: Progress = ignore,
+) -> Summary:
+    """Create data directories of a new cluster with this data. Raises BackupError or OSError."""
+    last, v2, v3 = data
     # Clients may have seen later revisions than those of the backup, and wait for the next one.
     v2.store.skip_to(v2.store.index + skipped_revisions)
     v3.store.skip_to(v3.store.revision + skipped_revisions)
-    v3.revision_times.clear()
-    on_read(summarize(v2, v3))
-    identities = _identities(initial_cluster, token, _digest(path))
-    for target in targets:
-        identity = identities[target.name]
+    for target, identity in members:
         applier = Applier([v2, v3], identity.cluster(), NoObserver())
         _create(target, identity, last, with_progress(applier.capture(), progress))
-    return [identities[target.name] for target in targets]
+    return summarize(v2, v3)
 
 
 def summarize(v2: V2State, v3: V3State) -> Summary:
@@ -275,7 +292,7 @@ def summarize(v2: V2State, v3: V3State) -> Summary:
     )
 
 
-def _identities(urls_map: UrlsMap, token: str, salt: str) -> dict[str, Identity]:
+def new_identities(urls_map: UrlsMap, token: str, salt: str) -> dict[str, Identity]:
     """Return the identities of the members of a new cluster, by name. Raises BackupError."""
     try:
         # The salt makes the IDs different from those of the old cluster.
@@ -305,7 +322,7 @@ def _create(
     create(target, raft.Recovered(identity.encode(), hard_state, meta), chunks)
 
 
-def _digest(path: Path) -> str:
+def digest_of(path: Path) -> str:
     """Return a checksum of a file, or of all files in a directory."""
     digest = hashlib.sha256()
     paths = [path] if path.is_file() else filter(Path.is_file, sorted(path.rglob("*")))

@@ -218,19 +218,24 @@ def _replay(
         applier.restore(recovered.snapshot, with_progress(chunks, progress))
     for entry in recovered.entries:
         progress(len(entry.data))
-        try:
-            if entry.kind == raft.CONFIG:
-                applier.apply_config(entry, raft.decode_change(entry.data))
-            else:
-                applier.apply([entry])
-        except Diverged as error:
-            # Such an entry only compares the members, so nothing is missing.
-            log.warning(
-                "the data of this member differs from the majority's since entry %d or before;"
-                " prefer the data of another member",
-                error.raft_index,
-            )
+        apply_entry(applier, entry)
     return MemberData(identity, last, applier)
+
+
+def apply_entry(applier: Applier, entry: raft.Entry) -> None:
+    """Apply a log entry outside a running member. Raises ValueError for an unknown command."""
+    try:
+        if entry.kind == raft.CONFIG:
+            applier.apply_config(entry, raft.decode_change(entry.data))
+        else:
+            applier.apply([entry])
+    except Diverged as error:
+        # Such an entry only compares the members, so nothing is missing.
+        log.warning(
+            "the data of this member differs from the majority's since entry %d or before;"
+            " prefer the data of another member",
+            error.raft_index,
+        )
 
 
 @contextmanager

@@ -120,6 +120,11 @@ class Store:
         return list(self._hub)
 
     @property
+    def node_count(self) -> int:
+        """The number of keys and directories, without the root."""
+        return sum(map(len, self._tree.children.values()))
+
+    @property
     def watcher_count(self) -> int:
         """The number of registered watchers."""
         return self._hub.count

@@ -125,6 +125,10 @@ class DatabaseFile:
         """The size of the file in bytes, after `prepare`."""
         return self._writer.size
 
+    def add_bucket(self, name: bytes, rows: Callable[[], Iterable[Row]]) -> None:
+        """Add a bucket before `prepare`. `rows` is called twice, as in `DatabaseWriter`."""
+        self._writer.buckets[name] = rows
+
     def prepare(self) -> Iterator[None]:
         """Sort the keys and determine the size, in steps of about 1 ms."""
         yield from self._sort()
@@ -163,8 +167,13 @@ def _key_rows(store: FrozenStore, contents: list[Version]) -> Iterator[Row]:
 
 
 def _extra_rows(extra: Extra, captures: Iterator[Iterable[bytes]]) -> Iterator[Row]:
-    """Yield the rows with the next capture of the v2 API."""
-    for number, piece in enumerate(chain([msgpack.packb(extra)], next(captures))):
+    """Return the rows with the next capture of the v2 API."""
+    return numbered_rows(chain([msgpack.packb(extra)], next(captures)))
+
+
+def numbered_rows(pieces: Iterable[bytes]) -> Iterator[Row]:
+    """Yield a row for each piece, so that they keep their order."""
+    for number, piece in enumerate(pieces):
         yield _NUMBER.pack(number), piece
 
 
@@ -220,6 +229,12 @@ def read_compact_revision(database: Database) -> int:
     # etcd continues a compaction that it has scheduled.
     compactions = [meta[name] for name in _COMPACTIONS if name in meta]
     return max((_read_revision(it)[0] for it in compactions), default=-1)
+
+
+def read_revision(database: Database) -> int:
+    """Return the newest revision, from a few pages. Raises ValueError."""
+    row = database.last_row(b"key")
+    return max(_read_revision(row[0])[0] if row else 1, read_compact_revision(database))
 
 
 def read_storage_version(database: Database) -> str:
@@ -279,14 +294,7 @@ def read_store(database: Database, now: int, expirations: Mapping[int, int] | No
     The store has no history. A lease without an expiration gets its full TTL, counted from this
     cluster time.
     """
-    expirations = expirations or {}
-    leases = {}
-    for _, value in database.rows(b"lease"):
-        lease = StoredLease.decode(value)
-        # Old releases of etcd allowed any TTL.
-        ttl = min(max(lease.TTL, 1), MAX_TTL)
-        expiration = expirations.get(lease.ID, now + ttl * NANOSECONDS)
-        leases[lease.ID] = Lease(lease.ID, ttl, expiration)
+    leases = _read_leases(database, now, expirations or {})
     newest: dict[bytes, Version] = {}
     revision = 1
     for key, value in database.rows(b"key"):
@@ -300,6 +308,43 @@ def read_store(database: Database, now: int, expirations: Mapping[int, int] | No
     compact_revision = read_compact_revision(database)
     revision = max(revision, compact_revision)
     return finish(Store.create_in_steps(revision, compact_revision, leases, newest, []))
+
+
+def read_store_with_history(database: Database, extra: Extra) -> Store:
+    """Return the exact store that `DatabaseFile` has saved. Raises ValueError.
+
+    Log entries can be applied to it, including those that read old revisions. The size of its
+    history is not accounted for, so it must be captured before a member serves it.
+    """
+    compact_revision = read_compact_revision(database)
+    newest: dict[bytes, Version] = {}
+    history: list[Version] = []
+    revision = 1
+    for row, value in database.rows(b"key"):
+        revision, is_deletion = _read_revision(row)
+        kv = KeyValue.decode(value)
+        created, previous = kv.create_revision, newest.get(kv.key)
+        if is_deletion:
+            version = Version(kv.key, 0, revision, 0, b"", 0, previous)
+        else:
+            version = Version(kv.key, created, revision, kv.version, kv.value, kv.lease, previous)
+        newest[kv.key] = version
+        if revision >= compact_revision:
+            history.append(version)
+    revision = max(revision, compact_revision)
+    leases = _read_leases(database, extra.time, extra.expirations)
+    return finish(Store.create_in_steps(revision, compact_revision, leases, newest, history))
+
+
+def _read_leases(database: Database, now: int, expirations: Mapping[int, int]) -> dict[int, Lease]:
+    leases = {}
+    for _, value in database.rows(b"lease"):
+        lease = StoredLease.decode(value)
+        # Old releases of etcd allowed any TTL.
+        ttl = min(max(lease.TTL, 1), MAX_TTL)
+        expiration = expirations.get(lease.ID, now + ttl * NANOSECONDS)
+        leases[lease.ID] = Lease(lease.ID, ttl, expiration)
+    return leases
 
 
 def _read_revision(key: bytes) -> tuple[int, bool]:

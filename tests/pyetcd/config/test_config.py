@@ -102,15 +102,17 @@ def test_config_without_flags_has_etcds_defaults() -> None:
 
 
 def test_unusable_backup_flags_are_refused() -> None:
-    assert "is too short; write a time such as 1h" in error_of(
+    assert "is too short; use a duration such as 1h" in error_of(
         "-backup-dir", "/b", "-backup-interval", "0"
     )
     assert "a proxy has no data" in error_of("-backup-dir", "/b", "-proxy", "on")
+    assert "or 0 to disable" in error_of("-backup-dir", "/b", "-backup-changes-interval", "1ms")
+    assert "expected a directory or s3://" in error_of("-backup-dir", "gs://b")
 
 
 def test_backups_beside_the_data_are_a_warning() -> None:
     (line,) = warnings_of("-backup-dir", "d/backup")
-    assert line.startswith("-backup-dir d/backup is in -data-dir d")
+    assert line.startswith("--backup-dir d/backup is in --data-dir d")
     assert not warnings_of("-backup-dir", "d2")
 
 
@@ -121,6 +123,7 @@ def test_each_flag_reaches_its_field() -> None:
         " -listen-peer-urls http://a:1 -listen-client-urls http://a:2"
         " -listen-metrics-urls http://a:5 -listen-client-http-urls http://a:6"
         " -max-snapshots 0 -max-wals 1 -backup-dir /b -backup-interval 2m -max-backups 3"
+        " -max-daily-backups 4 -max-weekly-backups 5 -backup-changes-interval 6s"
         " -cors http://x:1,*, -host-whitelist a,b"
         " -initial-advertise-peer-urls http://a:3"
         " -advertise-client-urls http://a:4 -initial-cluster a=http://a:3,b=http://b:3"
@@ -139,7 +142,7 @@ def test_each_flag_reaches_its_field() -> None:
     assert [note.text.partition(" on ")[0] for note in given.pop("notes")] == [
         "-auth-token-ttl has no effect"
     ]
-    assert len(explicit) == 42
+    assert len(explicit) == 45
     assert given == {
         "name": "a",
         "data_dir": Path("/d"),
@@ -153,7 +156,7 @@ def test_each_flag_reaches_its_field() -> None:
         "listen_metrics_urls": ("http://a:5",),
         "max_snapshots": 0,
         "max_wals": 1,
-        "backups": (Path("/b"), 120, 3),
+        "backups": (Path("/b"), 120, 3, 4, 5, 6),
         "cors": frozenset({"http://x:1", "*"}),
         "host_whitelist": frozenset({"a", "b"}),
         "initial_advertise_peer_urls": ("http://a:3",),

@@ -52,7 +52,10 @@ self-signed-cert-validity snapshot-catchup-entries socket-reuse-address socket-r
 tls-max-version tls-min-version unsafe-no-fsync v2-deprecation warning-apply-duration
 warning-unary-request-duration watch-progress-notify-interval
 """
-OWN_FLAGS = "ui client-cert-allowed-cn backup-dir backup-interval max-backups leader-priority"
+OWN_FLAGS = """
+backup-changes-interval backup-dir backup-interval client-cert-allowed-cn leader-priority
+max-backups max-daily-backups max-weekly-backups ui
+"""
 
 
 def test_table_has_every_flag_of_etcd() -> None:

@@ -331,7 +331,7 @@ def test_restore_of_a_directory_chooses_the_newest_backup(
     ("moment", "reason"),
     [
         ("2025-12-24T00:59Z", "the oldest backup in"),
-        ("monday", '--at: "monday" is no time; write'),
+        ("monday", '--at: invalid time "monday"'),
     ],
 )
 def test_restore_without_backup_for_the_moment_fails(

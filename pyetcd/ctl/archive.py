@@ -1,0 +1,116 @@
+"""The part of `snapshot restore` and `snapshot status` that handles a `--backup-dir`.
+
+It imports `pyetcd.maintenance` when it runs, because the other commands start faster without it.
+"""
+
+import logging
+import math
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from pyetcd.ctl.v3.connection import bad_arguments
+from pyetcd.parsers.backup_location import S3Url, parse_backup_location
+from pyetcd.parsers.moment import parse_moment, show_moment, show_with_offset
+
+if TYPE_CHECKING:
+    from pyetcd.maintenance.archive.replay import Restored
+
+
+def parse_source(text: str) -> Path | S3Url:
+    """Return the path or the S3 URL in an argument. Raises Failed."""
+    try:
+        return parse_backup_location(text)
+    except ValueError as error:
+        raise bad_arguments(str(error)) from None
+
+
+def is_file(source: Path | S3Url) -> bool:
+    """Tell whether an argument names a single backup file."""
+    return source.is_file() if isinstance(source, Path) else source.prefix.endswith(".db")
+
+
+def full_backups(source: Path | S3Url) -> list[str]:
+    """Return the file names of the scheduled backups there. Raises BackupError or OSError."""
+    from pyetcd.maintenance.archive.catalog import list_files
+    from pyetcd.maintenance.archive.location import open_location
+
+    if is_file(source) or (isinstance(source, Path) and not source.is_dir()):
+        return []
+    return [name.file for name in list_files(open_location(source))]
+
+
+@contextmanager
+def local_path(source: Path | S3Url, name: str = "") -> Iterator[Path]:
+    """Provide a file, or a file in a location, on a local disk. Raises BackupError or OSError."""
+    from pyetcd.maintenance.archive.location import open_location
+    from pyetcd.maintenance.errors import BackupError
+
+    if isinstance(source, Path):
+        yield source / name
+        return
+    if not name:
+        prefix, _, name = source.prefix.rpartition("/")
+        source = S3Url(source.bucket, prefix)
+    with open_location(source).local_copy(name) as path:
+        try:
+            yield path
+        except BackupError as error:
+            raise BackupError(str(error).replace(str(path), f"{source}/{name}")) from None
+
+
+def read_location(
+    source: Path | S3Url,
+    at: str,
+    start: str,
+    *,
+    skip_hash_check: bool,
+    progress: Callable[[int], None],
+) -> "Restored":
+    """Read the state at a time, and say what it is. Raises Failed, BackupError or OSError."""
+    from pyetcd.maintenance.archive.location import open_location
+    from pyetcd.maintenance.archive.replay import read_archive
+
+    now = time.time()
+    try:
+        moment = parse_moment(at, now) if at else now
+    except ValueError as error:
+        raise bad_arguments(f"--at: {error}") from None
+    restored = read_archive(
+        open_location(source),
+        # The clock of this machine must not hide the newest backups.
+        moment if at else math.inf,
+        start=start.rpartition("/")[2],
+        skip_hash_check=skip_hash_check,
+        progress=progress,
+    )
+    name, later = restored.backup.name, restored.next_backup
+    text = f"restoring {source}/{name.file}, which was saved {_duration(moment - name.time)}"
+    text += f" before {show_moment(moment)}" if at else " ago"
+    if later is not None:
+        text += f"; the next one was saved {_duration(later.name.time - moment)} after it"
+    click.echo(text)
+    last, _, v3 = restored.data
+    click.echo(
+        f"the data is as of {show_with_offset(restored.time)}: revision {v3.store.revision}, log"
+        f" entry {last.index}, with {restored.entries} entries replayed after the full backup",
+        err=True,
+    )
+    for problem in restored.problems:
+        logging.getLogger("pyetcd.maintenance").error("%s", problem)
+    return restored
+
+
+def _duration(seconds: float) -> str:
+    """Return a duration in its two largest units."""
+    left = max(round(seconds), 0)
+    parts: list[str] = []
+    for unit, size in (("d", 86_400), ("h", 3600), ("min", 60), ("s", 1)):
+        number, left = divmod(left, size)
+        if number:
+            parts.append(f"{number} {unit}")
+    return " ".join(parts[:2]) or "0 s"

@@ -1,0 +1,138 @@
+"""The full backups in a location.
+
+A *history* is one unbroken sequence of log entries. A cluster ID is not enough to identify it,
+because members that lose their disks and bootstrap again get the same ID, so backups also have a
+generation number. Backups of different histories never replace each other.
+"""
+
+import re
+import time
+from calendar import timegm
+from collections.abc import Iterable
+from functools import cache, partial
+from typing import Final, NamedTuple
+
+from pyetcd.maintenance.archive.changes import CHANGES
+from pyetcd.maintenance.archive.full_backup import Summary, read_summary
+from pyetcd.maintenance.archive.location import Location
+
+_TIME: Final = "%Y%m%dT%H%M%SZ"
+_SUFFIX: Final = ".db"
+_STEM: Final = re.compile(r"(\d{8}T\d{6}Z)-([0-9a-f]{1,16})-[\w.-]+", re.ASCII)
+_NOT_IN_NAME: Final = re.compile(r"[^\w.-]", re.ASCII)
+# Longer names could exceed the limit on file names.
+_MEMBER_CHARACTERS: Final = 100
+
+
+class Name(NamedTuple):
+    """The name of a full backup, which its folder of changes shares."""
+
+    # In seconds since 1970. The backup has no later writes.
+    time: int
+    cluster_id: int
+    stem: str
+
+    @staticmethod
+    def create(moment: int, cluster_id: int, member: str) -> "Name":
+        """Return the name for a new backup."""
+        stamp = time.strftime(_TIME, time.gmtime(moment))
+        member = _NOT_IN_NAME.sub("_", member)[:_MEMBER_CHARACTERS]
+        return Name(moment, cluster_id, f"{stamp}-{cluster_id:x}-{member}")
+
+    @property
+    def file(self) -> str:
+        """The file of the full backup, relative to the location."""
+        return self.stem + _SUFFIX
+
+    @property
+    def folder(self) -> str:
+        """The folder of its changes, relative to the location."""
+        return f"{CHANGES}/{self.stem}"
+
+
+class Backup(NamedTuple):
+    """A full backup whose summary is readable."""
+
+    name: Name
+    size: int
+    summary: Summary
+
+
+class Listing(NamedTuple):
+    """The full backups in a location."""
+
+    # The backups of each history in the order of the log; histories by cluster ID and generation
+    histories: list[list[Backup]]
+    # With the reason
+    unreadable: dict[Name, str]
+
+    @property
+    def names(self) -> set[Name]:
+        """The names of all files, readable or not."""
+        return {it.name for history in self.histories for it in history} | set(self.unreadable)
+
+
+class Catalog:
+    """Lists full backups. It reads each summary once, because files never change."""
+
+    def __init__(self, location: Location) -> None:
+        self._location = location
+        # By name and size; the reason if a file is unreadable
+        self._summaries: dict[tuple[Name, int], Summary | str] = {}
+
+    def read(self, cluster_id: int | None = None) -> Listing:
+        """Return the backups of one cluster, or of all. Blocks, and raises OSError."""
+        files = [it for it in list_files(self._location).items() if cluster_id in (None, it[0][1])]
+        known = self._summaries = {it: self._summaries.get(it, "") for it in files}
+        histories: dict[tuple[int, int], list[Backup]] = {}
+        unreadable: dict[Name, str] = {}
+        for name, size in files:
+            try:
+                summary = known[name, size] = known[name, size] or self._summarize(name, size)
+            except FileNotFoundError:
+                continue  # Another member has just deleted it.
+            except PermissionError:
+                summary = "permission denied"
+            if isinstance(summary, str):
+                unreadable[name] = summary
+            else:
+                history = histories.setdefault((name.cluster_id, summary.generation), [])
+                history.append(Backup(name, size, summary))
+        ordered = [sorted(histories[key], key=_log_order) for key in sorted(histories)]
+        return Listing(ordered, unreadable)
+
+    def _summarize(self, name: Name, size: int) -> Summary | str:
+        try:
+            return read_summary(cache(partial(self._location.read, name.file)), size)
+        except ValueError as error:
+            return str(error) or "it is damaged"
+
+
+def list_files(location: Location) -> dict[Name, int]:
+    """Return the sizes of the full backups, ordered by name. Raises OSError."""
+    sizes = {
+        name.removesuffix(_SUFFIX): size
+        for name, size in location.files().items()
+        if name.endswith(_SUFFIX)
+    }
+    return {name: sizes[name.stem] for name in _parse(sizes)}
+
+
+def list_folders(location: Location) -> list[Name]:
+    """Return the names of the folders of changes, in order. Raises OSError."""
+    return _parse(location.folders(CHANGES))
+
+
+def _parse(stems: Iterable[str]) -> list[Name]:
+    names = []
+    for stem in stems:
+        if (found := _STEM.fullmatch(stem)) is not None:
+            try:
+                names.append(Name(timegm(time.strptime(found[1], _TIME)), int(found[2], 16), stem))
+            except ValueError:
+                continue  # such as month 13
+    return sorted(names)
+
+
+def _log_order(backup: Backup) -> tuple[int, Name]:
+    return backup.summary.position.index, backup.name

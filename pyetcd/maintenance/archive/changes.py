@@ -1,0 +1,138 @@
+"""The format of a change file, which holds consecutive committed log entries.
+
+    "pyetcdchanges\\1"                   the last byte is the version of the format
+    [index, time, shipped_at]           msgpack: the position before the first entry, and the date
+    [[term, kind, data, time], ...]     msgpack: entries; repeated
+    CRC-32C of all the above            4 bytes, big-endian
+
+The name is `FIRST-LAST-TIME.changes`: the indexes of the first and the last entry, and the cluster
+time of the last one. Files may overlap, because two members can ship the same entries.
+"""
+
+import re
+from collections.abc import Iterator, Sequence
+from itertools import starmap
+from typing import Any, Final, NamedTuple
+
+import msgpack
+from crc32c import crc32c
+
+from pyetcd.maintenance.archive.location import Location
+from pyetcd.step_size import StepSize
+from raft import Entry
+
+# The parent of the folders of all full backups
+CHANGES: Final = "changes"
+_MAGIC: Final = b"pyetcdchanges"
+_VERSION: Final = b"\1"
+_CHECKSUM_BYTES: Final = 4
+_NAME: Final = re.compile(r"(\d{16,20})-(\d{16,20})-(\d{1,20})\.changes", re.ASCII)
+# Encoding holds the interpreter lock, so the event loop waits for each batch.
+_BATCH_ENTRIES: Final[StepSize] = 500
+
+
+class Position(NamedTuple):
+    """Identifies a log entry, even among clusters that have the same ID.
+
+    A cluster that is bootstrapped again reuses indexes and terms, but not the nanoseconds of the
+    cluster time.
+    """
+
+    index: int  # type: ignore[assignment]
+    time: int
+
+
+class ChangeFile(NamedTuple):
+    """A change file in a listing."""
+
+    first_index: int
+    last: Position
+    # Relative to the location
+    name: str
+    size: int
+
+
+class Changes(NamedTuple):
+    """The content of a change file."""
+
+    previous: Position
+    # In seconds since 1970. All entries were committed before.
+    shipped_at: float
+    entries: list[Entry]
+
+    def after(self, position: Position) -> list[Entry] | None:
+        """Return the entries after a position; None if it is not in this file's history."""
+        count = position.index - self.previous.index
+        if not 0 <= count <= len(self.entries):
+            return None
+        time = self.entries[count - 1].time if count else self.previous.time
+        return self.entries[count:] if time == position.time else None
+
+
+def list_changes(location: Location, folder: str, first_index: int = 0) -> list[ChangeFile]:
+    """Return the change files of a folder that begin at or after an index. Raises OSError."""
+    files = location.files(folder, f"{first_index:016d}" if first_index else "")
+    return sorted(
+        ChangeFile(int(found[1]), Position(int(found[2]), int(found[3])), f"{folder}/{name}", size)
+        for name, size in files.items()
+        if (found := _NAME.fullmatch(name))
+    )
+
+
+def file_name(entries: Sequence[Entry]) -> str:
+    """Return the name of the file for these entries."""
+    return f"{entries[0].index:016d}-{entries[-1].index:016d}-{entries[-1].time}.changes"
+
+
+def encode(changes: Changes) -> Iterator[bytes]:
+    """Yield the pieces of a file."""
+    piece = _MAGIC + _VERSION + msgpack.packb((*changes.previous, changes.shipped_at))
+    checksum = crc32c(piece)
+    yield piece
+    for start in range(0, len(changes.entries), _BATCH_ENTRIES):
+        batch = changes.entries[start : start + _BATCH_ENTRIES]
+        piece = msgpack.packb([(it.term, it.kind, it.data, it.time) for it in batch])
+        checksum = crc32c(piece, checksum)
+        yield piece
+    yield checksum.to_bytes(_CHECKSUM_BYTES, "big")
+
+
+def decode(data: bytes) -> Changes:
+    """Return the content of a file. Raises ValueError."""
+    body = memoryview(data)[:-_CHECKSUM_BYTES]
+    if not data.startswith(_MAGIC) or crc32c(body) != int.from_bytes(data[len(body) :], "big"):
+        raise ValueError("its checksum does not match")
+    if not data.startswith(_VERSION, len(_MAGIC)):
+        raise ValueError("a newer release of pyetcd wrote it")
+    records = msgpack.Unpacker(use_list=False, max_buffer_size=len(data))
+    records.feed(body[len(_MAGIC + _VERSION) :])
+    try:
+        match records.unpack():
+            case (int(index), int(time), float(shipped_at)):
+                rows = (row for batch in records for row in batch)
+                entries = list(starmap(_entry, enumerate(rows, index + 1)))
+                return Changes(Position(index, time), shipped_at, entries)
+            case _:
+                raise ValueError("it has an invalid header")
+    except (TypeError, msgpack.UnpackException) as error:
+        raise ValueError(f"it has an invalid record: {error}") from None
+
+
+def _entry(index: int, row: Any) -> Entry:
+    term, kind, data, time = row
+    if (type(term), type(kind), type(data), type(time)) != (int, int, bytes, int):
+        raise ValueError(f"entry {index} is invalid")
+    return Entry(index, term, kind, data, time)
+
+
+def read_changes(location: Location, file: ChangeFile) -> Changes:
+    """Read and verify a change file. Raises ValueError if it is damaged or missing, or OSError."""
+    try:
+        changes = decode(location.read(file.name, 0, file.size))
+    except FileNotFoundError:
+        raise ValueError(f"{location}/{file.name} is missing") from None
+    except ValueError as error:
+        raise ValueError(f"{location}/{file.name} is damaged: {error}") from None
+    if changes.previous.index + 1 != file.first_index or changes.after(file.last) != []:
+        raise ValueError(f"{location}/{file.name} is damaged: its content does not match its name")
+    return changes

@@ -1,0 +1,121 @@
+"""Stores backups in a directory."""
+
+import os
+import shutil
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, nullcontext, suppress
+from pathlib import Path
+from typing import BinaryIO, Final
+
+from pyetcd.bootstrap.data_dir import UNFINISHED, flush
+from pyetcd.maintenance.errors import BackupError
+
+# A large file is flushed in parts, because one flush at the end would delay writes to the log.
+_FLUSH_BYTES: Final = 1024 * 1024
+
+
+class Directory:
+    """Implements `Location`. The directory must exist, so that a missing mount is an error."""
+
+    def __init__(self, path: Path, writer: str = "") -> None:
+        self._path = path
+        self._writer = writer
+
+    def __str__(self) -> str:
+        return str(self._path)
+
+    def files(self, folder: str = "", after: str = "") -> dict[str, int]:
+        sizes = {}
+        for entry in self._entries(folder):
+            with suppress(FileNotFoundError):  # Another member may have just deleted it.
+                if entry.name > after and entry.is_file():
+                    sizes[entry.name] = entry.stat().st_size
+        return sizes
+
+    def folders(self, folder: str) -> list[str]:
+        return [entry.name for entry in self._entries(folder) if entry.is_dir()]
+
+    def read(self, name: str, offset: int, size: int) -> bytes:
+        with (self._path / name).open("rb") as file:
+            file.seek(offset)
+            return file.read(size)
+
+    def local_copy(self, name: str) -> AbstractContextManager[Path]:
+        return nullcontext(self._path / name)
+
+    def upload(self, name: str, size: int, reserve: int) -> "_Upload":
+        free = shutil.disk_usage(self._path).free
+        if free < size + reserve:
+            raise BackupError(
+                f"the disk has {free / 1e6:.1f} MB left, but {size / 1e6:.1f} MB and a reserve of"
+                f" {reserve / 1e6:.1f} MB are needed; free some space, or lower --max-backups"
+            )
+        for folder in reversed(Path(name).parents[:-1]):
+            with suppress(FileExistsError):
+                (self._path / folder).mkdir(mode=0o700)
+                flush((self._path / folder).parent)
+        path = self._path / name
+        # Always the same name, so that the next upload replaces what a crash has left.
+        return _Upload(path.with_name(self._writer + UNFINISHED), path)
+
+    def delete(self, name: str) -> None:
+        (self._path / name).unlink(missing_ok=True)
+
+    def delete_folder(self, folder: str) -> None:
+        for name in sorted(self.files(folder), reverse=True):
+            self.delete(f"{folder}/{name}")
+        with suppress(FileNotFoundError):
+            (self._path / folder).rmdir()
+
+    def delete_abandoned(self, before: float) -> None:
+        cluster = self._writer.partition("-")[0]
+        for path in self._path.glob(f"{cluster}-*{UNFINISHED}"):
+            with suppress(FileNotFoundError):  # Another member may have just completed it.
+                if path.stat().st_mtime < before:
+                    path.unlink()
+
+    def _entries(self, folder: str) -> Iterator[os.DirEntry[str]]:
+        try:
+            with os.scandir(self._path / folder) as entries:
+                yield from entries
+        except FileNotFoundError:
+            self._path.stat()  # Only folders are created on demand.
+
+
+class _Upload:
+    def __init__(self, unfinished: Path, path: Path) -> None:
+        self._unfinished = unfinished
+        self._path = path
+        self._file = private(unfinished)
+        self._unflushed = 0
+
+    def write(self, data: bytes) -> None:
+        self._file.write(data)
+        self._unflushed += len(data)
+        if self._unflushed >= _FLUSH_BYTES:
+            self._flush()
+
+    def commit(self) -> None:
+        self._flush()
+        self._file.close()
+        self._unfinished.replace(self._path)
+        flush(self._path.parent)
+
+    def abort(self) -> None:
+        with suppress(OSError):  # Closing writes the buffer, which fails on a full disk.
+            self._file.close()
+        self._unfinished.unlink(missing_ok=True)
+
+    def _flush(self) -> None:
+        self._file.flush()
+        os.fsync(self._file.fileno())
+        self._unflushed = 0
+
+
+def private(path: Path) -> BinaryIO:
+    """Create a file that only this user can read, because a backup contains password hashes.
+
+    It is opened once, because others who can write to the directory could replace it meanwhile.
+    """
+    path.unlink(missing_ok=True)
+    return open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb")

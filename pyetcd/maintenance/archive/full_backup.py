@@ -1,0 +1,148 @@
+"""What a scheduled backup holds in addition to the file that `snapshot save` writes.
+
+Two more buckets, which etcd and earlier releases of pyetcd ignore:
+
+    pyetcdSummary   one row with a `Summary`, which can be read without downloading the file
+    pyetcdState     the rest of the replicated state, in numbered pieces: the members, the alarms,
+                    and the times and users of revisions. Replaying log entries requires it.
+"""
+
+from collections.abc import Callable
+from itertools import chain
+from pathlib import Path
+from typing import Final, NamedTuple
+
+import msgpack
+
+import raft
+from pyetcd.bbolt import Database
+from pyetcd.maintenance.archive.changes import Position
+from pyetcd.maintenance.etcd import open_snapshot_file
+from pyetcd.maintenance.reading import NoObserver, Progress, read, unreadable
+from pyetcd.scheduler import finish
+from pyetcd.server.apply import Applier, decode_head, encode_head
+from pyetcd.server.membership import Membership
+from pyetcd.server.server import MemberServer
+from pyetcd.v2.state import V2State
+from pyetcd.v3.machine.alarms import decode_alarms, encode_alarms
+from pyetcd.v3.machine.database import (
+    DatabaseFile,
+    numbered_rows,
+    read_applied,
+    read_auth,
+    read_extra,
+    read_revision,
+    read_store_with_history,
+)
+from pyetcd.v3.machine.state import V3State
+from pyetcd.v3.services.snapshot import capture
+from pyetcd.v3.store import FrozenStore
+
+_SUMMARY: Final = b"pyetcdSummary"
+_STATE: Final = b"pyetcdState"
+_UNICODE: Final = "surrogateescape"
+
+
+class Summary(NamedTuple):
+    """What retention and restores need to know about a full backup."""
+
+    # The last entry that it contains
+    position: Position
+    revision: int
+    # Of both APIs. For a file without a summary, 1 stands for any number.
+    keys: int
+    # Increases whenever a cluster starts from scratch under the same cluster ID.
+    generation: int = 0
+    # Whether it was saved with continuous backup enabled
+    has_changes: bool = False
+    peer_urls: tuple[str, ...] = ()
+
+
+class State(NamedTuple):
+    """The replicated state of a backup, to which log entries can be applied."""
+
+    last: raft.Entry | raft.SnapshotMeta
+    v2: V2State
+    v3: V3State
+    applier: Applier
+
+
+def capture_backup(
+    server: MemberServer, v3: V3State, frozen: FrozenStore, generation: int, *, has_changes: bool
+) -> tuple[Summary, DatabaseFile]:
+    """Capture the current state of a member. The caller releases `frozen`."""
+    v2 = server.applier.states[0]
+    assert isinstance(v2, V2State), "the first state is not that of the v2 API"
+    summary = Summary(
+        Position(server.raft_index, server.applier.time),
+        frozen.revision,
+        v3.store.key_count + v2.store.node_count,
+        generation,
+        has_changes,
+        tuple(url for member in server.cluster.in_order() for url in member.peer_urls),
+    )
+    encoded = msgpack.packb(summary, unicode_errors=_UNICODE)
+    head = [encode_head(server.cluster), encode_alarms(v3.alarms)]
+    # One capture for each pass of the writer
+    captures = iter([chain(head, v3.revision_times.capture()) for _ in range(2)])
+    file = capture(server, frozen, v3.auth)
+    file.add_bucket(_SUMMARY, lambda: numbered_rows([encoded]))
+    file.add_bucket(_STATE, lambda: numbered_rows(next(captures)))
+    return summary, file
+
+
+def read_summary(read_part: Callable[[int, int], bytes], size: int) -> Summary:
+    """Read the summary from a few pages of a file. Raises ValueError, and what `read_part` does."""
+    database = Database(read_part, size)
+    for _, row in database.rows(_SUMMARY):
+        match msgpack.unpackb(row, unicode_errors=_UNICODE):
+            case [[int(index), int(time)], int(revision), int(keys), int(generation), *rest] if len(
+                rest
+            ) >= 2 and isinstance(rest[1], list):
+                urls = tuple(map(str, rest[1]))
+                position = Position(index, time)
+                return Summary(position, revision, keys, generation, bool(rest[0]), urls)
+            case _:
+                raise ValueError("it has an invalid summary")
+    try:
+        extra = read_extra(database)
+    except raft.UnknownFormat as error:
+        raise ValueError(str(error)) from None
+    position = Position(read_applied(database)[0], extra[0].time if extra else 0)
+    revision = read_revision(database)
+    return Summary(position, revision, keys=int(revision > 1))
+
+
+def read_state(path: Path, progress: Progress, *, skip_hash_check: bool = False) -> State:
+    """Read a full backup. Raises BackupError if it is damaged, or OSError."""
+    try:
+        with open_snapshot_file(
+            path, skip_hash_check=skip_hash_check, progress=progress
+        ) as database:
+            if any(database.rows(_STATE)):
+                return _read_state(database)
+    except (ValueError, TypeError, msgpack.UnpackException, raft.RaftError) as error:
+        raise unreadable(path, error) from None
+    last, v2, v3 = read(path, skip_hash_check=skip_hash_check, progress=progress)
+    return State(last, v2, v3, Applier([v2, v3], Membership(0), NoObserver()))
+
+
+def _read_state(database: Database) -> State:
+    found = read_extra(database)
+    if found is None:
+        raise ValueError("the data of the v2 API is missing")
+    extra, v2_chunks = found
+    v2, v3 = V2State(), V3State()
+    finish(v2.restore_in_steps(v2_chunks))()
+    pieces = (piece for _, piece in database.rows(_STATE))
+    applier = Applier([v2, v3], decode_head(next(pieces), "the backup"), NoObserver())
+    v3.alarms.update(decode_alarms(next(pieces, b"")))
+    for piece in pieces:
+        if not v3.revision_times.take(msgpack.unpackb(piece, unicode_errors=_UNICODE)):
+            raise ValueError("it has an unknown record")
+    v3.auth.install(read_auth(database))
+    v3.store.install(read_store_with_history(database, extra))
+    index, term = read_applied(database)
+    applier.raft_index, applier.time = index, extra.time
+    applier.consistency_check.restored(index)
+    return State(raft.SnapshotMeta(index, term, raft.Configuration(), extra.time), v2, v3, applier)

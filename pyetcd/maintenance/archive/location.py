@@ -1,0 +1,80 @@
+"""The storage that holds backups: a directory, or a prefix in an S3 bucket."""
+
+from collections.abc import Iterable
+from contextlib import AbstractContextManager
+from pathlib import Path
+from typing import Protocol
+
+from pyetcd.config.backups import S3_EXTRA_MISSING
+from pyetcd.maintenance.archive.directory import Directory
+from pyetcd.maintenance.errors import BackupError
+from pyetcd.parsers.backup_location import S3Url
+
+
+class Upload(Protocol):
+    """A file that is being written. Readers see it complete or not at all."""
+
+    def write(self, data: bytes) -> None:
+        """Append data."""
+
+    def commit(self) -> None:
+        """Make the file durable and visible."""
+
+    def abort(self) -> None:
+        """Discard the data, unless it is committed."""
+
+
+class Location(Protocol):
+    """Files with relative names such as `changes/a/b`. `str()` returns the path or URL.
+
+    Every method can block, and raises OSError if the storage fails. A missing file raises
+    FileNotFoundError.
+    """
+
+    def files(self, folder: str = "", after: str = "") -> dict[str, int]:
+        """Return the sizes of the files in a folder whose names sort after `after`, by name."""
+
+    def folders(self, folder: str) -> list[str]:
+        """Return the names of the folders in a folder."""
+
+    def read(self, name: str, offset: int, size: int) -> bytes:
+        """Return a part of a file, which is shorter at the end of the file."""
+
+    def local_copy(self, name: str) -> AbstractContextManager[Path]:
+        """Provide a file on a local disk, for reading."""
+
+    def upload(self, name: str, size: int, reserve: int) -> Upload:
+        """Begin a file. Raises BackupError if less than `reserve` bytes would remain free."""
+
+    def delete(self, name: str) -> None:
+        """Delete a file, if it exists."""
+
+    def delete_folder(self, folder: str) -> None:
+        """Delete a folder with its files, if it exists."""
+
+    def delete_abandoned(self, before: float) -> None:
+        """Delete what interrupted uploads have left before a time in seconds since 1970."""
+
+
+def open_location(where: Path | S3Url, writer: str = "") -> Location:
+    """Return the storage. `writer` must differ between members that share it.
+
+    Raises BackupError if the S3 library is not installed.
+    """
+    if isinstance(where, Path):
+        return Directory(where, writer)
+    try:
+        from pyetcd.maintenance.archive.s3 import Bucket
+    except ImportError:
+        raise BackupError(S3_EXTRA_MISSING) from None
+    return Bucket(where)
+
+
+def write_file(upload: Upload, pieces: Iterable[bytes]) -> None:
+    """Write a whole file, or nothing. Raises OSError."""
+    try:
+        for piece in pieces:
+            upload.write(piece)
+        upload.commit()
+    finally:
+        upload.abort()

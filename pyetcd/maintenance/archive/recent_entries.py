@@ -1,0 +1,110 @@
+"""The most recently applied log entries of a member, from which changes are shipped.
+
+Raft discards its log at each snapshot, without regard to backups. This buffer has a fixed size,
+so failing storage cannot make it grow: entries drop out, and a new full backup becomes necessary.
+"""
+
+from collections.abc import Callable
+from typing import Final
+
+from pyetcd.maintenance.archive.catalog import Backup, Listing
+from pyetcd.maintenance.archive.changes import Position
+from pyetcd.server.server import MemberServer
+from raft import Entry
+
+MAX_BYTES: Final = 32 << 20
+# The approximate memory of an entry without its data
+_ENTRY_BYTES: Final = 200
+_EVERYTHING: Final = 1 << 60
+
+
+class RecentEntries:
+    """Consecutive committed entries after the position `start`."""
+
+    def __init__(self, server: MemberServer, max_bytes: int) -> None:
+        self._server = server
+        self._max_bytes = max_bytes
+        self.start = Position(0, 0)
+        self._entries: list[Entry] = []
+        self._bytes = 0
+        # Of all entries that were ever added
+        self.total_bytes = 0
+        # Called whenever another eighth of the buffer was filled
+        self.on_filling: Callable[[], object] = lambda: None
+        self._next_call = 0
+        server.after_apply.append(self.collect)
+
+    @property
+    def last(self) -> Position:
+        """The position of the last entry."""
+        if not self._entries:
+            return self.start
+        return Position(self._entries[-1].index, self._entries[-1].time)
+
+    def collect(self) -> None:
+        """Add the entries that were applied since the last call."""
+        log, entries = self._server.node.core.log, self._entries
+        last_index = self.start.index + len(entries)
+        if last_index < log.base.index:
+            # The member has started from a snapshot, or has received one.
+            last_index = log.base.index
+            self.start, self._bytes = Position(last_index, log.base_time), 0
+            entries.clear()
+        count = self._server.applier.raft_index - last_index
+        if count <= 0:
+            return
+        added = log.slice(last_index + 1, _EVERYTHING)[:count]
+        entries += added
+        size = sum([len(entry.data) for entry in added]) + count * _ENTRY_BYTES
+        if self._bytes > self._max_bytes:
+            self._drop_oldest()
+        self._bytes += size
+        self.total_bytes += size
+        if self.total_bytes >= self._next_call:
+            self._next_call = self.total_bytes + self._max_bytes // 8
+            self.on_filling()
+
+    def contains(self, position: Position) -> bool:
+        """Tell whether the buffer has all entries after this position."""
+        offset = position.index - self.start.index
+        if not 0 < offset <= len(self._entries):
+            return position == self.start
+        return self._entries[offset - 1].time == position.time
+
+    def after(self, position: Position, last_index: int, max_bytes: int) -> list[Entry]:
+        """Return the entries after a contained position, up to an index and to about a size."""
+        first = position.index - self.start.index
+        entries = self._entries[first : last_index - self.start.index]
+        return entries[: _count_for(entries, max_bytes)[0]]
+
+    def own_history(self, listing: Listing, revision: int) -> list[Backup]:
+        """Return the backups of the history that this member continues; empty if there is none.
+
+        The member must have applied all entries that were committed before the listing.
+        """
+        for history in reversed(listing.histories):
+            newest = history[-1].summary
+            position = newest.position
+            is_earlier = position.index < self.start.index and position.time <= self.start.time
+            if newest.revision <= revision and (is_earlier or self.contains(position)):
+                return history
+        return []
+
+    def _drop_oldest(self) -> None:
+        # More than necessary, because each deletion moves the whole list.
+        count, size = _count_for(self._entries, self._bytes - self._max_bytes * 31 // 32)
+        dropped = self._entries[count - 1]
+        self.start = Position(dropped.index, dropped.time)
+        del self._entries[:count]
+        self._bytes -= size
+
+
+def _count_for(entries: list[Entry], wanted_bytes: int) -> tuple[int, int]:
+    """Return how many of the first entries reach a size, and their actual size."""
+    count = size = 0
+    for entry in entries:
+        count += 1
+        size += len(entry.data) + _ENTRY_BYTES
+        if size >= wanted_bytes:
+            break
+    return count, size

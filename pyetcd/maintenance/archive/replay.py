@@ -1,0 +1,282 @@
+"""Point-in-time restore: reads a full backup, and applies the log entries that were shipped after.
+
+The entries go through the state machine of a member, so the result is exactly a state that the
+cluster had. A damaged or missing file ends the replay before the gap, with an error in the log.
+"""
+
+import logging
+import math
+from collections import deque
+from collections.abc import Generator, Iterator, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import closing
+from itertools import islice
+from typing import Final, NamedTuple
+
+import raft
+from pyetcd.maintenance.archive.catalog import Backup, Catalog, Listing, Name, list_folders
+from pyetcd.maintenance.archive.changes import (
+    ChangeFile,
+    Changes,
+    Position,
+    list_changes,
+    read_changes,
+)
+from pyetcd.maintenance.archive.choice import choose
+from pyetcd.maintenance.archive.full_backup import State, read_state
+from pyetcd.maintenance.archive.location import Location
+from pyetcd.maintenance.errors import BackupError
+from pyetcd.maintenance.etcd import Data, ignore
+from pyetcd.maintenance.reading import Progress, apply_entry
+from pyetcd.parsers.moment import show_moment
+
+log = logging.getLogger(__name__)
+
+# Files that are downloaded ahead, because each request to an object store takes long
+_READ_AHEAD: Final = 4
+# How far the clocks of two members may differ without a warning
+_SKEW_SECONDS: Final = 5
+_SECOND: Final = 1_000_000_000
+
+
+class Restored(NamedTuple):
+    """The result of a restore."""
+
+    data: Data
+    backup: Backup
+    # The first full backup after the requested moment, if any
+    next_backup: Backup | None
+    # How many log entries were applied after the full backup
+    entries: int
+    # When the last of them was written, or else the full backup; in seconds since 1970
+    time: int
+    # What is missing or doubtful because of damage, gaps or clocks; empty if nothing is
+    problems: list[str]
+
+    @property
+    def salt(self) -> str:
+        """Identifies the data, so that each machine derives the same new IDs from it."""
+        last = self.data[0]
+        return f"{self.backup.name.cluster_id:x}-{last.index}-{last.time}"
+
+
+def read_archive(
+    location: Location,
+    moment: float = math.inf,
+    *,
+    start: str = "",
+    skip_hash_check: bool = False,
+    progress: Progress = ignore,
+) -> Restored:
+    """Return the state at the end of the second of `moment`; by default, the newest one.
+
+    `start` names the full backup to begin with. Raises BackupError or OSError.
+    """
+    listing = Catalog(location).read()
+    history, candidates = choose(location, listing, moment, start)
+    damaged = {
+        name: f"{location}/{name.file} is damaged: {reason}"
+        for name, reason in listing.unreadable.items()
+        if name.time <= moment and not start
+    }
+    for backup in candidates:
+        try:
+            replay = _Replay(location, backup, moment, progress, skip_hash_check=skip_hash_check)
+            break
+        except BackupError as error:
+            damaged[backup.name] = str(error)
+    else:
+        raise BackupError(damaged[candidates[0].name])
+    files, known_index = _change_files(location, listing, history, backup)
+    replay.run(files, known_index)
+    problems = replay.problems
+    indexes = {it.name: it.summary.position.index for it in history}
+    for name, reason in damaged.items():
+        if name in indexes:
+            is_covered = replay.position.index >= indexes[name]
+        elif name.time >= backup.name.time:
+            is_covered = replay.shipped_at >= name.time
+        else:
+            continue
+        log.warning("%s; using the backup before it, %s/%s", reason, location, backup.name.file)
+        if not is_covered:
+            problems.append(f"changes that only {location}/{name.file} holds may be missing")
+    last, v2, v3, _ = replay.state
+    if (dated := v3.revision_times.time_of(v3.store.revision)) > moment:
+        problems.append(
+            f"revision {v3.store.revision} is dated {show_moment(dated)}, after the requested time,"
+            " because a clock was wrong"
+        )
+    # Alarms belong to the members of the old cluster.
+    v3.alarms.clear()
+    # The extra nanosecond keeps the new cluster from continuing the old chain of changes.
+    meta = raft.SnapshotMeta(last.index, last.term, raft.Configuration(), last.time + 1)
+    following = next((it for it in history if it.name.time > moment), None)
+    count = last.index - backup.summary.position.index
+    return Restored((meta, v2, v3), backup, following, count, replay.time, problems)
+
+
+def _change_files(
+    location: Location, listing: Listing, history: list[Backup], backup: Backup
+) -> tuple[list[ChangeFile], int]:
+    """Return the files that may continue a backup, and the last index that they should reach."""
+    if not backup.summary.has_changes:
+        return [], 0
+    place = history.index(backup)
+    others = {it.name for each in listing.histories for it in each}
+    # The full backups of these folders are damaged, deleted or were never completed.
+    orphans: list[Name] = [
+        name
+        for name in list_folders(location)
+        if name not in others and name.cluster_id == backup.name.cluster_id and name > backup.name
+    ]
+    names = [it.name for it in history[place:]] + orphans
+    files = [file for name in names for file in list_changes(location, name.folder)]
+    known_index = max([history[-1].summary.position.index, *(it.last.index for it in files)])
+    if place:
+        # Members keep shipping to the previous folder until they notice a new full backup.
+        files += list_changes(location, history[place - 1].name.folder)
+    return sorted(it for it in files if it.last.index > backup.summary.position.index), known_index
+
+
+class _Replay:
+    """The state of one full backup, which advances through change files up to a moment."""
+
+    def __init__(
+        self,
+        location: Location,
+        backup: Backup,
+        moment: float,
+        progress: Progress,
+        *,
+        skip_hash_check: bool,
+    ) -> None:
+        """Raises BackupError if the full backup is damaged."""
+        self._location = location
+        self._backup = backup
+        self._moment = moment
+        self._progress = progress
+        self._skip_hash_check = skip_hash_check
+        # No entry after this one is applied.
+        self._last_index = math.inf
+        self._load()
+
+    @property
+    def position(self) -> Position:
+        return Position(self.state.last.index, self.state.last.time)
+
+    def run(self, files: Sequence[ChangeFile], known_index: int) -> None:
+        """Apply the files. Entries up to `known_index` are known to have existed."""
+        damage = self._apply_files(files)
+        if self._last_index < self.position.index:
+            del self.state  # to free its memory first
+            self._load()
+            damage = self._apply_files(files)
+        is_covered = self._is_at_moment or math.floor(self.shipped_at) > self._moment
+        if not is_covered and self.position.index < known_index:
+            reason = damage or f"the changes after entry {self.position.index} are missing"
+            self.problems.append(
+                f"{reason}; stopped before this gap, so the changes after"
+                f" {show_moment(self.time)} are not restored"
+            )
+
+    def _load(self) -> None:
+        name = self._backup.name
+        with self._location.local_copy(name.file) as path:
+            try:
+                state = read_state(path, self._progress, skip_hash_check=self._skip_hash_check)
+            except BackupError as error:
+                shown = str(error).replace(str(path), f"{self._location}/{name.file}")
+                raise BackupError(shown) from None
+        self.state: State = state
+        self.time = name.time
+        self.shipped_at = float(name.time)
+        self.problems: list[str] = []
+        # Whether an entry after the moment was reached
+        self._is_at_moment = False
+        # The first entries of a term, before its leader has published its clock
+        self._undated: list[raft.Entry] | None = None
+
+    def _apply_files(self, files: Sequence[ChangeFile]) -> str:
+        """Apply what continues the state. Return why a needed file was unusable, or ""."""
+        damage = ""
+        with closing(_read_ahead(self._location, files)) as contents:
+            for file, content in contents:
+                if self._is_at_moment or file.first_index > self.position.index + 1:
+                    break
+                if file.last.index <= self.position.index:
+                    continue
+                try:
+                    changes = content.result()
+                except ValueError as error:
+                    damage = str(error)  # An overlapping file may still have these entries.
+                    continue
+                self._progress(file.size)
+                entries = changes.after(self.position)
+                if entries is None:
+                    damage = f"{self._location}/{file.name} belongs to another history"
+                else:
+                    damage = ""
+                    self._apply(entries, changes.shipped_at)
+        return damage
+
+    def _apply(self, entries: list[raft.Entry], shipped_at: float) -> None:
+        applier, times = self.state.applier, self.state.v3.revision_times
+        last = self.state.last
+        for entry in entries:
+            offset = times.offset
+            second = int(shipped_at) if offset is None else (entry.time + offset) // _SECOND
+            if second > self._moment or entry.index > self._last_index:
+                self._stop(second, shipped_at)
+                break
+            if entry.term != last.term:
+                self._undated = []
+            try:
+                apply_entry(applier, entry)
+            except ValueError as error:
+                raise BackupError(f"{error}; restore with the release that saved it") from None
+            last, self.time = entry, second
+            if self._undated is not None:
+                self._date_again(entry, offset, times.offset)
+        else:
+            self.shipped_at = shipped_at
+        self.state = self.state._replace(last=last)
+
+    def _date_again(self, entry: raft.Entry, before: int | None, offset: int | None) -> None:
+        """Find entries that were applied only because they were dated too early.
+
+        Cluster time stands still without a leader, so the first entries of a term get their true
+        dates only when the leader publishes its clock.
+        """
+        assert self._undated is not None, "all entries are dated"
+        if offset is None:
+            self._undated = None
+            return
+        self._undated.append(entry)
+        if offset != before:
+            late = [it for it in self._undated if (it.time + offset) // _SECOND > self._moment]
+            if late:
+                self._last_index = late[0].index - 1
+            self.time = (entry.time + offset) // _SECOND
+            self._undated = None
+
+    def _stop(self, second: int, shipped_at: float) -> None:
+        self._is_at_moment = True
+        if second > shipped_at + _SKEW_SECONDS:
+            self.problems.append(
+                f"the next change is dated {show_moment(second)}, but was shipped at"
+                f" {show_moment(shipped_at)}; a clock was wrong, so earlier changes may be missing"
+            )
+
+
+def _read_ahead(
+    location: Location, files: Sequence[ChangeFile]
+) -> Generator[tuple[ChangeFile, Future[Changes]], None, None]:
+    with ThreadPoolExecutor(_READ_AHEAD) as threads:
+        started: Iterator[tuple[ChangeFile, Future[Changes]]] = (
+            (file, threads.submit(read_changes, location, file)) for file in files
+        )
+        window = deque(islice(started, _READ_AHEAD))
+        while window:
+            window.extend(islice(started, 1))
+            yield window.popleft()

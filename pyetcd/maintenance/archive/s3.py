@@ -1,0 +1,180 @@
+"""Stores backups in an S3-compatible object store, through the optional dependency boto3.
+
+boto3 finds the credentials, the region and the endpoint in the usual `AWS_*` variables and files.
+"""
+
+import errno
+import shutil
+import tempfile
+from collections.abc import Iterator
+from contextlib import closing, contextmanager, suppress
+from functools import cached_property
+from pathlib import Path
+from typing import Any, Final
+
+import boto3
+from botocore.config import Config
+from botocore.exceptions import BotoCoreError, ClientError
+
+from pyetcd.parsers.backup_location import S3Url
+
+# S3 requires parts of at least 5 MiB, and allows 10,000 of them. One part is held in memory.
+_PART_BYTES: Final = 5 << 20
+_MAX_PARTS: Final = 10_000
+# The most that S3 returns in one page of a listing
+_PAGE_KEYS: Final = 1000
+_CONFIG: Final = Config(
+    connect_timeout=5,
+    read_timeout=20,
+    # Members retry on their own schedule.
+    retries={"mode": "standard", "total_max_attempts": 2},
+    # Many S3-compatible stores reject the newer checksum headers. Our files have checksums.
+    request_checksum_calculation="when_required",
+    response_checksum_validation="when_required",
+)
+
+
+class Bucket:
+    """Implements `Location`."""
+
+    def __init__(self, url: S3Url) -> None:
+        self._url = url
+
+    def __str__(self) -> str:
+        return str(self._url)
+
+    def files(self, folder: str = "", after: str = "") -> dict[str, int]:
+        return {
+            it["Key"].rpartition("/")[2]: it["Size"]
+            for it in self._list("Contents", folder, after)
+            if not it["Key"].endswith("/")
+        }
+
+    def folders(self, folder: str) -> list[str]:
+        return [it["Prefix"].split("/")[-2] for it in self._list("CommonPrefixes", folder)]
+
+    def read(self, name: str, offset: int, size: int) -> bytes:
+        if not size:
+            return b""
+        with self._errors(name):
+            try:
+                response = self._client.get_object(
+                    **self._object(name), Range=f"bytes={offset}-{offset + size - 1}"
+                )
+            except ClientError as error:
+                if _code(error) == "InvalidRange":
+                    return b""
+                raise
+            with closing(response["Body"]) as body:
+                return bytes(body.read())
+
+    @contextmanager
+    def local_copy(self, name: str) -> Iterator[Path]:
+        with tempfile.TemporaryDirectory() as directory:
+            path = Path(directory, name)
+            response = self.call("get_object", name)
+            with self._errors(name), path.open("wb") as file, closing(response["Body"]) as body:
+                shutil.copyfileobj(body, file, _PART_BYTES)
+            yield path
+
+    def upload(self, name: str, size: int, reserve: int) -> "_Upload":
+        return _Upload(self, name, max(_PART_BYTES, size // _MAX_PARTS + 1))
+
+    def delete(self, name: str) -> None:
+        with suppress(FileNotFoundError):
+            self.call("delete_object", name)
+
+    def delete_folder(self, folder: str) -> None:
+        # One at a time, because not all stores support deleting in batches.
+        for name in sorted(self.files(folder), reverse=True):
+            self.delete(f"{folder}/{name}")
+
+    def delete_abandoned(self, before: float) -> None:
+        """Do nothing: a lifecycle rule of the bucket removes incomplete multipart uploads."""
+
+    def call(self, operation: str, name: str, **arguments: Any) -> Any:
+        """Return the response to a request for one object. Raises OSError."""
+        with self._errors(name):
+            return getattr(self._client, operation)(**self._object(name), **arguments)
+
+    @cached_property
+    def _client(self) -> Any:
+        """Created on first use, because looking for credentials can block."""
+        return boto3.session.Session().client("s3", config=_CONFIG)
+
+    def _object(self, name: str) -> dict[str, str]:
+        return {"Bucket": self._url.bucket, "Key": self._prefix("") + name}
+
+    def _prefix(self, folder: str) -> str:
+        return "".join(f"{part}/" for part in (self._url.prefix, folder) if part)
+
+    def _list(self, field: str, folder: str, after: str = "") -> list[Any]:
+        prefix = self._prefix(folder)
+        with self._errors(folder):
+            pages = self._client.get_paginator("list_objects_v2").paginate(
+                Bucket=self._url.bucket,
+                Prefix=prefix,
+                Delimiter="/",
+                PaginationConfig={"PageSize": _PAGE_KEYS},
+                **({"StartAfter": prefix + after} if after else {}),
+            )
+            return [item for page in pages for item in page.get(field, ())]
+
+    @contextmanager
+    def _errors(self, name: str) -> Iterator[None]:
+        """Turn the errors of boto3 into OSError. It raises ValueError for an invalid endpoint."""
+        try:
+            yield
+        except (BotoCoreError, ClientError, ValueError) as error:
+            is_missing = isinstance(error, ClientError) and _code(error) == "NoSuchKey"
+            number = errno.ENOENT if is_missing else errno.EIO
+            raise OSError(number, str(error), f"{self}/{name}".removesuffix("/")) from None
+
+
+class _Upload:
+    """A single request for a small file, and a multipart upload for a large one."""
+
+    def __init__(self, bucket: Bucket, name: str, part_bytes: int) -> None:
+        self._bucket = bucket
+        self._name = name
+        self._part_bytes = part_bytes
+        self._buffer = bytearray()
+        # "" unless a multipart upload is in progress
+        self._upload_id = ""
+        self._parts: list[dict[str, object]] = []
+
+    def write(self, data: bytes) -> None:
+        self._buffer += data
+        # Some stores require equal parts.
+        while len(self._buffer) > self._part_bytes:
+            self._send_part()
+
+    def commit(self) -> None:
+        if not self._upload_id:
+            self._bucket.call("put_object", self._name, Body=bytes(self._buffer))
+            return
+        self._send_part()
+        self._call("complete_multipart_upload", MultipartUpload={"Parts": self._parts})
+        self._upload_id = ""
+
+    def abort(self) -> None:
+        self._buffer.clear()
+        if self._upload_id:
+            with suppress(OSError):  # The error that caused the abort is the one to report.
+                self._call("abort_multipart_upload")
+
+    def _send_part(self) -> None:
+        if not self._upload_id:
+            self._upload_id = self._bucket.call("create_multipart_upload", self._name)["UploadId"]
+        number = len(self._parts) + 1
+        body = bytes(memoryview(self._buffer)[: self._part_bytes])
+        del self._buffer[: self._part_bytes]
+        response = self._call("upload_part", PartNumber=number, Body=body)
+        self._parts.append({"PartNumber": number, "ETag": response["ETag"]})
+
+    def _call(self, operation: str, **arguments: Any) -> Any:
+        return self._bucket.call(operation, self._name, UploadId=self._upload_id, **arguments)
+
+
+def _code(error: ClientError) -> str:
+    return str(error.response.get("Error", {}).get("Code", ""))

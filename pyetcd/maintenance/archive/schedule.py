@@ -1,0 +1,287 @@
+"""Saves a full backup in each slot of `--backup-interval`, and whenever the shipper needs one.
+
+The event loop encodes the file in short steps, and a worker writes it, so slow, full or hanging
+storage delays no request.
+
+The leader saves first. Followers check later whether the slot has a backup, so members that share
+a location save one, and members with locations of their own save one each.
+"""
+
+import asyncio
+import logging
+import math
+from collections.abc import Callable, Iterator
+from functools import partial
+from itertools import count
+from typing import Final
+
+from pyetcd.config.backups import BackupConfig
+from pyetcd.maintenance.archive import recent_entries
+from pyetcd.maintenance.archive.catalog import Backup, Catalog, Listing, Name
+from pyetcd.maintenance.archive.full_backup import capture_backup
+from pyetcd.maintenance.archive.location import Location, open_location
+from pyetcd.maintenance.archive.retention import prune
+from pyetcd.maintenance.archive.shipper import Shipper
+from pyetcd.maintenance.archive.worker import Failures, ThreadWorker, Worker, catch_up
+from pyetcd.maintenance.errors import BackupError
+from pyetcd.monitoring.metric import Metric, counter, gauge
+from pyetcd.scheduler import Work
+from pyetcd.server.server import MemberServer
+from pyetcd.v3.machine.database import DatabaseFile
+from pyetcd.v3.machine.state import V3State
+from pyetcd.v3.services.snapshot import with_digest
+
+log = logging.getLogger(__name__)
+
+# The pause after a failure doubles from the first value to the second.
+_FIRST_RETRY_SECONDS: Final = 2.0
+_LAST_RETRY_SECONDS: Final = 60.0
+# The shortest time between a backup and an extra one for the shipper
+_SPACING_SECONDS: Final = 30.0
+# How long each follower waits for the one before it, unless the interval is short
+_FOLLOWER_SECONDS: Final = 60.0
+_FOLLOWERS_PER_SLOT: Final = 20
+# The wall clock is polled, because a timer would not notice that it jumps.
+_POLL_SECONDS: Final = 1.0
+# How much is handed to the worker at once
+_BLOCK_BYTES: Final = 1 << 20
+# The store cannot free compacted versions during a backup. A slow one is abandoned when clients
+# have written this much meanwhile, or the size of the backup if that is more.
+_PINNED_BYTES: Final = 256 << 20
+_DIGEST_BYTES: Final = 32
+
+
+class ScheduledBackups:
+    """The full and continuous backups of one member, and their metrics."""
+
+    def __init__(
+        self,
+        config: BackupConfig,
+        server: MemberServer,
+        state: V3State,
+        location: Location | None = None,
+        new_worker: Callable[[], Worker] = ThreadWorker,
+    ) -> None:
+        """Tests in virtual time pass their own `location` and `new_worker`."""
+        self._config = config
+        self._server = server
+        self._state = state
+        writer = f"{server.cluster_id:x}-{server.member_id:x}"
+        self._location = location or open_location(config.directory, writer)
+        self._catalog = Catalog(self._location)
+        self._worker = new_worker()
+        buffer_bytes = recent_entries.MAX_BYTES if config.changes_seconds else 0
+        self._recent = recent_entries.RecentEntries(server, buffer_bytes)
+        self._shipper = Shipper(
+            server,
+            state,
+            self._recent,
+            self._location,
+            self._catalog,
+            new_worker(),
+            config.changes_seconds,
+        )
+        self._tasks: list[asyncio.Task[None]] = []
+        # In seconds since 1970; 0 if none is known
+        self._last_success = 0
+        # By the clock of the event loop
+        self._saved_at = -math.inf
+        self._failures = Failures(f"save a backup in {self._location}")
+
+    def start(self) -> None:
+        """Save the first backup soon, so that a mistake in the flags is noticed now."""
+        self._tasks.append(asyncio.create_task(self._run()))
+        if self._config.changes_seconds:
+            self._tasks.append(asyncio.create_task(self._shipper.run()))
+
+    def stop(self) -> None:
+        """Abandon an incomplete backup."""
+        for task in self._tasks:
+            task.cancel()
+
+    def metrics(self) -> Iterator[Metric]:
+        """Yield what the alerts need."""
+        yield gauge(
+            "pyetcd_backup_last_success_timestamp_seconds",
+            "Time of the newest full backup in --backup-dir, in seconds since 1970; 0 without any.",
+            self._last_success,
+        )
+        yield counter(
+            "pyetcd_backup_failures_total",
+            "Failed attempts to save a backup or to ship changes to --backup-dir.",
+            self._failures.count + self._shipper.failures.count,
+        )
+        yield gauge(
+            "pyetcd_backup_interval_seconds",
+            "Time between two full backups, as set by --backup-interval.",
+            self._config.interval_seconds,
+        )
+        if self._config.changes_seconds:
+            yield gauge(
+                "pyetcd_backup_changes_last_success_timestamp_seconds",
+                "All writes acknowledged before this time can be restored from --backup-dir.",
+                self._shipper.covered_until,
+            )
+            yield gauge(
+                "pyetcd_backup_changes_interval_seconds",
+                "Time between two shipments of changes, as set by --backup-changes-interval.",
+                self._config.changes_seconds,
+            )
+
+    # ------------------------------------------------------------------------------- schedule
+
+    async def _run(self) -> None:
+        clock = asyncio.get_running_loop().time
+        interval = self._config.interval_seconds
+        finished_slot, due_since, retry = None, clock(), _FIRST_RETRY_SECONDS
+        while True:
+            pause = min(_POLL_SECONDS, interval / _FOLLOWERS_PER_SLOT)
+            slot = self._now() // interval
+            is_needed = self._shipper.needs_full_backup
+            is_needed = is_needed and clock() - self._saved_at >= _SPACING_SECONDS
+            if slot == finished_slot and not is_needed:
+                due_since = clock()
+            elif clock() - due_since >= self._delay():
+                try:
+                    await self._back_up(slot, is_needed=is_needed)
+                    self._failures.clear()
+                    finished_slot, due_since, retry = slot, clock(), _FIRST_RETRY_SECONDS
+                except Exception as error:
+                    self._failures.add(error)
+                    pause, retry = min(retry, interval), min(2 * retry, _LAST_RETRY_SECONDS)
+            await asyncio.sleep(pause)
+
+    def _delay(self) -> float:
+        """Return how long this member leaves a due backup to the others."""
+        if self._server.is_leader:
+            return 0.0
+        before = [it for it in self._server.cluster.members if it < self._server.member_id]
+        step = min(_FOLLOWER_SECONDS, self._config.interval_seconds / _FOLLOWERS_PER_SLOT)
+        return step * (1 + len(before))
+
+    def _now(self) -> float:
+        return self._server.wall_clock() / 1e9
+
+    # ------------------------------------------------------------------------------ one backup
+
+    async def _back_up(self, slot: float, *, is_needed: bool) -> None:
+        """Save a backup, unless the slot has one. Raises BackupError or OSError."""
+        listing, history = await self._list()
+        slot_start, now = slot * self._config.interval_seconds, self._now()
+        in_slot = [it.name.time for it in history if slot_start <= it.name.time <= now + 1]
+        if in_slot and not is_needed:
+            self._last_success = max(in_slot)
+            return
+        if history:
+            generation = history[-1].summary.generation
+        else:
+            generation = self._begin_history(listing)
+        try:
+            await self._save(generation, listing.names)
+        except BackupError:
+            # A lower --max-backups can make room on a full disk.
+            await self._prune(listing, history)
+            raise
+        await self._prune(*await self._list())
+
+    async def _list(self) -> tuple[Listing, list[Backup]]:
+        """Return the backups with this cluster ID, and those of this member's history."""
+        listing = await self._worker.run(partial(self._catalog.read, self._server.cluster_id))
+        await catch_up(self._server)
+        self._recent.collect()
+        return listing, self._recent.own_history(listing, self._state.store.revision)
+
+    def _begin_history(self, listing: Listing) -> int:
+        """Return the generation for a history that has no backup yet."""
+        if not listing.histories:
+            return 0
+        other = listing.histories[-1][-1]
+        log.error(
+            "this cluster, at revision %d, does not continue its backup %s/%s, at revision %d: it"
+            " has lost data or was bootstrapped again; the earlier backups are kept until you"
+            " restore or delete them",
+            self._state.store.revision,
+            self._location,
+            other.name.file,
+            other.summary.revision,
+        )
+        return other.summary.generation + 1
+
+    async def _save(self, generation: int, taken: set[Name]) -> None:
+        """Save the current state, which the caller has just confirmed with a quorum."""
+        server = self._server
+        # Rounded up, so that the backup has no later writes. No backup is ever overwritten.
+        moments = count(math.ceil(self._now()))
+        names = (Name.create(it, server.cluster_id, server.name) for it in moments)
+        name = next(it for it in names if it not in taken)
+        frozen = self._state.store.freeze()
+        is_saved = False
+        try:
+            has_changes = bool(self._config.changes_seconds)
+            summary, file = capture_backup(
+                server, self._state, frozen, generation, has_changes=has_changes
+            )
+            # The exact size is not known before the next step, which can take long.
+            self._shipper.begin_full_backup(Backup(name, self._state.store.size, summary))
+            await self._in_steps(file.prepare())
+            size = file.size + _DIGEST_BYTES
+            await self._upload(name, size, file)
+            is_saved = True
+        finally:
+            frozen.release()
+            self._shipper.end_full_backup(is_saved=is_saved)
+        self._last_success, self._saved_at = name.time, asyncio.get_running_loop().time()
+        log.info("saved the backup %s/%s with %d bytes", self._location, name.file, size)
+
+    async def _upload(self, name: Name, size: int, file: DatabaseFile) -> None:
+        # A member with its data on the same disk needs room, too.
+        begin = partial(self._location.upload, name.file, size, reserve=size)
+        upload = await self._worker.run(begin)
+        written_limit = self._recent.total_bytes + max(_PINNED_BYTES, size)
+        chunks = with_digest(file.chunks())
+        try:
+            while block := await self._next_block(chunks):
+                if self._state.store.is_discarding and self._recent.total_bytes > written_limit:
+                    raise BackupError("the storage is too slow for the rate of writes")
+                await self._worker.run(partial(upload.write, block))
+            await self._worker.run(upload.commit)
+        except BaseException:
+            self._worker.clean_up(upload.abort)
+            raise
+
+    async def _next_block(self, chunks: Iterator[bytes]) -> bytes:
+        block: list[bytes] = []
+
+        def steps() -> Iterator[None]:
+            size = 0
+            while size < _BLOCK_BYTES and (chunk := next(chunks, None)) is not None:
+                block.append(chunk)
+                size += len(chunk)
+                yield
+
+        await self._in_steps(steps())
+        return b"".join(block)
+
+    async def _prune(self, listing: Listing, history: list[Backup]) -> None:
+        job = partial(prune, self._location, listing, history, self._config, self._now())
+        try:
+            await self._worker.run(job)
+        except OSError as error:
+            raise BackupError(f"cannot delete the old ones: {error.strerror}") from None
+
+    async def _in_steps(self, steps: Iterator[None]) -> None:
+        """Take steps in the time slices that the scheduler grants. Raises what they raise."""
+        done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+
+        def work() -> Work:
+            try:
+                while not done.done():
+                    next(steps)
+                    yield None
+            except StopIteration:
+                done.set_result(None)
+            except Exception as error:
+                done.set_exception(error)
+
+        self._server.scheduler.add(work())
+        await done

@@ -1,0 +1,193 @@
+"""Continuous backup: ships committed log entries to the folder of the newest full backup.
+
+Every member finds out from the location where the chain of changes ends, and continues from
+there. So no state has to survive a restart or a leader change. Followers leave the work to
+whoever is already doing it, which makes shared and separate locations work alike.
+"""
+
+import asyncio
+import logging
+import math
+from collections import deque
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from typing import Final
+
+from pyetcd.maintenance.archive.catalog import Backup, Catalog
+from pyetcd.maintenance.archive.changes import Changes, Position, encode, file_name, list_changes
+from pyetcd.maintenance.archive.location import Location, write_file
+from pyetcd.maintenance.archive.recent_entries import RecentEntries
+from pyetcd.maintenance.archive.worker import Failures, Worker, catch_up
+from pyetcd.server.server import MemberServer
+from pyetcd.v3.machine.state import V3State
+
+log = logging.getLogger(__name__)
+
+# Small enough for a single request to S3
+_FILE_BYTES: Final = 4 << 20
+# A follower takes over after this many intervals without a file from another member.
+_TAKEOVER_INTERVALS: Final = 1.5
+# Changes must leave room on a disk for the next full backup and its reserve.
+_RESERVED_BACKUPS: Final = 4
+_CHECKPOINTS: Final = 32
+
+
+@dataclass(slots=True)
+class _Chain:
+    """A full backup, and how far its changes reach."""
+
+    backup: Backup
+    end: Position
+    # The first index of the last file; 0 without one
+    last_file: int = 0
+
+
+class Shipper:
+    """Ships the changes of one member."""
+
+    def __init__(
+        self,
+        server: MemberServer,
+        state: V3State,
+        recent: RecentEntries,
+        location: Location,
+        catalog: Catalog,
+        worker: Worker,
+        interval_seconds: float,
+    ) -> None:
+        self._server = server
+        self._state = state
+        self._recent = recent
+        self._location = location
+        self._catalog = catalog
+        self._worker = worker
+        self._interval = interval_seconds
+        self._chain: _Chain | None = None
+        # Of this member's latest full backup, which others cannot see before it is complete
+        self._next_chain: _Chain | None = None
+        # Times at which all acknowledged writes were applied here, each with the last index
+        self._checkpoints: deque[tuple[float, int]] = deque(maxlen=_CHECKPOINTS)
+        # By the clock of the event loop
+        self._other_shipped_at = -math.inf
+        self._wake = asyncio.Event()
+        recent.on_filling = self._wake.set
+        # Whether there is no chain that this member could continue
+        self.needs_full_backup = False
+        # All writes that were acknowledged before this time, in seconds since 1970, are restorable.
+        self.covered_until = 0.0
+        self.failures = Failures(f"ship changes to {location}")
+
+    async def run(self) -> None:
+        """Ship at every interval, and sooner if the buffer fills quickly."""
+        await self._server.ready.wait()
+        while True:
+            self._wake.clear()
+            try:
+                await self._ship()
+                self.failures.clear()
+            except Exception as error:
+                self.failures.add(error)
+                await asyncio.sleep(self._interval)
+                continue
+            with suppress(TimeoutError):
+                async with asyncio.timeout(self._interval):
+                    await self._wake.wait()
+
+    def begin_full_backup(self, backup: Backup) -> None:
+        """Ship to this backup's folder too, because the buffer may not outlast its upload."""
+        self._next_chain = _Chain(backup, backup.summary.position)
+
+    def end_full_backup(self, *, is_saved: bool) -> None:
+        """Note the outcome of the backup that was begun."""
+        if is_saved:
+            self.needs_full_backup = False
+            self._wake.set()
+        else:
+            self._next_chain = None
+
+    async def _ship(self) -> None:
+        began = self._now()
+        await self._catch_up()
+        last = self._recent.last
+        self._checkpoints.append((began, last.index))
+        if self._chain is None or self._chain.end != last or self._next_chain is not None:
+            if self._next_chain is not None:
+                await self._extend(self._next_chain, last.index)
+            await self._follow_newest_backup()
+            if self._chain is not None:
+                await self._continue(self._chain, last.index)
+        is_intact = self._chain is not None and self._recent.contains(self._chain.end)
+        if self._chain is not None and not is_intact and not self.needs_full_backup:
+            log.warning(
+                "cannot continue the changes in %s after entry %d; a full backup is needed",
+                self._location,
+                self._chain.end.index,
+            )
+        self.needs_full_backup = not is_intact
+        if self._chain is not None and is_intact:
+            while self._checkpoints and self._checkpoints[0][1] <= self._chain.end.index:
+                self.covered_until = self._checkpoints.popleft()[0]
+
+    async def _follow_newest_backup(self) -> None:
+        listing = await self._worker.run(partial(self._catalog.read, self._server.cluster_id))
+        await self._catch_up()
+        history = self._recent.own_history(listing, self._state.store.revision)
+        usable = [it for it in history if it.summary.has_changes]
+        if not usable:
+            self._chain = None
+            return
+        newest, upcoming = usable[-1], self._next_chain
+        if upcoming is not None and upcoming.backup.name in listing.names:
+            self._next_chain = None
+        if self._chain is not None:
+            if self._chain.backup == newest:
+                return
+            # Without a hole between two chains, a restore survives a damaged full backup.
+            if self._chain.backup in usable:
+                await self._find_end(self._chain)
+                await self._extend(self._chain, newest.summary.position.index)
+        if upcoming is not None and upcoming.backup.name == newest.name:
+            self._chain = _Chain(newest, upcoming.end, upcoming.last_file)
+        else:
+            self._chain = _Chain(newest, newest.summary.position)
+
+    async def _continue(self, chain: _Chain, last_index: int) -> None:
+        await self._find_end(chain)
+        idle = asyncio.get_running_loop().time() - self._other_shipped_at
+        if self._server.is_leader or idle > _TAKEOVER_INTERVALS * self._interval:
+            await self._extend(chain, last_index)
+
+    async def _find_end(self, chain: _Chain) -> None:
+        list_from = partial(list_changes, self._location, chain.backup.name.folder)
+        files = await self._worker.run(partial(list_from, chain.last_file))
+        if chain.last_file and not files:  # They were deleted.
+            files = await self._worker.run(list_from)
+        end, chain.last_file = max(
+            ((it.last, it.first_index) for it in files), default=(chain.backup.summary.position, 0)
+        )
+        if end.index > chain.end.index:
+            self._other_shipped_at = asyncio.get_running_loop().time()
+        chain.end = end
+        if end.index > self._recent.last.index:
+            await self._catch_up()
+
+    async def _extend(self, chain: _Chain, last_index: int) -> None:
+        while chain.end.index < last_index and self._recent.contains(chain.end):
+            entries = self._recent.after(chain.end, last_index, _FILE_BYTES)
+            changes = Changes(chain.end, self._now(), entries)
+            await self._worker.run(partial(self._write, chain.backup, changes))
+            chain.end = Position(entries[-1].index, entries[-1].time)
+            chain.last_file = entries[0].index
+
+    def _write(self, backup: Backup, changes: Changes) -> None:
+        name = f"{backup.name.folder}/{file_name(changes.entries)}"
+        upload = self._location.upload(name, _FILE_BYTES, _RESERVED_BACKUPS * backup.size)
+        write_file(upload, encode(changes))
+
+    async def _catch_up(self) -> None:
+        await catch_up(self._server)
+        self._recent.collect()
+
+    def _now(self) -> float:
+        return self._server.wall_clock() / 1e9

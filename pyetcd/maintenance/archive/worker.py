@@ -1,0 +1,122 @@
+"""What the backup tasks of a member wait for: blocking storage calls, and the cluster."""
+
+import asyncio
+import logging
+import threading
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from typing import Final, Protocol, TypeVar
+
+from pyetcd.errors import EtcdError
+from pyetcd.maintenance.errors import BackupError
+from pyetcd.server.server import MemberServer
+
+log = logging.getLogger(__name__)
+
+T = TypeVar("T")
+
+# The limit on one storage call, which transfers a few megabytes at most
+TIMEOUT_SECONDS: Final = 60.0
+
+
+class Worker(Protocol):
+    """Runs one blocking call at a time."""
+
+    async def run(self, job: Callable[[], T]) -> T:
+        """Return the result of a job. Raises what it raises, or BackupError if it hangs."""
+
+    def clean_up(self, job: Callable[[], object]) -> None:
+        """Run a job after the current one, without waiting for it. OSError is ignored."""
+
+
+class ThreadWorker:
+    """Implements `Worker` with daemon threads, because a hung executor would block the exit."""
+
+    def __init__(self) -> None:
+        self._thread: threading.Thread | None = None
+        self._is_busy = False
+
+    async def run(self, job: Callable[[], T]) -> T:
+        if self._is_busy:
+            raise BackupError("an earlier call to the storage still hangs")
+        loop = asyncio.get_running_loop()
+        done: asyncio.Future[T] = loop.create_future()
+
+        def finish(set_outcome: Callable[[], None]) -> None:
+            self._is_busy = False
+            if not done.done():
+                set_outcome()
+
+        def work() -> None:
+            try:
+                outcome = partial(done.set_result, job())
+            except BaseException as error:
+                outcome = partial(done.set_exception, error)
+            with suppress(RuntimeError):  # The loop is closed, so nobody waits.
+                loop.call_soon_threadsafe(finish, outcome)
+
+        self._start(work)
+        self._is_busy = True
+        try:
+            async with asyncio.timeout(TIMEOUT_SECONDS):
+                return await done
+        except TimeoutError:
+            raise BackupError("the storage does not respond") from None
+
+    def clean_up(self, job: Callable[[], object]) -> None:
+        self._start(job)
+
+    def _start(self, job: Callable[[], object]) -> None:
+        previous = self._thread
+
+        def work() -> None:
+            if previous is not None:
+                previous.join()
+            with suppress(OSError):
+                job()
+
+        thread = threading.Thread(target=work, name="backup", daemon=True)
+        thread.start()
+        self._thread = thread
+
+
+class Failures:
+    """Counts the failures of a repeated task, and logs them when the reason changes."""
+
+    def __init__(self, task: str) -> None:
+        """`task` completes the sentence "could not …"."""
+        self.count = 0
+        self._task = task
+        self._reason = ""
+
+    def add(self, error: Exception) -> None:
+        """Record a failure."""
+        self.count += 1
+        reason = str(error)
+        if isinstance(error, OSError) and error.strerror:
+            reason = error.strerror[0].lower() + error.strerror[1:]
+        if reason != self._reason:
+            self._reason = reason
+            bug = None if isinstance(error, (BackupError, OSError)) else error
+            log.error("could not %s: %s; retrying", self._task, reason, exc_info=bug)
+
+    def clear(self) -> None:
+        """Record a success."""
+        if self._reason:
+            self._reason = ""
+            log.info("able to %s again", self._task)
+
+
+async def catch_up(server: MemberServer) -> None:
+    """Wait until all acknowledged writes are applied here. Raises BackupError without a quorum."""
+    for ask in (server.wait_ready, server.read_index):
+        response: asyncio.Future[EtcdError | None] = asyncio.get_running_loop().create_future()
+        ask(partial(_resolve, response))
+        if (refused := await response) is not None:
+            raise BackupError(refused.cause)
+
+
+def _resolve(response: asyncio.Future[EtcdError | None], refused: EtcdError | None) -> None:
+    if not response.done():
+        response.set_result(refused)

@@ -1,0 +1,123 @@
+"""The directory of backups, and the formats of the files in it."""
+
+import os
+from pathlib import Path
+from random import Random
+
+import msgpack
+import pytest
+from crc32c import crc32c
+
+from pyetcd.bootstrap.data_dir import UNFINISHED
+from pyetcd.maintenance.archive.catalog import Name, list_files
+from pyetcd.maintenance.archive.changes import Changes, Position, decode, encode
+from pyetcd.maintenance.archive.directory import Directory, private
+from pyetcd.maintenance.archive.location import write_file
+from pyetcd.maintenance.errors import BackupError
+from pyetcd.parsers.backup_location import S3Url, parse_backup_location
+from raft import NORMAL, Entry
+
+CHANGES = Changes(Position(7, 70), 1.5, [Entry(it, 2, NORMAL, b"x", it * 10) for it in (8, 9)])
+
+
+def test_unfinished_backup_never_reaches_a_file_of_others(tmp_path: Path) -> None:
+    path, other = tmp_path / "backup", tmp_path / "other"
+    other.touch()
+    path.symlink_to(other)
+    with private(path) as file:
+        assert path.stat().st_mode & 0o777 == 0o600
+        path.unlink()
+        path.symlink_to(other)
+        file.write(b"password hash")
+    assert other.read_bytes() == b""
+
+
+def test_backup_has_time_cluster_and_member_in_its_name(tmp_path: Path) -> None:
+    name = Name.create(1_766_560_620, 1, "infra/0")
+    write_file(Directory(tmp_path).upload(name.file, 2, 0), [b"a", b"b"])
+    assert (tmp_path / "20251224T071700Z-1-infra_0.db").read_bytes() == b"ab"
+    for other in ("monday.db", "20251324T071700Z-1-a.db"):
+        (tmp_path / other).touch()
+    assert list_files(Directory(tmp_path)) == {name: 2}
+
+
+def test_failed_upload_leaves_no_file(tmp_path: Path) -> None:
+    with pytest.raises(TypeError):
+        write_file(Directory(tmp_path).upload("a", 1, 0), [b"a", None])
+    assert not [*tmp_path.iterdir()]
+
+
+def test_upload_that_would_fill_the_disk_is_refused(tmp_path: Path) -> None:
+    with pytest.raises(BackupError, match="free some space"):
+        Directory(tmp_path).upload("a", 1, 2**60)
+    assert not [*tmp_path.iterdir()]
+
+
+def test_missing_directory_is_an_error_but_a_missing_folder_is_empty(tmp_path: Path) -> None:
+    assert Directory(tmp_path).files("changes") == {}
+    unmounted = Directory(tmp_path / "unmounted")
+    for call in (lambda: unmounted.files("changes"), lambda: unmounted.upload("changes/a", 0, 0)):
+        with pytest.raises(FileNotFoundError):
+            call()
+
+
+def test_files_that_crashed_members_of_this_cluster_left_are_deleted(tmp_path: Path) -> None:
+    names = f"1-3{UNFINISHED}", f"1-4{UNFINISHED}", f"7-3{UNFINISHED}"
+    for name, time in zip(names, (10, 30, 10), strict=True):
+        (tmp_path / name).touch()
+        os.utime(tmp_path / name, (time, time))
+    Directory(tmp_path, "1-2").delete_abandoned(20)
+    assert {it.name for it in tmp_path.iterdir()} == {*names[1:]}
+
+
+def test_changes_continue_only_their_own_history() -> None:
+    changes = decode(b"".join(encode(CHANGES)))
+    assert changes.after(Position(7, 70)) == CHANGES.entries
+    assert changes.after(Position(8, 80)) == CHANGES.entries[1:]
+    for foreign in (Position(7, 71), Position(8, 81), Position(6, 60), Position(10, 100)):
+        assert changes.after(foreign) is None
+
+
+def test_every_damaged_or_missing_byte_of_changes_is_detected() -> None:
+    data = b"".join(encode(CHANGES))
+    for place in range(len(data)):
+        flipped = data[:place] + bytes([data[place] ^ 1]) + data[place + 1 :]
+        for damaged in (data[:place], flipped):
+            with pytest.raises(ValueError, match="checksum"):
+                decode(damaged)
+
+
+def test_nonsense_with_a_valid_checksum_is_refused_or_well_typed() -> None:
+    random, body = Random(1), b"".join(encode(CHANGES))[:-4]
+    bodies = [body[:14] + msgpack.packb(it) for it in (None, [], ["a", 1, 2], {})]
+    for _ in range(2000):
+        mutated = bytearray(body)
+        mutated[random.randrange(13, len(body))] = random.randrange(256)
+        bodies.append(bytes(mutated))
+    for each in bodies:
+        try:
+            changes = decode(each + crc32c(each).to_bytes(4, "big"))
+        except ValueError:
+            continue
+        for it in changes.entries:
+            assert list(map(type, (it.term, it.kind, it.data, it.time))) == [int, int, bytes, int]
+
+
+@pytest.mark.parametrize(
+    ("text", "location"),
+    [
+        ("/backup", Path("/backup")),
+        ("s3", Path("s3")),
+        ("s3://bucket", S3Url("bucket", "")),
+        ("S3://bucket/a/b c/", S3Url("bucket", "a/b c")),
+    ],
+)
+def test_location_is_a_path_or_an_s3_url(text: str, location: object) -> None:
+    assert parse_backup_location(text) == location
+
+
+@pytest.mark.parametrize("text", ["gs://bucket", "s3://", "s3:///a", "s3://id:secret@host/a"])
+def test_other_urls_are_refused_without_showing_passwords(text: str) -> None:
+    with pytest.raises(ValueError, match="s3://bucket/prefix") as raised:
+        parse_backup_location(text)
+    assert "secret" not in str(raised.value)

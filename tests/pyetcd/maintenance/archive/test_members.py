@@ -1,0 +1,131 @@
+"""Scheduled and continuous backups of real members, in a real directory."""
+
+import shutil
+import subprocess
+import threading
+import time
+from collections.abc import Callable
+from pathlib import Path
+from urllib.request import urlopen
+
+import pytest
+
+from pyetcd.ctl.main import run
+from pyetcd.maintenance.archive.directory import Directory
+from pyetcd.maintenance.backup import read
+from pyetcd.maintenance.creating import Target
+from pyetcd.maintenance.errors import BackupError
+from pyetcd.maintenance.newest import find_newest, restore_newest
+from pyetcd.testing import Server
+from tests.real_etcd import ETCDUTL, needs_etcd
+
+PATIENCE_SECONDS = 30
+
+
+def until(condition: Callable[[], object]) -> None:
+    """Wait until the condition holds."""
+    deadline = time.monotonic() + PATIENCE_SECONDS
+    while not condition():
+        assert time.monotonic() < deadline, "it never happened"
+        time.sleep(0.01)
+
+
+def metric(server: Server, name: str) -> float:
+    with urlopen(f"{server.url}/metrics") as page:
+        lines = page.read().decode().splitlines()
+    return next(
+        float(line.split()[1]) for line in lines if line.startswith(f"pyetcd_backup_{name} ")
+    )
+
+
+def wait_until_shipped(server: Server) -> None:
+    now = time.time()
+    until(lambda: metric(server, "changes_last_success_timestamp_seconds") >= now)
+
+
+@pytest.fixture(scope="module")
+def location(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """One full backup without keys, and three keys in a change file each."""
+    path = tmp_path_factory.mktemp("backups")
+    flags = f"--backup-dir={path}", "--backup-interval=87600h", "--backup-changes-interval=100ms"
+    with Server(*flags) as server:
+        wait_until_shipped(server)
+        for key in "abc":
+            server.client.put(key, "v")
+            wait_until_shipped(server)
+        assert metric(server, "failures_total") == 0
+    return path
+
+
+@pytest.mark.slow
+def test_restore_replays_the_changes_and_keeps_their_timestamps(
+    location: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert run(["snapshot", "restore", str(location), "--data-dir", str(tmp_path)]) == 0
+    shown = capsys.readouterr()
+    assert [it.split()[0] for it in shown.out.splitlines()] == ["restoring", "added", "restored"]
+    assert "restored 3 keys" in shown.out
+    assert ": revision 4, log entry " in shown.err
+    _, _, v3 = read(tmp_path)
+    assert abs(v3.revision_times.time_of(4) - time.time()) < 600
+    modes = {it.stat().st_mode & 0o777 for it in location.rglob("*")}
+    assert modes == {0o600, 0o700}
+
+
+@pytest.mark.slow
+def test_gap_is_restored_only_by_an_operator_and_with_status_1(
+    location: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    copy, cluster = shutil.copytree(location, tmp_path / "copy"), {"a": ("http://a:1",)}
+    assert find_newest(tmp_path) is None
+    assert find_newest(copy) == str(next(copy.glob("*.db")))
+    assert run(["snapshot", "status", str(copy)]) == 0
+    first, second = (restore_newest(copy, Target("a", tmp_path / it), cluster, "t") for it in "12")
+    assert first == second
+    assert read(tmp_path / "1")[2].store.key_count == 3
+
+    sorted(copy.rglob("*.changes"))[-2].unlink()
+    with pytest.raises(BackupError, match="stopped before this gap"):
+        restore_newest(copy, Target("a", tmp_path / "new"), cluster, "t")
+    assert run(["snapshot", "status", str(copy)]) == 1
+    assert "are missing in" in capsys.readouterr().err
+    assert run(["snapshot", "restore", str(copy), "--data-dir", str(tmp_path / "new")]) == 1
+    shown = capsys.readouterr()
+    assert "restored 1 key " in shown.out
+    assert "stopped before this gap" in shown.err
+
+
+@pytest.mark.slow
+@needs_etcd
+def test_etcd_restores_a_full_backup(location: Path, tmp_path: Path) -> None:
+    (backup,) = location.glob("*.db")
+    command = [ETCDUTL, "snapshot", "restore", backup, "--data-dir", tmp_path / "restored"]
+    subprocess.run(command, check=True, capture_output=True)
+
+
+@pytest.mark.slow
+def test_member_without_backup_directory_serves_and_counts_failures(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    directory = tmp_path / "unmounted"
+    with Server(f"--backup-dir={directory}", "--backup-interval=1s") as server:
+        until(lambda: f"could not save a backup in {directory}: no such file" in caplog.text)
+        assert metric(server, "failures_total") > 0
+        server.client.put("k", "v")
+        directory.mkdir()
+        until(lambda: metric(server, "last_success_timestamp_seconds"))
+
+
+@pytest.mark.slow
+def test_member_with_hanging_backup_disk_serves_and_stops(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    hanging = threading.Event()
+    monkeypatch.setattr("pyetcd.maintenance.archive.worker.TIMEOUT_SECONDS", 0.1)
+    monkeypatch.setattr(Directory, "files", lambda *_: hanging.wait() and {})
+    with Server(f"--backup-dir={tmp_path}", "--backup-changes-interval=100ms") as server:
+        until(lambda: "still hangs" in caplog.text)
+        server.client.put("k", "v")
+        assert sum(it.name == "backup" for it in threading.enumerate()) <= 2
+    hanging.set()
+    assert "the storage does not respond" in caplog.text

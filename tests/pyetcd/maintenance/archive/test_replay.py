@@ -1,0 +1,161 @@
+"""Point-in-time restores return exactly what the cluster had, or say what is missing."""
+
+import math
+from collections.abc import Iterator
+from random import Random
+
+import pytest
+
+from pyetcd.maintenance.archive.verification import check_changes
+from pyetcd.maintenance.errors import BackupError
+from pyetcd.server.commands import Command
+from pyetcd.v3.machine import commands
+from pyetcd.v3.messages.maintenance import AlarmType
+from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest
+from tests.pyetcd.maintenance.archive.simulated import BackedUpCluster, Storage, restored_content
+from tests.pyetcd.server.cluster import propose, put
+
+
+def random_command(random: Random, revision: int) -> Command:
+    key, lease, name = b"k%d" % random.randrange(5), random.randint(1, 3), f"u{random.random()}"
+    past = random.randint(max(1, revision - 8), revision)
+    return random.choice(
+        [
+            *[PutRequest(key, random.randbytes(5))] * 4,
+            PutRequest(key, b"leased", lease),
+            DeleteRangeRequest(key),
+            commands.GrantLease(lease, 2),
+            commands.RenewLeases((lease,)),
+            commands.Revert(b"k", b"l", past, False),
+            commands.Compact(max(1, past - 5)),
+            commands.AddUser(name, "hash"),
+            commands.AddRole(name),
+            commands.SetAlarm(1, AlarmType.NOSPACE, random.random() < 0.3),
+            put(f"/{name}"),
+        ]
+    )
+
+
+def finish_second(cluster: BackedUpCluster) -> int:
+    """Run until just before the end of the current second, and return it."""
+    second = math.floor(cluster.now + 0.02)
+    cluster.run(second + 0.99 - cluster.now)
+    return second
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_every_second_is_restored_exactly(seed: int) -> None:
+    random = Random(seed)
+    with BackedUpCluster(1, interval=4, seed=seed) as cluster:
+        expected = {}
+        finish_second(cluster)
+        for _ in range(12):
+            cluster.run(0.1)
+            for _ in range(8):
+                command = random_command(random, cluster.leader.v3_state.store.revision)
+                cluster.leader.server.propose(command, lambda _: None, user=f"writer{seed}")
+            second = finish_second(cluster)
+            expected[second] = cluster.content()
+        cluster.run(2)
+    for second, content in expected.items():
+        restored = cluster.storage.restore(second)
+        assert restored.problems == []
+        assert restored_content(restored) == content
+        assert restored.data[2].alarms == set()
+
+
+def test_writes_right_after_an_outage_are_not_dated_into_it() -> None:
+    with BackedUpCluster(1) as cluster:
+        cluster.write(2)
+        before, during = cluster.content(), cluster.now + 3
+        cluster.kill(cluster.leader)
+        cluster.run(6)
+        cluster.restart()
+        # It waits for the election, and so precedes the new leader's clock in the log.
+        propose(cluster.running()[0], commands.AddUser("late", "hash"))
+        cluster.run(4)
+        assert "late" in cluster.storage.restore().data[2].auth.users
+        assert restored_content(cluster.storage.restore(during)) == before
+
+
+def test_restore_says_when_a_wrong_clock_may_have_cut_it_short() -> None:
+    with BackedUpCluster(1, changes=5) as cluster:
+        for jump in (3600, -3600):
+            cluster.write(0.4)
+            cluster.leader.clock.jump(jump * 10**9)
+        cluster.write(6)
+        assert "earlier changes may be missing" in cluster.storage.restore(cluster.now).problems[0]
+
+
+@pytest.fixture
+def cluster() -> Iterator[BackedUpCluster]:
+    """Two full backups, each followed by changes."""
+    with BackedUpCluster(1, interval=10) as cluster:
+        cluster.write(11)
+        cluster.run(2)
+        assert len(cluster.storage.backups) == 2
+        yield cluster
+
+
+def flip(storage: Storage, name: str) -> None:
+    data = storage.content[name]
+    storage.content[name] = data[:-1] + bytes([data[-1] ^ 1])
+
+
+def truncate(storage: Storage, name: str) -> None:
+    storage.content[name] = storage.content[name][:20]
+
+
+@pytest.mark.parametrize("spoil", [flip, truncate, Storage.delete])
+def test_restore_stops_before_a_gap_and_says_so(cluster: BackedUpCluster, spoil) -> None:
+    storage = cluster.storage
+    assert list(check_changes(storage)) == []
+    spoiled = storage.changes[-2]
+    spoil(storage, spoiled)
+    restored = storage.restore()
+    first_index = int(spoiled.rpartition("/")[2].split("-")[0])
+    assert restored.data[0].index == first_index - 1
+    (problem,) = restored.problems
+    assert "stopped before this gap" in problem
+    assert spoiled in problem or "are missing" in problem
+    assert len(list(check_changes(storage))) == 1
+    assert storage.restore(restored.time - 1).problems == []
+
+
+@pytest.mark.parametrize("spoil", [flip, truncate, Storage.delete])
+def test_changes_bridge_a_damaged_full_backup(
+    cluster: BackedUpCluster, caplog: pytest.LogCaptureFixture, spoil
+) -> None:
+    first, second = cluster.storage.backups
+    spoil(cluster.storage, second.name.file)
+    restored = cluster.storage.restore()
+    assert (restored.backup, restored.problems) == (first, [])
+    assert restored_content(restored) == cluster.content()
+    if spoil is not Storage.delete:
+        assert f"memory/{second.name.file} is damaged" in caplog.text
+        assert f"using the backup before it, memory/{first.name.file}" in caplog.text
+
+
+@pytest.mark.parametrize("spoil", [flip, truncate])
+def test_damaged_full_backup_without_changes_is_a_loss(cluster: BackedUpCluster, spoil) -> None:
+    storage = cluster.storage
+    first, second = storage.backups
+    for name in storage.changes:
+        storage.delete(name)
+    spoil(storage, second.name.file)
+    assert f"only memory/{second.name.file} holds" in storage.restore().problems[-1]
+    spoil(storage, first.name.file)
+    with pytest.raises(BackupError, match="is damaged"):
+        storage.restore()
+
+
+def test_failing_storage_is_not_mistaken_for_a_gap(cluster: BackedUpCluster) -> None:
+    read = cluster.storage.read
+
+    def failing(name: str, offset: int, size: int) -> bytes:
+        cluster.storage.is_down = name == cluster.storage.changes[-1]
+        return read(name, offset, size)
+
+    cluster.storage.read = failing
+    with pytest.raises(OSError, match="down"):
+        cluster.storage.restore()

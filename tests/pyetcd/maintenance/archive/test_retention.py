@@ -1,0 +1,106 @@
+"""Which backups are kept, and which history a restore chooses."""
+
+import math
+from pathlib import Path
+
+import pytest
+
+from pyetcd.config.backups import BackupConfig
+from pyetcd.maintenance.archive.catalog import Backup, Listing, Name
+from pyetcd.maintenance.archive.changes import Position
+from pyetcd.maintenance.archive.choice import choose
+from pyetcd.maintenance.archive.full_backup import Summary
+from pyetcd.maintenance.archive.retention import prune, retained
+from pyetcd.maintenance.errors import BackupError
+from tests.pyetcd.maintenance.archive.simulated import Storage
+
+HOUR, DAY = 3600, 86_400
+MONDAY = 20_437 * DAY
+DEFAULTS = BackupConfig(Path(), HOUR, 24, 7, 4)
+
+
+def backup(time: int, keys: int = 100, *, cluster: int = 1, revision: int = 9, url="a") -> Backup:
+    summary = Summary(Position(1, 1), revision, keys, peer_urls=(url,))
+    return Backup(Name.create(time, cluster, "m"), 1, summary)
+
+
+def survivors(backups: list[Backup], config: BackupConfig = DEFAULTS) -> list[int]:
+    """Prune after each backup, as a member does, and return the times of those that are left."""
+    history: list[Backup] = []
+    for each in backups:
+        kept, _ = retained([*history, each], config, each.name.time)
+        history = [it for it in (*history, each) if it.name in kept]
+    return [it.name.time for it in history]
+
+
+def hourly(days: int) -> list[Backup]:
+    return [backup(MONDAY + hour * HOUR) for hour in range(days * 24)]
+
+
+def test_hourly_daily_and_weekly_backups_are_kept() -> None:
+    hours = [divmod((it - MONDAY) // HOUR, 24) for it in survivors(hourly(38))]
+    sundays, days = (20, 27), range(31, 37)
+    assert hours == [(day, 23) for day in (*sundays, *days)] + [(37, it) for it in range(24)]
+
+
+def test_zero_keeps_everything() -> None:
+    assert len(survivors(hourly(3), DEFAULTS._replace(max_files=0))) == 72
+
+
+@pytest.mark.parametrize("keys_left", [0, 3])
+def test_last_backup_before_a_mass_deletion_is_kept_with_its_changes(keys_left: int) -> None:
+    good = [backup(MONDAY + hour * HOUR) for hour in range(5)]
+    emptied = [backup(MONDAY + hour * HOUR, keys_left) for hour in range(5, 50 * 24, 5)]
+    assert survivors(good + emptied)[0] == good[-1].name.time
+    assert good[-1].name in retained(good + emptied, DEFAULTS, math.inf)[1]
+    refilled = [backup(MONDAY + 50 * DAY)]
+    assert good[-1].name.time not in survivors(good + emptied + refilled)
+
+
+def test_clock_that_jumps_ahead_expires_at_most_one_backup_of_each_kind() -> None:
+    before = set(survivors(hourly(38)))
+    after = set(survivors([*hourly(38), backup(MONDAY + 999 * DAY)]))
+    assert len(before - after) == 3
+
+
+def test_clock_that_is_behind_expires_none_of_the_backups_before_it() -> None:
+    behind = [backup(MONDAY - 999 * DAY + hour * HOUR) for hour in range(50)]
+    assert set(survivors(hourly(9))) <= set(survivors(hourly(9) + behind))
+
+
+def test_prune_deletes_only_files_of_its_own_history() -> None:
+    old, new, foreign = backup(MONDAY), backup(MONDAY + HOUR), backup(MONDAY - DAY)
+    orphan, running, other_cluster = backup(0), backup(MONDAY + 2 * HOUR), backup(0, cluster=2)
+    storage = Storage()
+    storage.content = {it.name.file: b"" for it in (old, new, foreign)} | {"monday.db": b""}
+    for it in (old, new, foreign, orphan, running, other_cluster):
+        storage.content[f"{it.name.folder}/x"] = b""
+    before = set(storage.content)
+    listing = Listing([[foreign], [old, new]], {})
+    prune(storage, listing, [old, new], DEFAULTS._replace(max_files=1), running.name.time)
+    deleted = {old.name.file, f"{old.name.folder}/x", f"{orphan.name.folder}/x"}
+    assert before - set(storage.content) == deleted
+
+
+def test_restored_cluster_takes_the_place_of_the_old_one() -> None:
+    old, new = backup(HOUR), backup(3 * HOUR, cluster=2, revision=10**9 + 5)
+    listing = Listing([[old], [new]], {})
+    assert choose(Storage(), listing, math.inf, "")[1] == [new]
+    assert choose(Storage(), listing, 2 * HOUR, "")[1] == [old]
+    assert choose(Storage(), listing, math.inf, old.name.file)[1] == [old]
+
+
+@pytest.mark.parametrize(
+    "other",
+    [
+        backup(3 * HOUR, cluster=2),
+        backup(3 * HOUR, 0, cluster=2),
+        backup(3 * HOUR, cluster=2, revision=10**9, url="laptop"),
+        backup(0, cluster=2, revision=10**9),
+    ],
+    ids=["unrelated", "unrelated and empty", "trial restore", "old cluster still runs"],
+)
+def test_unrelated_clusters_must_be_chosen_by_name(other: Backup) -> None:
+    own = backup(HOUR)
+    with pytest.raises(BackupError, match=f"--from {own.name.file} .* --from {other.name.file}"):
+        choose(Storage(), Listing([[own], [other]], {}), math.inf, "")

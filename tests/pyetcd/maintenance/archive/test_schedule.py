@@ -1,0 +1,191 @@
+"""Scheduled and continuous backups in virtual time, with failing members, clocks and storage."""
+
+import pytest
+
+from pyetcd.maintenance.archive import recent_entries, schedule
+from pyetcd.maintenance.errors import BackupError
+from pyetcd.v3.machine.commands import Compact
+from pyetcd.v3.messages.rpc import DeleteRangeRequest
+from tests.pyetcd.maintenance.archive.simulated import BackedUpCluster, restored_content
+from tests.pyetcd.server.cluster import propose
+
+YEAR = 365 * 86_400 * 10**9
+FULL = "last_success_timestamp_seconds"
+COVERED = "changes_last_success_timestamp_seconds"
+
+
+def assert_all_restorable(cluster: BackedUpCluster) -> None:
+    cluster.run(3)
+    for storage in set(cluster.storages.values()):
+        restored = storage.restore()
+        assert restored.problems == []
+        assert restored_content(restored) == cluster.content()
+
+
+def test_members_that_share_a_location_save_and_ship_once() -> None:
+    with BackedUpCluster(interval=5) as cluster:
+        cluster.write(11)
+        assert_all_restorable(cluster)
+        slots = [it.name.time // 5 for it in cluster.storage.backups]
+        assert len(slots) == len(set(slots)) >= 3
+        assert len(cluster.storage.changes) <= 11 + 2 * len(slots)
+        for member in cluster.running():
+            assert cluster.metric(member, FULL) > cluster.now - 10
+            assert cluster.metric(member, COVERED) > cluster.now - 2
+            assert cluster.metric(member, "failures_total") == 0
+
+
+def test_members_with_separate_locations_each_have_everything() -> None:
+    with BackedUpCluster(is_shared=False, interval=20) as cluster:
+        cluster.write(6)
+        assert_all_restorable(cluster)
+
+
+def test_changes_continue_across_leader_changes_and_restarts() -> None:
+    with BackedUpCluster() as cluster:
+        for _ in range(3):
+            cluster.write(1.4)
+            cluster.kill(cluster.leader)
+            cluster.run(1)
+            cluster.restart()
+            cluster.run(1)
+        assert_all_restorable(cluster)
+        assert len(cluster.storage.backups) == 1
+
+
+def test_member_that_caught_up_from_a_snapshot_starts_a_new_chain() -> None:
+    options = {"interval": 20, "snapshot_count": 5, "catch_up_entries": 0}
+    with BackedUpCluster(is_shared=False, **options) as cluster:
+        cluster.write(4)
+        lagging = cluster.followers[0]
+        storage = cluster.storages[lagging.process.server_id]
+        cluster.kill(lagging)
+        cluster.write(4)
+        in_gap = cluster.now - 2
+        cluster.restart()
+        cluster.write(5)
+        assert_all_restorable(cluster)
+        assert "stopped before this gap" in storage.restore(in_gap).problems[0]
+
+
+def test_cut_off_member_never_reports_a_stale_backup() -> None:
+    with BackedUpCluster(is_shared=False, interval=4) as cluster:
+        cluster.write(1)
+        cut_off = cluster.leader
+        storage = cluster.storages[cut_off.process.server_id]
+        cluster.isolate(cut_off)
+        cut_at, saved = cluster.now, storage.backups
+        cluster.run(16)
+        assert storage.backups == saved
+        assert 0 < cluster.metric(cut_off, FULL) <= cut_at + 1
+        assert 0 < cluster.metric(cut_off, COVERED) <= cut_at
+        assert cluster.metric(cut_off, "failures_total") > 0
+
+
+def test_short_outage_of_the_storage_loses_nothing(caplog: pytest.LogCaptureFixture) -> None:
+    with BackedUpCluster(1) as cluster:
+        cluster.write(2)
+        cluster.storage.is_down, down_at = True, cluster.now
+        cluster.write(5)
+        assert cluster.metric(cluster.leader, COVERED) <= down_at
+        assert caplog.text.count("could not ship changes to memory: the storage is down") == 1
+        cluster.storage.is_down = False
+        assert_all_restorable(cluster)
+        assert len(cluster.storage.backups) == 1
+
+
+def test_long_outage_keeps_memory_bounded_and_ends_with_a_full_backup(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(recent_entries, "MAX_BYTES", 5000)
+    with BackedUpCluster(1) as cluster:
+        cluster.write(2)
+        cluster.storage.is_down, down_at = True, cluster.now
+        cluster.write(8, size=1000)
+        assert len(cluster._backups[cluster.leader]._recent._entries) <= 6
+        cluster.storage.is_down = False
+        cluster.run(3)
+        assert cluster.metric(cluster.leader, COVERED) <= down_at
+        cluster.run(20)
+        assert_all_restorable(cluster)
+        assert cluster.metric(cluster.leader, COVERED) > cluster.now - 2
+
+
+def test_changes_during_a_slow_full_backup_outlast_the_buffer(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(recent_entries, "MAX_BYTES", 5000)
+    with BackedUpCluster(1, interval=20) as cluster:
+        cluster.workers[cluster.leader][0].seconds = 2
+        while len(cluster.storage.backups) < 2:
+            cluster.write(1, size=500)
+        assert_all_restorable(cluster)
+        newest = cluster.storage.backups[-1]
+        assert cluster.storage.restore().backup == newest
+        # Its own folder has all that follows it.
+        first = next(it for it in cluster.storage.changes if it.startswith(newest.name.folder))
+        assert f"/{newest.summary.position.index + 1:016d}-" in first
+
+
+def test_slow_full_backup_is_abandoned_before_it_pins_too_much_history(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr(schedule, "_PINNED_BYTES", 0)
+    monkeypatch.setattr(schedule, "_BLOCK_BYTES", 1)
+    with BackedUpCluster(1, interval=5) as cluster:
+        cluster.workers[cluster.leader][0].seconds = 1
+        for _ in range(14):
+            cluster.write(1, size=50_000)
+            propose(cluster.leader, DeleteRangeRequest(b"k", b"l"))
+            propose(cluster.leader, Compact(cluster.leader.v3_state.store.revision))
+        assert "the storage is too slow for the rate of writes" in caplog.text
+
+
+@pytest.mark.parametrize("jump", [YEAR, -YEAR])
+def test_backups_continue_when_the_clock_jumps_and_returns(jump: int) -> None:
+    with BackedUpCluster(1, interval=3, max_files=2) as cluster:
+        for step in (jump, -jump):
+            cluster.write(4)
+            cluster.leader.clock.jump(step)
+            cluster.write(4)
+            assert abs(cluster.metric(cluster.leader, FULL) - cluster.now) <= 4
+            assert_all_restorable(cluster)
+
+
+def test_cluster_that_starts_again_empty_leaves_the_good_backups_alone(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    with BackedUpCluster(1, interval=2, max_files=2) as old:
+        old.write(3)
+        old.run(3)
+    good = dict(old.storage.content)
+    with BackedUpCluster(1, storage=old.storage, interval=2, max_files=2, seed=2) as new:
+        new.leader.clock.jump(60 * 10**9)
+        new.run(6)
+        assert caplog.text.count("it has lost data or was bootstrapped again") == 1
+        assert restored_content(new.storage.restore()) == old.content()
+        new.write(10)  # until its revision is higher
+        new.run(2)
+        assert good.items() <= new.storage.content.items()
+        with pytest.raises(BackupError, match="choose one with --from") as raised:
+            new.storage.restore()
+        names = [it.split()[0] for it in str(raised.value).split("--from ")[1:]]
+        contents = [restored_content(new.storage.restore(start=it)) for it in names]
+        assert contents == [old.content(), new.content()]
+
+
+def test_old_backups_are_deleted_with_their_changes() -> None:
+    with BackedUpCluster(1, interval=2, max_files=2) as cluster:
+        cluster.write(9)
+        assert_all_restorable(cluster)
+        stems = [it.name.stem for it in cluster.storage.backups]
+        assert len(stems) == 2
+        assert set(cluster.storage.folders("changes")) <= set(stems)
+
+
+def test_disabled_continuous_backup_ships_nothing() -> None:
+    with BackedUpCluster(1, interval=2, changes=0) as cluster:
+        cluster.write(5)
+        assert_all_restorable(cluster)
+        assert cluster.storage.changes == []
+        assert cluster.storage.restore(cluster.now - 4).problems == []

@@ -1,8 +1,8 @@
 """Simulates whole clusters deterministically: `python -m pyetcd.sim`; see tests/faults.md.
 
 `raft.sim` simulates time, disks, networks and crashes. The members are the production code without
-sockets: HTTP parser, handlers, server and store. Simulated clients send them HTTP requests, and
-check every response.
+sockets: HTTP/1.1, HTTP/2, gRPC, handlers, server and store. Simulated clients exchange bytes with
+them, and check everything that they decode.
 
     world = draw_world(8812)
     outcome = simulate_world(world)
@@ -14,8 +14,13 @@ check every response.
     requests.py, wire.py                          requests and responses, and their bytes
     request_checker.py, history.py, rights.py,
     ttl_checker.py                                check the responses
-    v3_clients.py, v3_watchers.py, v3_users.py    send requests to the v3 API, through v3_channel.py
+    v3_load.py, v3_process.py                     start the v3 clients, stall and disconnect them
+    v3_clients.py, v3_watchers.py, v3_users.py,
+    v3_writer.py, v3_downloads.py                 send requests to the v3 API
+    v3_channel.py, v3_member_channel.py           their calls, retries and watch streams
+    v3_protocols.py, http2_client.py              gRPC and JSON as bytes
     v3_history.py, v3_rights.py                   check the responses
+    link.py                                       TCP with delay, bandwidth and buffers
 """
 
 from pyetcd.sim.application import simulate_world

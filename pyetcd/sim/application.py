@@ -15,7 +15,12 @@ The rules that it checks, besides those of raft:
    (`ttl_checker.py`).
 6. A running member answers within the request timeout. After its start, it shows no state that is
    older than what was committed then.
-7. At the end, all members have identical snapshots, and no watcher or proposal is left over.
+7. What a v3 client decodes is right, however it stalls, retries or disconnects. A stream is a
+   gapless prefix of whole messages, and complete if its status is OK (`v3_protocols.py`,
+   `v3_downloads.py`). A watch can resume from the revision in any header (`v3_watchers.py`). A key
+   that is written once has version 1, and a write whose error is retried is never applied
+   (`v3_writer.py`).
+8. At the end, all members have identical snapshots, and no watcher or proposal is left over.
 """
 
 import sys
@@ -29,20 +34,17 @@ from pyetcd.bootstrap import first_entries
 from pyetcd.server.membership import Member
 from pyetcd.sim.auth_admin import PASSWORDS, ROOT, USERS, AuthAdmin
 from pyetcd.sim.clients import Client
+from pyetcd.sim.link import do_nothing
 from pyetcd.sim.lost_disks import LostDisks
 from pyetcd.sim.member import SimulatedMember, WallClock, peer_url
 from pyetcd.sim.node import Directory
 from pyetcd.sim.options import Load, World
 from pyetcd.sim.request_checker import Entry, RequestChecker, Session
 from pyetcd.sim.requests import Request
-from pyetcd.sim.v3_channel import GatewayChannel
-from pyetcd.sim.v3_clients import V3Client
 from pyetcd.sim.v3_history import V3History
-from pyetcd.sim.v3_rights import PRIVATE, USER
-from pyetcd.sim.v3_users import V3Admin, V3User
-from pyetcd.sim.v3_watchers import RANGES, V3Watcher
+from pyetcd.sim.v3_load import V3Load
 from pyetcd.sim.watchers import V2Watcher
-from pyetcd.sim.wire import Answer, Call, Credential, do_nothing, json_request
+from pyetcd.sim.wire import Answer, Call, Credential, json_request
 from pyetcd.v2.store import Store
 from raft import Entry as LogEntry
 from raft.sim import MILLISECOND, SECOND, Outcome, Process, Say, SimulatedCluster, Unsafe, simulate
@@ -52,8 +54,8 @@ _MAX_MEMBERS: Final = 5
 _NANOSECONDS: Final = 1_000_000_000
 # The largest jump of a wall clock.
 _JUMP_SECONDS: Final = 20.0
-# What compactions leave of the history of the v3 store
-_KEPT_REVISIONS: Final = 30
+# Longer than the request timeout
+_OUTAGE_US: Final = 9 * SECOND
 
 
 class Etcd:
@@ -71,9 +73,7 @@ class Etcd:
         self._machines = count(world.options.servers + 1)
         # All members that were ever added.
         self.known: dict[int, Member] = {}
-        self._clients: list[
-            AuthAdmin | Client | V2Watcher | V3Client | V3Watcher | V3Admin | V3User
-        ] = []
+        self._clients: list[AuthAdmin | Client | V2Watcher] = []
         self._is_calm = False
 
     # ------------------------------------------------------------------ what raft.sim asks for
@@ -110,33 +110,23 @@ class Etcd:
             V2Watcher(world, self.checker, number, self._some_member)
             for number in range(self.load.watchers)
         ]
-        as_root = partial(self._some_channel, ROOT[0])
-        for number in range(self.load.v3_clients):
-            client = V3Client(
-                world, self.v3_history, number, as_root, kept_revisions=_KEPT_REVISIONS
-            )
-            key_range = RANGES[number % len(RANGES)]
-            watcher = V3Watcher(world, self.v3_history, number, as_root, key_range)
-            self._clients += (client, watcher)
-        if self.load.v3_clients and self.load.auth_seconds:
-            as_user = partial(self._some_channel, USER)
-            self._clients += (
-                V3Admin(world, as_root, ROOT, self.load.auth_seconds),
-                V3User(world, self.v3_history, as_user),
-                V3Watcher(world, self.v3_history, self.load.v3_clients, as_user, PRIVATE),
-            )
+        self._v3_load = V3Load(world, self.load, self.v3_history, self._some_member)
+        if self.load.outage_seconds:
+            self._plan_outage()
         if self.load.jump_seconds:
             self._plan_jump()
         if self.load.disk_loss_seconds:
             LostDisks(world, cluster, self.members).plan(self.load.disk_loss_seconds)
 
     def heal(self) -> None:
-        """Stop the jumps of wall clocks."""
+        """Stop the faults of wall clocks, members and clients."""
+        self._v3_load.heal()
         self._is_calm = True
 
     def stop(self) -> None:
         for client in self._clients:
             client.stop()
+        self._v3_load.stop()
 
     def unrest(self, leader: Process) -> str:
         server = self.members[leader.server_id].server
@@ -157,7 +147,7 @@ class Etcd:
                 return f"{server_id:x} still has proposals"
             if not server.is_published:
                 return f"{server_id:x} does not know that it has published itself"
-        return ""
+        return self._v3_load.unrest(leader.core.configuration.servers)
 
     def probe(self, process: Process) -> "Probe":
         return Probe(self.world, self.checker, self.members[process.server_id])
@@ -176,7 +166,8 @@ class Etcd:
             member.state.auth.check()
             if list(member.capture()) != state:
                 raise Unsafe(f"the snapshots of {server_id:x} and {leader.server_id:x} differ")
-            if member.state.store.watcher_count:
+            # The history has one v3 watcher.
+            if member.state.store.watcher_count or member.v3_state.store.watcher_count > 1:
                 raise Unsafe(f"{server_id:x} still has watchers, but all clients have left")
             if member.server.pending.count:
                 raise Unsafe(f"{server_id:x} still has proposals")
@@ -281,9 +272,21 @@ class Etcd:
         running = self._cluster.running()
         return self.members[self._random.choice(running).server_id] if running else None
 
-    def _some_channel(self, user: str) -> GatewayChannel | None:
-        member, delay_us = self._some_member(), self._random.randrange(3 * MILLISECOND)
-        return None if member is None else GatewayChannel(self.world, member, delay_us, user)
+    def _plan_outage(self) -> None:
+        delay = self._random.expovariate(1 / self.load.outage_seconds)
+        self.world.clock.after(round(delay * SECOND), self._pause_followers)
+
+    def _pause_followers(self) -> None:
+        """Let writes time out although they are in the leader's log, and can be committed later."""
+        if self._is_calm:
+            return
+        self.world.trace("all followers pause")
+        self.world.count("outages")
+        leader = self._cluster.leader()
+        for process in self._cluster.running():
+            if process is not leader:
+                process.pause(_OUTAGE_US)
+        self.world.clock.after(_OUTAGE_US, self._plan_outage)
 
     def _plan_jump(self) -> None:
         delay = self._random.expovariate(1 / self.load.jump_seconds)

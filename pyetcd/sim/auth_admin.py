@@ -63,7 +63,7 @@ class AuthAdmin(Actor):
 
         def give_up() -> None:
             if not was_left:
-                member.close(call)
+                call.hang_up()
                 go_on()
 
         was_left: list[bool] = []

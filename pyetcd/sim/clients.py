@@ -112,7 +112,7 @@ class Client(Actor):
         is_same = self._checker.history.rights_index == rights_index
         if process.paused_until <= asked and not process.ended and is_same:
             raise Unsafe(f"{process.server_id:x} has never answered client {self._number}")
-        session.member.close(call)
+        call.hang_up()
         self._lost(turn)
 
     # ---------------------------------------------------------------------------- what is asked

@@ -4,11 +4,13 @@
 process in `raft.sim`.
 """
 
+import asyncio
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from itertools import accumulate, count
-from typing import TYPE_CHECKING, Final, get_args
+from typing import TYPE_CHECKING, Final, cast, get_args
 
 from pyetcd.authentication.passwords import Requester
 from pyetcd.config import AUTO, Config, parse
@@ -18,6 +20,7 @@ from pyetcd.server.interfaces import Peers, RaftNode
 from pyetcd.server.membership import Membership
 from pyetcd.server.server import MemberServer
 from pyetcd.sim.fingerprint import Fingerprint
+from pyetcd.sim.link import Link
 from pyetcd.sim.loop import ProcessLoop, running
 from pyetcd.sim.node import SimulatedNode, SimulatedPeers
 from pyetcd.sim.rights import Rights, hash_of
@@ -73,7 +76,7 @@ class SimulatedMember:
         # What was committed when this member started. Clients must not see an older state.
         self._first_answer_index = world.facts.last_committed
         # Open connections, oldest first.
-        self._calls: dict[Call, None] = {}
+        self._links: dict[Link, None] = {}
         # Abstract, because the server does not need the other methods.
         loop = ProcessLoop(world, process)  # type: ignore[abstract]
 
@@ -109,7 +112,11 @@ class SimulatedMember:
                 Router([*v2.routes, *v3.routes]),
                 clock=lambda: clock.now() / _NANOSECONDS,
                 on_crash=self._crashed,
+                open_stream=v3.open_stream,
             )
+            # Without sockets, this only starts its timers.
+            with suppress(StopIteration):
+                self._listener.start().send(None)
         self.applier = self.server.applier
         # Some work takes long, but the same time on every machine. Otherwise, the order of answers
         # would differ when a run is repeated.
@@ -127,21 +134,19 @@ class SimulatedMember:
 
     # ------------------------------------------------------------------------------- clients
 
+    def accept(self, link: Link) -> None:
+        """Accept a connection after the delay of the network, unless the process has ended."""
+        protocol = cast(asyncio.Protocol, self._listener.connect())
+        self._links[link] = None
+        link.connect(self.process, protocol, partial(self._links.pop, link))
+        if self.process.ended:
+            link.abort()
+
     def open(self, call: Call, data: bytes) -> None:
-        """Accept a connection with a request after the delay of the network."""
-        self._calls[call] = None
-        self.process.later(call.delay_us, partial(self._accept, call, data))
-
-    def close(self, call: Call) -> None:
-        """Close the connection of a client that has left."""
-        if not self.process.ended:
-            self.process.later(0, partial(self._hang_up, call))
-
-    def _accept(self, call: Call, data: bytes) -> None:
-        protocol = self._listener.connect()
+        """Accept a connection with an HTTP/1.1 request."""
         call.on_success = self._check_caught_up
-        call.connect(protocol)
-        protocol.data_received(data)
+        self.accept(call)
+        call.send(data)
 
     def _check_caught_up(self) -> None:
         if self.applier.raft_index < self._first_answer_index:
@@ -150,14 +155,10 @@ class SimulatedMember:
                 f" {self._first_answer_index} was committed when it started"
             )
 
-    def _hang_up(self, call: Call) -> None:
-        self._calls.pop(call, None)
-        call.hang_up()
-
     def _ended(self) -> None:
         self._etcd.directory.running.pop(self.process.server_id, None)
-        for call in self._calls:
-            call.lose_later()
+        for link in self._links:
+            link.abort()
 
     def _crashed(self, error: BaseException) -> None:
         """End the run, because a handler has failed."""

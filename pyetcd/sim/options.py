@@ -8,6 +8,8 @@ from raft.sim import MILLISECOND, Options, draw, read, show
 
 # More than the largest request, so that none is always refused.
 _LEAST_UNCOMMITTED_BYTES: Final = 20_000
+# Longer than every timeout of a member.
+_LONGEST_STALL_SECONDS: Final = 400
 
 
 @dataclass(slots=True)
@@ -27,6 +29,14 @@ class Load:
     strict_reconfig_check: bool = False
     # Clients of the v3 API, and as many that watch.
     v3_clients: int = 0
+    # The least size of their values.
+    value_bytes: int = 0
+    # They have slow links and small windows, and stall or disconnect at any point.
+    bad_clients: bool = False
+    # The length of their longest stalls. `Options.heal_seconds` must allow for it.
+    stall_seconds: float = 0.0
+    # All followers pause for longer than the request timeout.
+    outage_seconds: float = 0.0
     # Operators also add learners, and promote them.
     learners: bool = False
     # Lost disks. Their members replace themselves, and learners get their votes by themselves.
@@ -90,5 +100,13 @@ def draw_world(seed: int) -> World:
         v3_clients=choice((0, 2, 4)),
         learners=choice((True, False)),
         disk_loss_seconds=choice((0.0, 0.0, 3.0, 10.0)),
+        value_bytes=choice((0, 0, 0, 3_000)),
+        bad_clients=choice((False, True, True)),
+        outage_seconds=choice((0.0, 0.0, 0.0, 15.0)),
     )
+    if load.v3_clients and load.bad_clients:
+        # The longest is rare, because it takes as much CPU time as several runs.
+        stall_seconds = choice((0, 0, 0, 40, 40, 40, 40, _LONGEST_STALL_SECONDS))
+        load.stall_seconds = float(stall_seconds)
+        options = replace(options, heal_seconds=options.heal_seconds + stall_seconds)
     return World(options, load)

@@ -10,9 +10,9 @@ from random import Random
 from typing import Any, Final
 
 from pyetcd.sim.actor import Actor
+from pyetcd.sim.link import do_nothing
 from pyetcd.sim.v3_channel import Channel, Find, OnAnswer
 from pyetcd.sim.v3_history import ALL, V3History, V3Lease
-from pyetcd.sim.wire import do_nothing
 from pyetcd.v3.errors import (
     COMPACTED,
     FAILED_PRECONDITION,
@@ -60,7 +60,14 @@ class V3Client(Actor):
     """
 
     def __init__(
-        self, world: World, history: V3History, number: int, find: Find, *, kept_revisions: int
+        self,
+        world: World,
+        history: V3History,
+        number: int,
+        find: Find,
+        *,
+        kept_revisions: int,
+        value_bytes: int = 0,
     ) -> None:
         """`find` returns some member. Compactions leave `kept_revisions`, so watches can resume."""
         super().__init__(world, f"v3 client {number}", world.options.think_us)
@@ -68,6 +75,7 @@ class V3Client(Actor):
         self._find = find
         self._number = number
         self._kept_revisions = kept_revisions
+        self._value_bytes = value_bytes
         self._values = 0
         self._channel: Channel | None = None
         # The revision that the member has shown
@@ -110,7 +118,7 @@ class V3Client(Actor):
 
     def _new_value(self) -> bytes:
         self._values += 1
-        return b"%d.%d" % (self._number, self._values)
+        return (b"%d.%d" % (self._number, self._values)).ljust(self._value_bytes)
 
     def _swap(self, rng: Random) -> None:
         """Put or delete a key if its `mod_revision` is the expected one; otherwise read it."""

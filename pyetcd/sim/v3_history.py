@@ -17,6 +17,8 @@ from pyetcd.v3.store import Change, RangeWatcher, Store
 from raft.sim import SECOND, Unsafe, World
 
 ALL: Final = b"\0"
+# The prefix of keys that are written only once
+ONCE: Final = b"once/"
 # The leader looks for expired leases four times a second. A renewal without an answer can be
 # applied until it times out.
 _MOST_LATE_US: Final = 10 * SECOND
@@ -128,6 +130,8 @@ class V3History:
             self.rights.require(first, write=True, permitted=True)
         if (kv.key, kv.value) in self._refused:
             raise Unsafe(f"the put of {kv.value!r} was refused and applied")
+        if kv.key.startswith(ONCE) and kv.version != 1:
+            raise Unsafe(f"{kv.key!r} was written once, but has version {kv.version}")
         # A lock has an empty value, and can be taken again with the same lease.
         if kv.value and (kv.key, kv.value) in self._written:
             raise Unsafe(f"the put of {kv.value!r} was applied twice")

@@ -4,10 +4,10 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final, TypeAlias
 
+from pyetcd.sim.link import do_nothing
 from pyetcd.sim.v3_channel import Find
 from pyetcd.sim.v3_history import ALL, V3History, kv_of
 from pyetcd.sim.v3_rights import PRIVATE
-from pyetcd.sim.wire import do_nothing
 from pyetcd.v3.messages.rpc import WatchCreateRequest, WatchResponse
 from raft.sim import MILLISECOND, SECOND, Unsafe, World
 
@@ -24,9 +24,21 @@ class V3Watcher:
     """
 
     def __init__(
-        self, world: World, history: V3History, number: int, find: Find, key_range: KeyRange
+        self,
+        world: World,
+        history: V3History,
+        number: int,
+        find: Find,
+        key_range: KeyRange,
+        *,
+        trusts_headers: bool = True,
     ) -> None:
-        """`find` returns some member."""
+        """`find` returns some member.
+
+        With `trusts_headers`, it resumes after the revision in the last header, not the last event.
+        """
+        self._trusts_headers = trusts_headers
+        self._is_staying = False
         self._world = world
         self._history = history
         self._find = find
@@ -48,6 +60,14 @@ class V3Watcher:
         self._is_over = True
         self._cancel()
 
+    def stay(self) -> None:
+        """Keep the current watch until the member or the network ends it."""
+        self._is_staying = True
+
+    def _move_on(self, turn: int) -> None:
+        if not self._is_staying or self._cancel is do_nothing:
+            self._connect(turn)
+
     def _connect(self, turn: int) -> None:
         """Watch some member for some time, unless the watch of this turn has already ended."""
         if self._is_over or turn != self._turn:
@@ -58,7 +78,9 @@ class V3Watcher:
         self._last_change = self._history.rights.last_change
         self._choose_start()
         again = partial(self._connect, self._turn)
-        self._world.clock.after(self._random.randrange(5 * SECOND), again)
+        self._world.clock.after(
+            self._random.randrange(5 * SECOND), partial(self._move_on, self._turn)
+        )
         channel = self._find()
         if channel is not None:
             request = WatchCreateRequest(
@@ -101,11 +123,13 @@ class V3Watcher:
                 self.next_revision = response.header.revision + 1
             return
         events = response.events
-        # A response without events announces that there are none up to its revision.
-        last = kv_of(events[-1]).mod_revision if events else response.header.revision
+        # A response announces that there are no other events up to its revision.
+        last = response.header.revision
         if events:
+            newest = kv_of(events[-1]).mod_revision
+            last = last if self._trusts_headers else newest
             self._world.count("v3 events received")
-            self._require_permission(self._history.rights.change_before(last), permitted=True)
+            self._require_permission(self._history.rights.change_before(newest), permitted=True)
             if self._range == EVERYTHING:
                 self._history.take(events)
         elif last >= self.next_revision:

@@ -15,7 +15,7 @@ from pyetcd.sim.clients import DIRECTORIES, FILES, Find
 from pyetcd.sim.history import History
 from pyetcd.sim.member import SimulatedMember
 from pyetcd.sim.request_checker import REGISTERS, RequestChecker
-from pyetcd.sim.wire import Answer, Call, form_request
+from pyetcd.sim.wire import Answer, Call, form_request, in_lines
 from pyetcd.v2.store import Event
 from raft.sim import MILLISECOND, SECOND, Unsafe, World
 
@@ -185,14 +185,17 @@ class V2Watcher:
             self._rest()
             return
         watch = self._watch = Watch(self._wanted, member, self._history)
-        call = self._call = Call(
+        on_body = in_lines(partial(self._told, watch))
+        call: Call = Call(
             self._world,
             self._random.randrange(3 * MILLISECOND),
             on_answer=partial(self._finished, watch),
             on_lost=partial(self._lost, watch),
             on_head=partial(self._begun, watch),
-            on_line=partial(self._told, watch),
+            on_body=lambda data: on_body(data) if call.answer.status == 200 else None,
+            hiccups=True,
         )
+        self._call = call
         member.open(call, form_request("GET", self._wanted.target()))
         if self._wanted.stream:
             after = self._random.randrange(8 * SECOND)
@@ -212,7 +215,7 @@ class V2Watcher:
 
     def _close(self, call: Call, watch: Watch, etcd_index: int) -> None:
         watch.require_told(etcd_index)
-        watch.member.close(call)
+        call.hang_up()
 
     def _begun(self, watch: Watch, answer: Answer) -> None:
         if answer.status == 200:

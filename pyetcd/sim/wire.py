@@ -1,14 +1,11 @@
-"""Simulated connections, each with one HTTP request."""
+"""Simulated HTTP/1.1 connections, each with one request."""
 
-import asyncio
 import base64
 from collections.abc import Callable, Generator
 from dataclasses import dataclass, field
-from functools import partial
-from types import SimpleNamespace
-from typing import Any, Final
+from typing import Final
 
-from pyetcd.http.protocol import Connection
+from pyetcd.sim.link import UNLIMITED, Capacity, Link, do_nothing
 from raft.sim import MILLISECOND, World
 
 Credential = tuple[str, str]
@@ -35,15 +32,8 @@ class Answer:
         return int(self.headers.get("x-etcd-index", "0"))
 
 
-# Certificates name the users of the v3 API.
-_CONTEXT: Final = SimpleNamespace(names_users=True)
-
-
-class Call(asyncio.Transport):
-    """A connection with one request. The server uses it as an asyncio transport.
-
-    Written bytes arrive after a delay, even if the process of the server has ended meanwhile.
-    """
+class Call(Link):
+    """A connection with one request. The client closes it after the response."""
 
     def __init__(
         self,
@@ -52,97 +42,47 @@ class Call(asyncio.Transport):
         *,
         on_answer: Callable[[Answer], None],
         on_lost: Callable[[], None],
-        on_head: Callable[[Answer], None] | None = None,
-        on_line: Callable[[bytes], None] | None = None,
+        on_head: Callable[[Answer], None] = do_nothing,
+        on_body: Callable[[bytes], None] = do_nothing,
+        capacity: Capacity = UNLIMITED,
         user: str = "",
+        hiccups: bool = False,
     ) -> None:
-        """`on_head` is called after the headers, `on_line` for each line of the body.
+        """`on_head` is called after the headers, `on_body` for each part of the body.
 
-        The client has a certificate with the name `user`.
+        With `hiccups`, the member sees megabytes of unread data half of the time, so that a few
+        small events are enough to cause back pressure.
         """
-        super().__init__()
-        self.delay_us = delay_us
+        super().__init__(world, delay_us, capacity, user)
         self.answer = Answer()
-        self._world = world
         self._on_answer = on_answer
         self._on_lost = on_lost
         self._on_head = on_head
-        self._on_line = on_line
-        self._certificate = {"subject": ((("commonName", user),),)}
+        self._on_body = on_body
+        self._has_hiccups = hiccups
         self._parser = self._parse()
         next(self._parser)
-        self._line = b""
         # Called when the server sends the head of an answer with status 2xx.
         self.on_success: Callable[[], None] = do_nothing
-        # Whether the client has a response or knows that the connection is lost.
-        self.is_over = False
-        self._is_closing = False
-        self._protocol: Connection | None = None
-
-    # ------------------------------------------------------------------------ the server's end
-
-    def connect(self, protocol: Connection) -> None:
-        """Give the connection to the server."""
-        self._protocol = protocol
-        protocol.connection_made(self)
 
     def write(self, data: bytes | bytearray | memoryview) -> None:
         if bytes(data[:10]) == b"HTTP/1.1 2":
             self.on_success()
-        self._later(partial(self._receive, bytes(data)))
-
-    def get_extra_info(self, name: str, default: Any = None) -> Any:
-        info = {
-            "peername": ("10.0.0.1", 4711),
-            "peercert": self._certificate,
-            "sslcontext": _CONTEXT,
-        }
-        return info.get(name, default)
+        super().write(data)
 
     def get_write_buffer_size(self) -> int:
-        """Return how much the client has not read. Clients of streams make pauses."""
-        is_reading = self._on_line is None or self._world.clock.now // _PAUSE_US % 2
-        return 0 if is_reading else _UNREAD_BYTES
+        is_behind = self._has_hiccups and not self.world.clock.now // _PAUSE_US % 2
+        return super().get_write_buffer_size() + (_UNREAD_BYTES if is_behind else 0)
 
-    def is_closing(self) -> bool:
-        return self._is_closing
+    def on_lost(self) -> None:
+        self._on_lost()
 
-    def close(self) -> None:
-        self._is_closing = True
-        self._later(self.lose)
-
-    def abort(self) -> None:
-        self.close()
-
-    # ------------------------------------------------------------------------ the client's end
-
-    def lose(self) -> None:
-        """Tell the client that the connection is lost."""
-        if not self.is_over:
-            self.is_over = True
-            self._on_lost()
-
-    def lose_later(self) -> None:
-        """Tell the client after the delay of the network."""
-        self._later(self.lose)
-
-    def hang_up(self) -> None:
-        """Close the connection from the client's side. The server's process must run."""
-        self.is_over = True
-        if self._protocol is not None:
-            protocol, self._protocol = self._protocol, None
-            self._is_closing = True
-            protocol.connection_lost(None)
-
-    def _later(self, action: Callable[[], None]) -> None:
-        self._world.clock.after(self.delay_us, action)
-
-    def _receive(self, data: bytes) -> None:
-        if not self.is_over:
-            try:
-                self._parser.send(data)
-            except StopIteration:
-                self.is_over = True
+    def on_data(self, data: bytes) -> None:
+        try:
+            self._parser.send(data)
+        except StopIteration:
+            if not self.is_over:
+                self.hang_up()
                 self._on_answer(self.answer)
 
     def _parse(self) -> Generator[None, bytes, None]:
@@ -157,8 +97,7 @@ class Call(asyncio.Transport):
         for line in lines:
             name, _, value = line.partition(": ")
             answer.headers[name.lower()] = value
-        if self._on_head is not None:
-            self._on_head(answer)
+        self._on_head(answer)
         if "transfer-encoding" not in answer.headers:
             size = int(answer.headers.get("content-length", "0"))
             while len(data) < size:
@@ -178,13 +117,21 @@ class Call(asyncio.Transport):
 
     def _add_to_body(self, data: bytes) -> None:
         self.answer.body += data
-        if self._on_line is not None and self.answer.status == 200:
-            *lines, self._line = (self._line + data).split(b"\n")
-            for line in lines:
-                self._on_line(line + b"\n")
+        if data:
+            self._on_body(data)
 
 
-def do_nothing(*_: object) -> None: ...
+def in_lines(on_line: Callable[[bytes], None]) -> Callable[[bytes], None]:
+    """Return a function that takes the parts of a body, and passes on each complete line."""
+    rest = b""
+
+    def on_body(data: bytes) -> None:
+        nonlocal rest
+        *lines, rest = (rest + data).split(b"\n")
+        for line in lines:
+            on_line(line + b"\n")
+
+    return on_body
 
 
 def form_request(

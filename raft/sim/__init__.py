@@ -18,7 +18,7 @@ tests/faults.md is the manual.
 """
 
 from raft.sim.application import Application, Probe
-from raft.sim.clock import MILLISECOND, SECOND
+from raft.sim.clock import MILLISECOND, SECOND, Clock
 from raft.sim.cluster import SimulatedCluster
 from raft.sim.command_line import Program, run
 from raft.sim.errors import Stuck, Unsafe
@@ -38,6 +38,7 @@ __all__ = [
     "SECOND",
     "SWAP",
     "Application",
+    "Clock",
     "Cluster",
     "SimulatedCluster",
     "Machine",

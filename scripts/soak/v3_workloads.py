@@ -62,7 +62,8 @@ class V3Keys:
         watches = [(lambda it=channel: it, EVERYTHING) for channel in self.channels.all]
         watches += [(choose, key_range) for key_range in RANGES]
         self._watchers += [
-            V3Watcher(self._world, self.history, number, find, key_range)
+            # The headers of the last release, which takes part in upgrades, can be ahead.
+            V3Watcher(self._world, self.history, number, find, key_range, trusts_headers=False)
             for number, (find, key_range) in zip(self._numbers, watches, strict=False)
         ]
         clients = [

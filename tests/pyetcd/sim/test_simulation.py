@@ -5,6 +5,7 @@ import subprocess
 import sys
 from dataclasses import replace
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -87,13 +88,38 @@ def test_quiet_world_answers_v3_clients() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize(
+    ("faults", "events"),
+    [
+        (
+            {},
+            [
+                "clients disconnected",
+                "responses interrupted",
+                "snapshots complete",
+                "lists complete",
+            ],
+        ),
+        ({"stall_seconds": 40}, ["clients stalled for long"]),
+        ({"outage_seconds": 2}, ["requests retried"]),
+    ],
+    ids=["short faults", "long stalls", "outages"],
+)
+def test_bad_clients_meet_their_faults(faults: dict[str, Any], events: list[str]) -> None:
+    options = replace(QUIET, seed=3, clients=0, fault_seconds=15, heal_seconds=90, think_us=200_000)
+    load = Load(watchers=0, v3_clients=4, bad_clients=True, **faults)
+    counts = passed(World(options, load)).counts
+    assert [event for event in events if not counts[f"v3 {event}"]] == []
+
+
+@pytest.mark.slow
 def test_trace_is_equal_in_another_process() -> None:
     shown = set()
     for hash_seed in ("1", "2"):
         environment = {**os.environ, "PYTHONHASHSEED": hash_seed}
-        command = [sys.executable, "-m", "pyetcd.sim", "1", "--quiet"]
+        command = [sys.executable, "-m", "pyetcd.sim", "2", "--quiet"]
         done = subprocess.run(command, env=environment, capture_output=True, text=True, check=True)
-        assert done.stdout.startswith("seed 1: seed=1 ")
+        assert done.stdout.startswith("seed 2: seed=2 ")
         shown.add(done.stdout)
     assert len(shown) == 1
 

@@ -314,7 +314,7 @@ def watch(world: World, responses: list[WatchResponse]) -> V3Watcher:
 
 
 def test_complete_watch_is_accepted(world: World) -> None:
-    responses = [respond(4, *RIGHT[:2]), respond(3), respond(4, RIGHT[2]), respond(4)]
+    responses = [respond(3, *RIGHT[:2]), respond(3), respond(4, RIGHT[2]), respond(4)]
     assert watch(world, responses).next_revision == 5
 
 
@@ -322,14 +322,24 @@ def test_complete_watch_is_accepted(world: World) -> None:
     ("responses", "problem"),
     [
         ([respond(4, RIGHT[0], RIGHT[2])], "a watch of"),
-        ([respond(4, RIGHT[0]), respond(4, RIGHT[0])], "a watch of"),
-        ([respond(4, RIGHT[1]), respond(4, RIGHT[0])], "a watch of"),
-        ([respond(4, RIGHT[0]), respond(3), respond(4, *RIGHT[1:])], "a watch of"),
+        ([respond(2, RIGHT[0]), respond(2, RIGHT[0])], "a watch of"),
+        ([respond(3, RIGHT[1]), respond(2, RIGHT[0])], "a watch of"),
+        ([respond(2, RIGHT[0]), respond(3), respond(4, *RIGHT[1:])], "a watch of"),
+        ([respond(4, RIGHT[0]), respond(4, *RIGHT[1:])], "a watch of"),
         ([respond(4, *RIGHT[:2], delete(4))], "the event .* follows KeyValue"),
         ([WatchResponse(canceled=True, compact_revision=3)], "is canceled"),
         ([WatchResponse(canceled=True, cancel_reason="no permission")], "was refused"),
     ],
-    ids=["gap", "repetition", "order", "progress", "no previous content", "canceled", "refused"],
+    ids=[
+        "gap",
+        "repetition",
+        "order",
+        "progress",
+        "header ahead",
+        "no previous content",
+        "canceled",
+        "refused",
+    ],
 )
 def test_wrong_watch_is_noticed(world: World, responses: list[WatchResponse], problem: str) -> None:
     with pytest.raises(Unsafe, match=problem):

@@ -1,0 +1,144 @@
+"""The client's end of an HTTP/2 connection. It checks that the member respects flow control.
+
+Requests are far smaller than the member's windows, so it does not track those.
+"""
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from itertools import count
+from typing import Final, TypeAlias
+
+from pyetcd.http import frames
+from pyetcd.http.frames import CONNECTION, frame, number
+from pyetcd.http.hpack import Decoder, Encoder
+from pyetcd.sim.link import Capacity, Link
+from raft.sim import Unsafe, World
+
+CANCEL: Final = 8
+# In place of the code of RST_STREAM
+LOST: Final = -1
+
+Headers: TypeAlias = dict[bytes, bytes]
+
+
+@dataclass(slots=True)
+class _Stream:
+    on_data: Callable[[bytes], None]
+    on_end: Callable[[Headers], None]
+    on_reset: Callable[[int], None]
+    # Headers and trailers
+    headers: Headers = field(default_factory=dict)
+    # Received since the last WINDOW_UPDATE
+    used_bytes: int = 0
+
+
+class Http2Client(Link):
+    """A connection with any number of requests."""
+
+    def __init__(
+        self, world: World, delay_us: int, capacity: Capacity, user: str, window: int
+    ) -> None:
+        """`window` is the flow-control window of each stream."""
+        super().__init__(world, delay_us, capacity, user)
+        self._window = window
+        self._used_bytes = 0
+        self._streams: dict[bytes, _Stream] = {}
+        self._ids = count(1, 2)
+        self._encoder, self._decoder = Encoder(), Decoder()
+        self._input = b""
+
+    def greet(self) -> None:
+        """Send the preface."""
+        settings = frames.INITIAL_WINDOW_SIZE.to_bytes(2, "big") + number(self._window)
+        self.send(frames.PREFACE + frame(frames.SETTINGS, 0, CONNECTION, settings))
+
+    def open(
+        self,
+        path: bytes,
+        content_type: bytes,
+        *,
+        on_data: Callable[[bytes], None],
+        on_end: Callable[[Headers], None],
+        on_reset: Callable[[int], None],
+    ) -> bytes:
+        """Begin a POST request, and return the ID of its stream."""
+        stream_id = number(next(self._ids))
+        self._streams[stream_id] = _Stream(on_data, on_end, on_reset)
+        fields = (
+            (b":method", b"POST"),
+            (b":scheme", b"https"),
+            (b":path", path),
+            (b":authority", b"member"),
+            (b"content-type", content_type),
+        )
+        self.send(frames.header_frames(0, stream_id, self._encoder.encode(fields)))
+        return stream_id
+
+    def send_data(self, stream_id: bytes, data: bytes, *, is_last: bool) -> None:
+        """Send a part of a request."""
+        for start in range(0, len(data), frames.MAX_PAYLOAD):
+            end = start + frames.MAX_PAYLOAD
+            flags = frames.END_STREAM if is_last and end >= len(data) else 0
+            self.send(frame(frames.DATA, flags, stream_id, data[start:end]))
+
+    def cancel(self, stream_id: bytes) -> None:
+        """Reset a stream, unless it is over."""
+        if self._streams.pop(stream_id, None) is not None:
+            self.send(frame(frames.RST_STREAM, 0, stream_id, number(CANCEL)))
+
+    def on_lost(self) -> None:
+        while self._streams:
+            self._streams.pop(next(iter(self._streams))).on_reset(LOST)
+
+    def on_data(self, data: bytes) -> None:
+        data = self._input + data
+        start = 0
+        while len(data) - start >= frames.HEAD_BYTES and not self.is_over:
+            head = data[start : start + frames.HEAD_BYTES]
+            size = int.from_bytes(head[:3], "big")
+            if size > frames.MAX_PAYLOAD:
+                raise Unsafe(f"a member sends a frame of {size} bytes")
+            end = start + frames.HEAD_BYTES + size
+            if end > len(data):
+                break
+            self._on_frame(head[3], head[4], head[5:], data[end - size : end])
+            start = end
+        self._input = data[start:]
+
+    def _on_frame(self, kind: int, flags: int, stream_id: bytes, payload: bytes) -> None:
+        stream = self._streams.get(stream_id)
+        if kind == frames.HEADERS:
+            # Also for cancelled streams, because the block can change the table.
+            headers = self._decoder.decode(payload)
+            if stream is not None:
+                stream.headers |= headers
+        elif kind == frames.DATA:
+            used = self._used_bytes + len(payload)
+            self._used_bytes = self._replenish(CONNECTION, used, frames.DEFAULT_WINDOW)
+            if stream is not None:
+                used = stream.used_bytes + len(payload)
+                stream.used_bytes = self._replenish(stream_id, used, self._window)
+                stream.on_data(payload)
+        else:
+            self._on_control_frame(kind, flags, stream_id, payload)
+            return
+        if flags & frames.END_STREAM and stream_id in self._streams:
+            stream = self._streams.pop(stream_id)
+            stream.on_end(stream.headers)
+
+    def _on_control_frame(self, kind: int, flags: int, stream_id: bytes, payload: bytes) -> None:
+        if kind == frames.RST_STREAM and stream_id in self._streams:
+            self._streams.pop(stream_id).on_reset(int.from_bytes(payload, "big"))
+        elif kind in (frames.SETTINGS, frames.PING) and not flags & frames.ACK:
+            self.send(frame(kind, frames.ACK, CONNECTION, payload if kind == frames.PING else b""))
+        elif kind == frames.GOAWAY and payload[4:8] != number(frames.NO_ERROR):
+            raise Unsafe(f"a member rejects a valid connection: {payload[8:]!r}")
+
+    def _replenish(self, stream_id: bytes, used: int, window: int) -> int:
+        """Give back a window once a quarter of it is used, as Go does. Return what stays used."""
+        if used > window:
+            raise Unsafe(f"a member sends {used} bytes into a window of {window}")
+        if 4 * used < window:
+            return used
+        self.send(frame(frames.WINDOW_UPDATE, 0, stream_id, number(used)))
+        return 0

@@ -1,0 +1,107 @@
+"""A client that downloads snapshots and lists keys.
+
+What it receives must be a gapless prefix of the right response, and all of it if the status is OK.
+"""
+
+from hashlib import sha256
+from itertools import pairwise
+from typing import Final
+
+from pyetcd.sim.actor import Actor
+from pyetcd.sim.v3_history import ALL, V3History
+from pyetcd.sim.v3_member_channel import MemberChannel
+from pyetcd.sim.v3_process import ClientProcess
+from pyetcd.v3.errors import V3Error
+from pyetcd.v3.messages.maintenance import SnapshotRequest, SnapshotResponse
+from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse, RangeStreamResponse
+from raft.sim import MILLISECOND, SECOND, Unsafe
+
+_DIGEST_BYTES: Final = 32
+
+
+class V3Downloader(Actor):
+    """Has one download at a time, without a deadline."""
+
+    def __init__(self, process: ClientProcess, history: V3History, number: int) -> None:
+        super().__init__(process.world, f"v3 downloader {number}", SECOND)
+        self._process = process
+        self._history = history
+        self.is_busy = False
+
+    def _act(self) -> None:
+        channel = self._process.find()
+        if channel is None:
+            self._rest()
+            return
+        self.is_busy = True
+        if self._random.random() < 0.3:
+            self._process.disturb_within(50 * MILLISECOND)
+        if self._random.random() < 0.3:
+            self._save_snapshot(channel)
+        else:
+            self._list(channel)
+
+    def _finish(self, what: str, error: V3Error | None) -> None:
+        self._world.count(f"v3 {what} {'failed' if error else 'complete'}")
+        self.is_busy = False
+        self._rest()
+
+    def _save_snapshot(self, channel: MemberChannel) -> None:
+        parts: list[SnapshotResponse] = []
+
+        def ended(error: V3Error | None) -> None:
+            require_snapshot(parts, is_complete=error is None)
+            self._finish("snapshots", error)
+
+        channel.stream("Maintenance.Snapshot", SnapshotRequest(), parts.append, ended)
+
+    def _list(self, channel: MemberChannel) -> None:
+        history, rng = self._history, self._random
+        keys = len(history.contents[history.revision])
+        limit, revision = rng.randint(0, keys + 1), rng.choice((0, history.revision))
+        request = RangeRequest(ALL, ALL, limit=limit, revision=revision)
+        parts: list[RangeResponse] = []
+
+        def received(message: RangeStreamResponse | RangeResponse) -> None:
+            part = message if isinstance(message, RangeResponse) else message.range_response
+            parts.append(part or RangeResponse())
+
+        def ended(error: V3Error | None) -> None:
+            require_list(history, request, parts, is_complete=error is None)
+            self._finish("lists", error)
+
+        name = "KV.RangeStream" if channel.offers("KV.RangeStream") else "KV.Range"
+        channel.stream(name, request, received, ended)
+
+
+def require_snapshot(parts: list[SnapshotResponse], *, is_complete: bool) -> None:
+    """Check the messages of a snapshot: the file, and then its digest. Raises Unsafe."""
+    for before, part in pairwise(parts):
+        if part.remaining_bytes != max(0, before.remaining_bytes - len(part.blob)):
+            raise Unsafe(f"a snapshot has a gap where {before.remaining_bytes} bytes remain")
+    data = b"".join(part.blob for part in parts)
+    if is_complete and sha256(data[:-_DIGEST_BYTES]).digest() != data[-_DIGEST_BYTES:]:
+        raise Unsafe("a snapshot ends with OK, but does not match its digest")
+
+
+def require_list(
+    history: V3History, request: RangeRequest, parts: list[RangeResponse], *, is_complete: bool
+) -> None:
+    """Check the messages in response to a read of all keys. Raises Unsafe."""
+    last = parts[-1] if parts else RangeResponse()
+    revision = request.revision or (last.header.revision if last.header else 0)
+    if is_complete and last.header is None:
+        raise Unsafe("a list ends with OK, but without a revision")
+    if not revision:
+        return
+    every = [kv.encode() for _, kv in sorted(history.contents[revision].items())]
+    expected = every[: request.limit or None]
+    found = [kv.encode() for part in parts for kv in part.kvs]
+    if found != (expected if is_complete else expected[: len(found)]):
+        raise Unsafe(f"a list of revision {revision} has other keys")
+    if is_complete:
+        # Kubernetes stops reading when it has as many keys as it asked for.
+        if found and not last.kvs:
+            raise Unsafe("the revision of a list comes after its last key")
+        if (last.count, last.more) != (len(every), len(every) > len(found)):
+            raise Unsafe(f"a list of {len(every)} keys has count {last.count} and more {last.more}")

@@ -1,0 +1,108 @@
+"""All clients of the v3 API in one simulation, and the processes in which they run."""
+
+from collections.abc import Callable
+from functools import partial
+from itertools import count
+from typing import Final
+
+from pyetcd.sim.actor import Actor
+from pyetcd.sim.auth_admin import ROOT
+from pyetcd.sim.member import SimulatedMember
+from pyetcd.sim.options import Load
+from pyetcd.sim.v3_clients import V3Client
+from pyetcd.sim.v3_downloads import V3Downloader
+from pyetcd.sim.v3_history import V3History
+from pyetcd.sim.v3_process import ClientProcess
+from pyetcd.sim.v3_rights import PRIVATE, USER
+from pyetcd.sim.v3_users import V3Admin, V3User
+from pyetcd.sim.v3_watchers import EVERYTHING, RANGES, KeyRange, V3Watcher
+from pyetcd.sim.v3_writer import V3Writer
+from raft.sim import World
+
+# What compactions leave of the history of the v3 store
+_KEPT_REVISIONS: Final = 30
+
+
+class V3Load:
+    """Only processes that just read have long stalls, so that the others keep writing."""
+
+    def __init__(
+        self,
+        world: World,
+        load: Load,
+        history: V3History,
+        find: Callable[[], SimulatedMember | None],
+    ) -> None:
+        """`find` returns some member."""
+        self._history = history
+        self._make_process = partial(ClientProcess, world, load=load, find=find)
+        self._processes: list[ClientProcess] = []
+        self._actors: list[Actor | V3Watcher] = []
+        self._watchers: list[V3Watcher] = []
+        self._downloaders: list[V3Downloader] = []
+        self._numbers = count()
+        for number in range(load.v3_clients):
+            process = self._start(ROOT[0])
+            client = V3Client(
+                process.world,
+                history,
+                number,
+                process.find,
+                kept_revisions=_KEPT_REVISIONS,
+                value_bytes=load.value_bytes,
+            )
+            self._actors.append(client)
+            if number % 2:
+                self._actors.append(V3Writer(process, history, number))
+                continue
+            reader = self._start(ROOT[0], load.stall_seconds)
+            self._watchers += [
+                self._watch(reader, EVERYTHING),
+                self._watch(reader, RANGES[1 + (world.options.seed + number) % (len(RANGES) - 1)]),
+            ]
+            self._downloaders.append(V3Downloader(reader, history, number))
+        if load.v3_clients and load.auth_seconds:
+            admin, user = self._start(ROOT[0]), self._start(USER)
+            self._actors += (
+                V3Admin(admin.world, admin.find, ROOT, load.auth_seconds),
+                V3User(user.world, history, user.find),
+                self._watch(user, PRIVATE),
+            )
+
+    def _start(self, user: str, stall_seconds: float = 0.0) -> ClientProcess:
+        name = f"v3 process {len(self._processes)}"
+        self._processes.append(self._make_process(name, user=user, stall_seconds=stall_seconds))
+        return self._processes[-1]
+
+    def _watch(self, process: ClientProcess, key_range: KeyRange) -> V3Watcher:
+        number = next(self._numbers)
+        return V3Watcher(process.world, self._history, number, process.find, key_range)
+
+    def heal(self) -> None:
+        """Begin no more faults."""
+        for process in self._processes:
+            process.heal()
+
+    def stop(self) -> None:
+        """Send no new requests. Downloads and watches continue."""
+        for actor in (*self._actors, *self._downloaders):
+            actor.stop()
+        for watcher in self._watchers:
+            watcher.stay()
+
+    def unrest(self, members: tuple[int, ...]) -> str:
+        """Return what the clients still wait for from these members. If nothing, they leave."""
+        if any(process.is_stalled for process in self._processes):
+            return "a client is stalled"
+        for process in self._processes:
+            process.disconnect(kept=members)
+        if any(downloader.is_busy for downloader in self._downloaders):
+            return "a download does not end"
+        for watcher in self._watchers:
+            if watcher.next_revision <= self._history.revision:
+                return f"a watch still waits for revision {watcher.next_revision}"
+        while self._watchers:
+            self._watchers.pop().stop()
+        for process in self._processes:
+            process.disconnect()
+        return ""

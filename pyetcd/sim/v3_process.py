@@ -1,0 +1,152 @@
+"""The process in which some v3 clients run. It can be stalled, and lose its connections."""
+
+from collections.abc import Callable
+from copy import copy
+from functools import partial
+from typing import Final
+
+from pyetcd.http.frames import DEFAULT_WINDOW
+from pyetcd.sim.link import UNLIMITED, Capacity, Link
+from pyetcd.sim.member import SimulatedMember
+from pyetcd.sim.options import Load
+from pyetcd.sim.v3_member_channel import Dialect, MemberChannel, Profile
+from raft.sim import MILLISECOND, SECOND, Clock, World
+
+# The mean time between two faults
+_FAULT_US: Final = 4 * SECOND
+_SHORT_STALL_US: Final = SECOND // 2
+
+
+class _StallingClock(Clock):
+    """The timers of a process. They stand still while it is stalled."""
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+        # The sum of all stalls, including the rest of the current one
+        self._stalled_us = 0
+
+    @property
+    def now(self) -> int:  # type: ignore[override]
+        return self._clock.now
+
+    def stall(self, duration: int) -> None:
+        self._stalled_us += duration
+
+    def after(self, delay: int, action: Callable[[], None]) -> None:
+        self._clock.after(delay, partial(self._fire, self._stalled_us, action))
+
+    def _fire(self, stalled_us: int, action: Callable[[], None]) -> None:
+        if stalled_us == self._stalled_us:
+            action()
+        else:
+            self.after(self._stalled_us - stalled_us, action)
+
+
+class ClientProcess:
+    """Its clients share connections, and use `world` for their timers."""
+
+    def __init__(
+        self,
+        world: World,
+        name: str,
+        load: Load,
+        find: Callable[[], SimulatedMember | None],
+        user: str,
+        stall_seconds: float = 0.0,
+    ) -> None:
+        """`find` returns some member. With `stall_seconds`, some stalls last that long."""
+        self.world = copy(world)
+        self.world.clock = self._clock = _StallingClock(world.clock)
+        self._outside = world
+        self._name = name
+        self._random = world.stream(name)
+        self._find = find
+        self._long_stall_us = round(stall_seconds * SECOND)
+        self._profile = self._draw_profile(load, user)
+        self._channels: dict[SimulatedMember, MemberChannel] = {}
+        self._current: SimulatedMember | None = None
+        self._has_faults = load.bad_clients
+        self.is_stalled = False
+        self._plan_fault()
+
+    def _draw_profile(self, load: Load, user: str) -> Profile:
+        choice = self._random.choice
+        capacity, window = UNLIMITED, DEFAULT_WINDOW
+        if load.bad_clients:
+            # Smaller than most responses, but not so small that a run takes long.
+            small = 100 + load.value_bytes
+            capacity = Capacity(
+                bytes_per_second=small * choice((500, 4_000, 1_000_000)),
+                segment_bytes=choice((small, 1_400 + small, 1 << 16)),
+                buffer_bytes=choice((small, 10 * small, 1 << 16)),
+            )
+            window = choice((small, small, 5 * small, DEFAULT_WINDOW, 1 << 24))
+        return Profile(
+            user,
+            choice((Dialect.GRPC, Dialect.GRPC, Dialect.GRPC, Dialect.JSON, Dialect.JSON_HTTP2)),
+            self._random.randrange(3 * MILLISECOND),
+            capacity,
+            window,
+            # A member times out after seven seconds.
+            patience_us=choice((3, 8, 20)) * SECOND,
+        )
+
+    def find(self) -> MemberChannel | None:
+        """Return a channel to some member; often the previous one, so that calls share it."""
+        member = self._current
+        if member is None or member.process.ended or self._random.random() < 0.5:
+            member = self._current = self._find()
+        if member is None:
+            return None
+        if member not in self._channels:
+            self._channels[member] = MemberChannel(
+                self._outside, self._clock, member, self._profile
+            )
+        return self._channels[member]
+
+    def disconnect(self, kept: tuple[int, ...] = ()) -> None:
+        """Break the connections to all members whose IDs are not `kept`."""
+        for member, channel in list(self._channels.items()):
+            if member.process.server_id not in kept:
+                for link in channel.links():
+                    link.cut(reset=self._random.random() < 0.5)
+
+    def heal(self) -> None:
+        """Begin no more faults. A stall continues until its time is over."""
+        self._has_faults = False
+
+    def disturb_within(self, delay_us: int) -> None:
+        """Let a fault happen soon, such as in the middle of a download."""
+        self._clock.after(self._random.randrange(delay_us), self._disturb)
+
+    def _plan_fault(self) -> None:
+        if self._has_faults:
+            delay = round(self._random.expovariate(1 / _FAULT_US))
+            self._clock.after(delay, self._disturb)
+            self._clock.after(delay, self._plan_fault)
+
+    def _disturb(self) -> None:
+        if not self._has_faults:
+            return
+        choice = self._random.random()
+        if choice < 0.3:
+            self._outside.trace(f"{self._name} is disconnected")
+            self._outside.count("v3 clients disconnected")
+            self.disconnect()
+        elif choice < 0.6 and self._long_stall_us:
+            self._outside.count("v3 clients stalled for long")
+            self._stall(self._long_stall_us)
+        else:
+            self._stall(self._random.randrange(1, _SHORT_STALL_US))
+
+    def _stall(self, duration: int) -> None:
+        self._outside.trace(f"{self._name} stalls for {duration / SECOND:.3f} s")
+        links = [link for channel in self._channels.values() for link in channel.links()]
+        self._set_stalled(links, is_stalled=True)
+        self._outside.clock.after(duration, partial(self._set_stalled, links, is_stalled=False))
+        self._clock.stall(duration)
+
+    def _set_stalled(self, links: list[Link], *, is_stalled: bool) -> None:
+        self.is_stalled = is_stalled
+        for link in links:
+            link.stall(is_stalled=is_stalled)

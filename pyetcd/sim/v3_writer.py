@@ -1,0 +1,55 @@
+"""A client that writes each key once, and retries on any member as etcd's Go client does."""
+
+from functools import partial
+from typing import Final
+
+from pyetcd.sim.actor import Actor
+from pyetcd.sim.v3_channel import MAX_ATTEMPTS, RETRY_US, is_retried
+from pyetcd.sim.v3_history import ONCE, V3History
+from pyetcd.sim.v3_process import ClientProcess
+from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest, RequestOp, TxnRequest
+from raft.sim import MILLISECOND, SECOND
+
+_MEAN_US: Final = 300 * MILLISECOND
+# Longer than the member's timeout, so that the client sees that error.
+_PATIENCE_US: Final = 10 * SECOND
+_KEPT_KEYS: Final = 3
+
+
+class V3Writer(Actor):
+    """Each attempt has its own value, so the history notices if a retried one is ever applied."""
+
+    def __init__(self, process: ClientProcess, history: V3History, number: int) -> None:
+        super().__init__(process.world, f"v3 writer {number}", _MEAN_US)
+        self._process = process
+        self._history = history
+        self._prefix = b"%b%d/" % (ONCE, number)
+        self._keys = 0
+
+    def _act(self) -> None:
+        self._keys += 1
+        self._write(attempt=1)
+
+    def _key(self, number: int) -> bytes:
+        return b"%b%05d" % (self._prefix, max(0, number))
+
+    def _write(self, attempt: int) -> None:
+        channel = self._process.find()
+        if channel is None or self._is_over or attempt > MAX_ATTEMPTS:
+            self._rest()
+            return
+        put = PutRequest(self._key(self._keys), b"attempt %d" % attempt)
+        # Without the deletion, every read of all keys would take longer and longer.
+        old = DeleteRangeRequest(self._prefix, self._key(self._keys - _KEPT_KEYS))
+        request = TxnRequest(
+            success=[RequestOp(request_put=put), RequestOp(request_delete_range=old)]
+        )
+        channel.ask_once("KV.Txn", request, partial(self._answered, put, attempt), _PATIENCE_US)
+
+    def _answered(self, put: PutRequest, attempt: int, response: object) -> None:
+        if is_retried("KV.Txn", response):
+            self._world.count("v3 writes retried")
+            self._history.refuse(put.key, put.value)
+            self._world.clock.after(RETRY_US, partial(self._write, attempt + 1))
+        else:
+            self._rest()

@@ -161,7 +161,8 @@ class RequestStream(Stream):
         self._send_head(status, request.extra_head + head)
         has_body = request.method != b"HEAD"
         request.stream = Answer(self, b"", on_disconnect, chunked=False, body=has_body)
-        request.stream.open()
+        if not self.is_closed:
+            request.stream.open()
         return request.stream
 
     def _send_head(self, status: int, lines: bytes) -> None:

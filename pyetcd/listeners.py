@@ -5,18 +5,22 @@ import logging
 import time
 from collections.abc import Callable, Iterable
 from contextlib import ExitStack
+from functools import partial
 from socket import socket
 from typing import Final, NamedTuple, cast
 
-from pyetcd import ui
+from pyetcd import pages, ui
 from pyetcd.authentication.passwords import Bcrypt
 from pyetcd.certificates.tls import Certificates
 from pyetcd.config import Config
 from pyetcd.http import Handler, Limits, Listener, Router, cors, not_found
 from pyetcd.http.ports import Port, bind, bind_urls, serve
-from pyetcd.monitoring import pages
 from pyetcd.monitoring.health_checks import HealthChecks
 from pyetcd.monitoring.metric import Collect
+from pyetcd.monitoring.metrics import server_metrics
+from pyetcd.monitoring.pages import Pages
+from pyetcd.monitoring.prometheus import MetricsPage
+from pyetcd.pages import Ports
 from pyetcd.parsers.urls import address, is_secure
 from pyetcd.server.server import MemberServer
 from pyetcd.system.process import descriptor_limit
@@ -79,8 +83,14 @@ class Listeners:
         v2_access = v2_api.open_access if config.enable_v2 else str
         self._v3_api = v3_api = V3Api(server, v3, config, passwords, v2_access, wrap_methods)
         health = HealthChecks(server, v3.alarm_names)
-        monitoring = health, v2_api.metrics, v3_api.metrics, collect_certificates
-        routes = [*v3_api.routes, *pages.client_routes(server, *monitoring)]
+        collectors = health.metrics, v2_api.metrics, v3_api.metrics, collect_certificates
+        metrics_page = MetricsPage(server.call_later, partial(server_metrics, server), *collectors)
+        handlers: dict[str, object] = {
+            "info": Pages(server),
+            "health": health,
+            "metrics": metrics_page,
+        }
+        routes = [*v3_api.routes]
         routes += v2_api.routes if config.enable_v2 else v2_api.administration
 
         def member_urls() -> list[str]:
@@ -88,10 +98,11 @@ class Listeners:
 
         other_paths: Handler = not_found
         if config.ui != "off":
-            files = ui.Files(member_urls, can_edit=config.ui == "edit")
-            live = ui.Live(server, [v2_api.activity, v3_api.activity])
-            routes += [*live.routes, *files.routes, *v3_api.ui_routes]
+            handlers["files"] = ui.Files(member_urls, can_edit=config.ui == "edit")
+            handlers["live"] = ui.Live(server, [v2_api.activity, v3_api.activity])
+            routes += v3_api.ui_routes
             other_paths = ui.greet
+        routes += pages.routes(Ports.CLIENT, **handlers)
         router = Router(cors.allow_options(routes, other_paths))
         descriptors = descriptor_limit()
         limits = Limits(connections=max(descriptors - RESERVED_DESCRIPTORS, descriptors // 2))
@@ -99,15 +110,18 @@ class Listeners:
         largest = max(limits.body_bytes, v3_api.max_body_bytes)
         limits = limits._replace(body_bytes=largest, held_bytes=max(limits.held_bytes, 2 * largest))
         self._clients = Listener(
-            cors.wrap(router, config.cors, config.host_whitelist, member_urls),
+            cors.wrap(
+                router, config.cors, config.host_whitelist, member_urls, lambda: v3.auth.enabled
+            ),
             clock=time.time,
             open_stream=v3_api.open_stream,
             limits=limits,
         )
         few = Limits(connections=MAX_PAGE_CONNECTIONS)
-        metrics = Router(pages.monitoring_routes(server, *monitoring))
+        metrics = Router(pages.routes(Ports.METRICS, **handlers))
         self._metrics = Listener(metrics, clock=time.time, limits=few)
-        self._peers = Listener(Router(pages.peer_routes(server)), clock=time.time, limits=few)
+        peers = Router(pages.routes(Ports.PEER, **handlers))
+        self._peers = Listener(peers, clock=time.time, limits=few)
 
     async def start(
         self, ports: BoundPorts, transport: Transport, certificates: Certificates

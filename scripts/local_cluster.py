@@ -19,6 +19,7 @@ from typing import Final
 from local_network import Network
 
 from pyetcd.http import Listener, Request, Route, Router, bind_tcp, bind_unix, cors, error
+from pyetcd.pages import Ports, routes
 from pyetcd.ui import Files, greet
 
 NAMES: Final = ("infra0", "infra1", "infra2")
@@ -94,7 +95,9 @@ class LocalCluster:
             for command in COMMANDS
         ]
         members = Route(b"/members", {b"GET": self.show_members})
-        router = Router(cors.allow_options([members, *buttons, *files.routes], greet))
+        router = Router(
+            cors.allow_options([members, *buttons, *routes(Ports.CLIENT, files=files)], greet)
+        )
         listener = Listener(cors.wrap(router, frozenset(), frozenset()), clock=time.time)
         await listener.start(bind_tcp("127.0.0.1", self.page_port), bind_unix(str(CONTROL)))
 

@@ -28,6 +28,7 @@ from pyetcd.config.flags import (
     flag_named,
 )
 from pyetcd.parsers.go_duration import to_seconds
+from pyetcd.parsers.redaction import redacted_value
 from pyetcd.parsers.urls import (
     UrlError,
     Urls,
@@ -394,9 +395,10 @@ def _read_environment(environ: Mapping[str, str], settings: Settings) -> None:
                 settings.set(row, text)
             except ValueError as error:
                 raise ConfigError(f'invalid value "{text}" for {variable}: {error}') from None
+            shown = redacted_value(variable, text)
             settings.note(
                 logging.INFO,
-                f"recognized and used environment variable {variable}={without_credentials(text)}",
+                f"recognized and used environment variable {variable}={shown}",
             )
 
 

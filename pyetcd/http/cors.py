@@ -6,7 +6,8 @@ origin. It still sends their forms, so this module refuses writes of other origi
 members of a cluster are allowed, because each of them shows the whole cluster.
 
 After DNS rebinding, the host name of a foreign page leads to this server, and the page seems to be
-one of this server. So the page may write only if the name is one that this server knows.
+one of this server. So the page may write only if the name is one that this server knows. The same
+applies to GET requests of the v3 API, although browsers send no Origin with them.
 
 The headers for allowed origins are those of etcd 2.3.8.
 """
@@ -31,6 +32,7 @@ _HEAD: Final = (
 _REFUSAL: Final = (
     b"web pages of %b may not write here; to allow that, start this server with -cors=%b"
 )
+_UNKNOWN_HOST: Final = b"unknown host name; use POST, or add the name to --host-whitelist"
 _DEFAULT_PORTS: Final = {"http": 80, "https": 443}
 
 
@@ -39,12 +41,14 @@ def wrap(
     origins: frozenset[str],
     hosts: frozenset[str],
     member_urls: Callable[[], Iterable[str]] = lambda: (),
+    has_v3_auth: Callable[[], bool] = lambda: False,
 ) -> Handler:
     """Return a handler that checks Origin and Host before it calls the given one.
 
-    `member_urls` returns the client URLs of all members; a proxy has none.
+    `member_urls` returns the client URLs of all members; a proxy has none. If `has_v3_auth`, a
+    foreign page cannot read anything of the v3 API, because it has no token.
     """
-    return _check_hosts(_check_origins(handler, origins, hosts, member_urls), hosts)
+    return _check_hosts(_check_origins(handler, origins, hosts, member_urls, has_v3_auth), hosts)
 
 
 def allow_options(routes: Iterable[Route], other_paths: Handler = not_found) -> list[Route]:
@@ -67,6 +71,7 @@ def _check_origins(
     origins: frozenset[str],
     hosts: frozenset[str],
     member_urls: Callable[[], Iterable[str]],
+    has_v3_auth: Callable[[], bool],
 ) -> Handler:
     if ANY in origins:
         head = _HEAD % ANY.encode()
@@ -78,7 +83,15 @@ def _check_origins(
         return handle_any
     allowed = frozenset(map(_encode, origins))
 
+    def may_be_rebound(request: Request) -> bool:
+        host = _site("//" + (request.header(b"host") or b"localhost").decode("latin-1")).host
+        members = [_site(url) for url in member_urls()]
+        return not (request.is_secure or has_v3_auth() or _is_known(host, hosts, members))
+
     def handle(request: Request) -> None:
+        if request.path[:4] == b"/v3/" and request.method == b"GET" and may_be_rebound(request):
+            error(request, 403, _UNKNOWN_HOST)
+            return
         origin = request.header(b"origin")
         if origin is None:
             handler(request)

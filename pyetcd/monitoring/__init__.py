@@ -6,5 +6,5 @@ each API adds its own. `metric.py` says what a metric is. `prometheus.py` and `e
 them in the text format of Prometheus, also for the proxy. `alerts.yaml` and `dashboard.py` are for
 the users of these metrics. `activity.py` has the counters of an API that the web page shows.
 
-Relies on `pyetcd.server` and `pyetcd.http`. Begin with the tables of routes in `pages.py`.
+Relies on `pyetcd.server` and `pyetcd.http`. `pyetcd/pages.py` has the table of paths.
 """

@@ -12,7 +12,7 @@ from functools import partial
 from typing import Final, TypeAlias
 
 from pyetcd.errors import EtcdError, RaftInternal
-from pyetcd.http import TEXT_PLAIN, Fields, FormError, Request, Route, error, read_form
+from pyetcd.http import TEXT_PLAIN, Fields, FormError, Request, error, read_form
 from pyetcd.monitoring.metric import Metric, counter, counters, gauges
 from pyetcd.server.server import MemberServer
 
@@ -27,6 +27,13 @@ _TIMED_OUT: Final = "etcdserver: request timed out"
 _READ: Final = "linearizable_read"
 _LIVENESS: Final = ("serializable_read",)
 _READINESS: Final = ("data_corruption", "serializable_read", _READ, "non_learner")
+# The checks that each path runs
+CHECKS: Final = {
+    "/livez": _LIVENESS,
+    "/readyz": _READINESS,
+    **{f"/livez/{name}": (name,) for name in _LIVENESS},
+    **{f"/readyz/{name}": (name,) for name in _READINESS},
+}
 
 
 class HealthChecks:
@@ -40,17 +47,6 @@ class HealthChecks:
         # The other checks, by page and name: the last result, and the number of each
         self._last: dict[tuple[str, str], bool] = {}
         self._results: Counter[tuple[str, str, str]] = Counter()
-
-    def routes(self) -> list[Route]:
-        """Return the routes of all checks."""
-        routes = [Route(b"/health", {b"GET": self._health}, b"GET")]
-        for kind, names in (("livez", _LIVENESS), ("readyz", _READINESS)):
-            pages = {f"/{kind}": names} | {f"/{kind}/{name}": (name,) for name in names}
-            routes += [
-                Route(path.encode(), {b"GET": partial(self._run_checks, kind, checks)}, b"GET")
-                for path, checks in pages.items()
-            ]
-        return routes
 
     def metrics(self) -> Iterator[Metric]:
         """Yield the results, under the names of etcd."""
@@ -73,7 +69,7 @@ class HealthChecks:
             self._results.items(),
         )
 
-    def _health(self, request: Request) -> None:
+    def health(self, request: Request) -> None:
         """Answer `/health`: true if no alarm is active, and a quorum answers.
 
         The query can exclude alarms, and `serializable=true` does not ask for a quorum.
@@ -115,9 +111,11 @@ class HealthChecks:
         else:
             request.respond(200, TEXT_PLAIN, text)
 
-    def _run_checks(self, kind: str, names: tuple[str, ...], request: Request) -> None:
+    def check(self, request: Request) -> None:
         """Answer with the results of the checks, except those that the query excludes."""
         server = self._server
+        path = request.path.decode()
+        kind, names = path.split("/")[1], CHECKS[path]
         fields = _query_fields(request)
         excluded = fields.get(b"exclude", [])
         names = tuple(name for name in names if name.encode() not in excluded)

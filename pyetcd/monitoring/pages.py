@@ -7,57 +7,17 @@ import json
 import logging
 import sys
 from datetime import UTC, datetime
-from functools import partial
 
 from pyetcd.errors import go_escapes
-from pyetcd.http import TEXT_PLAIN, Request, Route
+from pyetcd.http import TEXT_PLAIN, Request
 from pyetcd.http.json_body import JSON_HEAD, BadBody, answer_message, read_field, to_text
-from pyetcd.monitoring.health_checks import HealthChecks
-from pyetcd.monitoring.metric import Collect
-from pyetcd.monitoring.metrics import server_metrics
-from pyetcd.monitoring.prometheus import MetricsPage
-from pyetcd.parsers.urls import without_credentials
+from pyetcd.parsers.redaction import redacted_command_line
 from pyetcd.server.server import MemberServer
 from pyetcd.system.logs import NOTICE, PACKAGES, LevelsError, parse_level
 from pyetcd.system.process import descriptor_limit
 from pyetcd.version import ETCD_VERSION, UNDECIDED_CLUSTER_VERSION
 
 log = logging.getLogger(__name__)
-
-
-def monitoring_routes(
-    server: MemberServer, health: HealthChecks, *api_metrics: Collect
-) -> list[Route]:
-    """Return the routes of `-listen-metrics-urls`; `/metrics` includes the metrics of the APIs."""
-    metrics = MetricsPage(
-        server.call_later, partial(server_metrics, server), health.metrics, *api_metrics
-    )
-    return [
-        Route(b"/metrics", {None: metrics.get}),
-        *health.routes(),
-    ]
-
-
-def client_routes(server: MemberServer, health: HealthChecks, *api_metrics: Collect) -> list[Route]:
-    """Return the routes of the client port."""
-    pages = Pages(server)
-    return [
-        *monitoring_routes(server, health, *api_metrics),
-        Route(b"/version", {b"GET": pages.version}, b"GET"),
-        Route(b"/members", {b"GET": pages.members}, b"GET"),
-        Route(b"/config/local/log", {b"PUT": set_log_level}, b"PUT"),
-        Route(b"/debug/vars", {b"GET": pages.variables}, b"GET"),
-    ]
-
-
-def peer_routes(server: MemberServer) -> list[Route]:
-    """Return the routes of the peer port, for operators and joining members."""
-    pages = Pages(server)
-    return [
-        Route(b"/members", {b"GET": pages.members}, b"GET"),
-        Route(b"/version", {b"GET": pages.version}, b"GET"),
-        Route(b"/raft/probing", {None: pages.probing}),
-    ]
 
 
 class Pages:
@@ -91,7 +51,7 @@ class Pages:
     def variables(self, request: Request) -> None:
         """Answer `/debug/vars`: etcd's variables, except those of Go's memory."""
         variables = {
-            "cmdline": [without_credentials(word) for word in sys.argv],
+            "cmdline": redacted_command_line(sys.argv),
             "file_descriptor_limit": descriptor_limit(),
             "raft.status": self._raft_status(),
         }
@@ -119,20 +79,19 @@ class Pages:
             },
         }
 
-
-def set_log_level(request: Request) -> None:
-    """Answer PUT `/config/local/log`, which sets one level for all packages."""
-    try:
-        text = to_text(read_field(request.body, "Level", whole=False))
-    except BadBody:
-        answer_message(request, 400, "Invalid json body")
-        return
-    try:
-        level = parse_level(text)
-    except LevelsError:
-        answer_message(request, 400, f"Invalid log level {text}")
-        return
-    log.log(NOTICE, 'globalLogLevel set to "%s"', logging.getLevelName(level))
-    for name in PACKAGES:
-        logging.getLogger(name).setLevel(level)
-    request.respond(204)
+    def set_log_level(self, request: Request) -> None:
+        """Answer PUT `/config/local/log`, which sets one level for all packages."""
+        try:
+            text = to_text(read_field(request.body, "Level", whole=False))
+        except BadBody:
+            answer_message(request, 400, "Invalid json body")
+            return
+        try:
+            level = parse_level(text)
+        except LevelsError:
+            answer_message(request, 400, f"Invalid log level {text}")
+            return
+        log.log(NOTICE, 'globalLogLevel set to "%s"', logging.getLevelName(level))
+        for name in PACKAGES:
+            logging.getLogger(name).setLevel(level)
+        request.respond(204)

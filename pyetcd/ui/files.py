@@ -6,7 +6,7 @@ import re
 from collections.abc import Callable, Iterable
 from typing import Final
 
-from pyetcd.http import Request, Route, not_found, redirect
+from pyetcd.http import Request, not_found, redirect
 
 # Has no "..", so no request leaves the directory.
 _FILE_NAME: Final = r"(?:[a-z0-9_-]+/)*[a-z0-9_-]+\.([a-z0-9]+)"
@@ -34,7 +34,7 @@ _POLICY: Final = (
 
 
 class Files:
-    """The routes of the files, and of `settings.js`, which tells the page about its server."""
+    """Serves the files, and `settings.js`, which tells the page about its server."""
 
     def __init__(
         self,
@@ -51,13 +51,13 @@ class Files:
         self._member_urls = member_urls
         self._can_edit = can_edit
         self._has_buttons = has_buttons
-        self.routes = [
-            Route(b"/ui", {b"GET": lambda request: redirect(request, b"/ui/")}, b"GET"),
-            Route(b"/ui/settings.js", {b"GET": self._answer_settings}, b"GET"),
-            Route(b"/ui/", {b"GET": self._answer_file}, b"GET"),
-        ]
 
-    def _answer_settings(self, request: Request) -> None:
+    def add_slash(self, request: Request) -> None:
+        """Redirect `/ui` to `/ui/`, against which the files' relative links resolve."""
+        redirect(request, b"/ui/")
+
+    def settings(self, request: Request) -> None:
+        """Serve `settings.js`."""
         settings = {
             "canEdit": self._can_edit,
             "hasButtons": self._has_buttons,
@@ -66,7 +66,8 @@ class Files:
         lines = (f"export const {name} = {json.dumps(it)};\n" for name, it in settings.items())
         request.respond(200, _HEAD % _MEDIA_TYPES["js"], "".join(lines).encode())
 
-    def _answer_file(self, request: Request) -> None:
+    def file(self, request: Request) -> None:
+        """Serve a file of `static`."""
         name = request.path.removeprefix(b"/ui/").decode("ascii", "replace") or "index.html"
         found = re.fullmatch(_FILE_NAME, name)
         media_type = _MEDIA_TYPES.get(found[1]) if found else None

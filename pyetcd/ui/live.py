@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from pyetcd.http import Request, Route, Stream, chunk, error
+from pyetcd.http import Request, Stream, chunk, error
 from pyetcd.monitoring.activity import Activity
 from pyetcd.server.server import MemberServer
 from pyetcd.version import VERSION
@@ -36,7 +36,6 @@ class Live:
         self._messages: Counter[tuple[int, str]] = Counter()
         # Answers to requests for votes, and changes of the role, in their order.
         self._steps: list[dict[str, object]] = []
-        self.routes = [Route(b"/ui/live", {b"GET": self._open}, b"GET")]
 
     def on_envelopes(self, envelopes: list[Envelope]) -> None:
         """Count received messages, and note votes."""
@@ -60,7 +59,8 @@ class Live:
     def _add_step(self, **step: object) -> None:
         self._steps.append({"milliseconds": _milliseconds(), **step})
 
-    def _open(self, request: Request) -> None:
+    def open(self, request: Request) -> None:
+        """Start the stream of one page."""
         if len(self._pages) >= MAX_PAGES:
             error(request, 503, b"too many pages are open; close some of them")
             return

@@ -160,3 +160,22 @@ def test_host_name_must_be_in_whitelist(host, status):
     assert Wire(wrapped).send(data).response().status == status
     assert Wire(wrapped, tls=True).send(data).response().status == 201
     assert Wire(wrap(answer_with(201), hosts=["*"])).send(data).response().status == 201
+
+
+@pytest.mark.parametrize(
+    ("host", "settings", "status"),
+    [
+        ("foreign.example:2379", {}, 403),
+        ("foreign.example:2379", {"has_v3_auth": lambda: True}, 200),
+        ("etcd.example:2379", {"member_urls": lambda: ["http://etcd.example:2379"]}, 200),
+        ("etcd.example", {"hosts": frozenset({"etcd.example"})}, 200),
+        ("LOCALHOST:2379", {}, 200),
+        ("10.0.0.1:2379", {}, 200),
+        ("[fd00::1]:2379", {}, 200),
+    ],
+)
+def test_get_of_the_v3_api_needs_a_known_host_name(host, settings, status):
+    """After DNS rebinding, the GET of a foreign page has that page's host name and no Origin."""
+    handler = cors.wrap(answer_with(200), frozenset(), **{"hosts": frozenset(), **settings})
+    sent = request("GET", "/v3/maintenance/slow", headers=[f"Host: {host}"], version="1.0")
+    assert Wire(handler).send(sent).response().status == status

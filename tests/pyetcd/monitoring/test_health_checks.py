@@ -1,6 +1,7 @@
 from pyetcd.errors import RaftInternal
 from pyetcd.http import Router
 from pyetcd.monitoring.health_checks import HealthChecks
+from pyetcd.pages import Ports, routes
 from tests.http import Wire, request
 from tests.pyetcd.fake_server import FakeServer
 
@@ -10,7 +11,7 @@ def begin(server: FakeServer, path: str, *alarms: str) -> Wire:
 
 
 def ask(health: HealthChecks, path: str) -> Wire:
-    return Wire(Router(health.routes())).send(request("GET", path))
+    return Wire(Router(routes(Ports.METRICS, health=health))).send(request("GET", path))
 
 
 def test_live_member_need_not_be_ready():

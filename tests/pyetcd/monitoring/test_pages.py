@@ -7,8 +7,9 @@ import pytest
 
 from pyetcd.errors import RaftInternal
 from pyetcd.http import Router
-from pyetcd.monitoring import pages
 from pyetcd.monitoring.health_checks import HEALTH_SECONDS, HealthChecks
+from pyetcd.monitoring.pages import Pages
+from pyetcd.pages import Ports, routes
 from pyetcd.server.membership import members_from_peer_json
 from pyetcd.system import logs
 from raft import Status
@@ -23,11 +24,17 @@ TEXT = "text/plain; charset=utf-8"
 def begin(server: FakeServer, path: str, method: str = "GET", body: bytes = b"") -> Wire:
     """Send a request to the client port; it may not be answered yet."""
     health = HealthChecks(server, list)
-    return Wire(Router(pages.client_routes(server, health))).send(request(method, path, body))
+    return Wire(Router(routes(Ports.CLIENT, info=Pages(server), health=health))).send(
+        request(method, path, body)
+    )
 
 
 def ask_peer_port(path: str, method: str = "GET") -> Response:
-    return Wire(Router(pages.peer_routes(FakeServer()))).send(request(method, path)).response()
+    return (
+        Wire(Router(routes(Ports.PEER, info=Pages(FakeServer()))))
+        .send(request(method, path))
+        .response()
+    )
 
 
 @pytest.mark.parametrize("agreed", [None, "3.6.0"])

@@ -11,6 +11,7 @@ import pytest
 
 from pyetcd.http import Router
 from pyetcd.monitoring.activity import Activity
+from pyetcd.pages import Ports, routes
 from pyetcd.ui.live import MAX_PAGES, Live
 from raft import DiskDurations, Durations, Leadership
 from tests.http import Wire, request
@@ -55,7 +56,7 @@ def test_page_sees_no_election_from_before_it_was_opened():
     server.pending = SimpleNamespace(count=0, durations=Durations())
     server.node.disk_durations = DiskDurations()
     live = Live(server, [lambda: Activity(writes=0, reads=0, watches=0)])
-    router = Router(live.routes)
+    router = Router(routes(Ports.CLIENT, live=live))
     Wire(router).send(request(target="/ui/live")).disconnect()
     server.observer.on_leadership(Leadership(term=4, leader=1, role="leader"))
     _, send = server.timers.pop()

@@ -9,6 +9,7 @@ import pytest
 
 import pyetcd.ui
 from pyetcd.http import Router
+from pyetcd.pages import Ports, routes
 from pyetcd.ui import Files
 from tests.http import Wire, request
 
@@ -60,7 +61,9 @@ def test_policy_allows_only_scripts_of_the_page_and_data_of_members(etcd):
 def test_policy_allows_members_with_ipv6_addresses():
     """Browsers ignore such addresses in a policy."""
     files = Files(lambda: ["http://infra0:2379", "https://[fd00::1]:2379"])
-    response = Wire(Router(files.routes)).send(request(target="/ui/")).response()
+    response = (
+        Wire(Router(routes(Ports.CLIENT, files=files))).send(request(target="/ui/")).response()
+    )
     policy = dict(response.headers)["Content-Security-Policy"]
     assert "connect-src 'self' http://infra0:2379 https:;" in policy
 

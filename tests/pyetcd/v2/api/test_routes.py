@@ -4,10 +4,11 @@ import asyncio
 
 import pytest
 
+from pyetcd import pages
 from pyetcd.authentication.passwords import Bcrypt
 from pyetcd.http import Router, cors
-from pyetcd.monitoring import pages
 from pyetcd.monitoring.health_checks import HealthChecks
+from pyetcd.monitoring.pages import Pages
 from pyetcd.v2.api import V2Api
 from pyetcd.v2.state import V2State
 from pyetcd.v3.machine.users import V3Auth
@@ -24,7 +25,9 @@ def ask(method: str, path: str) -> Response | None:
         server = FakeServer()
         routes = [
             *V2Api(server, V2State(), Bcrypt(), V3Auth()).routes,
-            *pages.client_routes(server, HealthChecks(server, list)),
+            *pages.routes(
+                pages.Ports.CLIENT, info=Pages(server), health=HealthChecks(server, list)
+            ),
         ]
         router = Router(cors.allow_options(routes))
         return Wire(router).send(request(method, path)).responses(method)

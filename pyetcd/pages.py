@@ -1,0 +1,61 @@
+"""The table of the HTTP paths that belong to neither API: health, metrics, debugging, the web UI.
+
+Every page is public, even while authentication is enabled, so none may reveal keys, users or
+passwords. Whatever does must be a method in `pyetcd/v3/methods.py`, which has a permission rule.
+"""
+
+from enum import Flag
+from typing import Final, NamedTuple
+
+from pyetcd.http import Route
+from pyetcd.monitoring.health_checks import CHECKS
+
+
+class Ports(Flag):
+    """The kinds of ports that a member listens on."""
+
+    CLIENT = 1
+    METRICS = 2
+    PEER = 4
+
+
+class Page(NamedTuple):
+    """Everything about one page. No column has a default."""
+
+    # One that ends with a slash matches every path below it.
+    path: str
+    # The HTTP method; None for all of them
+    verb: str | None
+    # An argument of `routes`, and its method
+    handler: str
+    ports: Ports
+
+
+_MONITORING: Final = Ports.CLIENT | Ports.METRICS
+
+PAGES: Final = (
+    Page("/metrics", None, "metrics.get", _MONITORING),
+    Page("/health", "GET", "health.health", _MONITORING),
+    *(Page(path, "GET", "health.check", _MONITORING) for path in CHECKS),
+    Page("/version", "GET", "info.version", Ports.CLIENT | Ports.PEER),
+    Page("/members", "GET", "info.members", Ports.CLIENT | Ports.PEER),
+    Page("/raft/probing", None, "info.probing", Ports.PEER),
+    Page("/debug/vars", "GET", "info.variables", Ports.CLIENT),
+    Page("/config/local/log", "PUT", "info.set_log_level", Ports.CLIENT),
+    Page("/ui/live", "GET", "live.open", Ports.CLIENT),
+    Page("/ui/settings.js", "GET", "files.settings", Ports.CLIENT),
+    Page("/ui/", "GET", "files.file", Ports.CLIENT),
+    Page("/ui", "GET", "files.add_slash", Ports.CLIENT),
+)
+
+
+def routes(port: Ports, **handlers: object) -> list[Route]:
+    """Return the routes of a port. Pages whose handler object is not passed are left out."""
+    found = []
+    for page in PAGES:
+        owner, _, name = page.handler.partition(".")
+        if port in page.ports and owner in handlers:
+            verb = None if page.verb is None else page.verb.encode()
+            handler = getattr(handlers[owner], name)
+            found.append(Route(page.path.encode(), {verb: handler}, verb or b""))
+    return found

@@ -1,0 +1,79 @@
+"""Sends strangers' requests to every HTTP path in the tables of methods and pages."""
+
+import json
+import sys
+from base64 import b64encode
+from collections.abc import Iterator
+from contextlib import closing
+from http.client import HTTPConnection
+
+import pytest
+
+from pyetcd.pages import PAGES, Page, Ports
+from pyetcd.testing import Server
+from pyetcd.v3.methods import METHODS
+from tests.cluster.processes import free_port
+
+pytestmark = pytest.mark.slow
+
+KEY = b64encode(b"secret-key").decode()
+METHOD_PATHS = [path for row in METHODS.values() for path in row.method.http_paths]
+
+
+def send(port: int, verb: str, path: str, body: object = None, **headers: str) -> tuple[int, str]:
+    """Return the status and the body; of an endless stream, its first event."""
+    with closing(HTTPConnection("127.0.0.1", port, timeout=30)) as connection:
+        connection.request(verb, path, None if body is None else json.dumps(body), headers)
+        with connection.getresponse() as response:
+            if response.getheader("Content-Type") == "text/event-stream":
+                return response.status, b"".join(response.readline() for _ in range(3)).decode()
+            return response.status, response.read().decode()
+
+
+def has_secrets(text: str) -> bool:
+    return "secret-" in text or KEY in text
+
+
+@pytest.fixture(scope="module")
+def ports() -> dict[Ports, int]:
+    return {Ports.METRICS: free_port(), Ports.PEER: free_port()}
+
+
+@pytest.fixture(scope="module")
+def server(ports) -> Iterator[Server]:
+    """A member without authentication, which remembers every request as a slow one."""
+    peer_url = f"http://127.0.0.1:{ports[Ports.PEER]}"
+    with Server(
+        "--warning-unary-request-duration=1ns",
+        "--warning-apply-duration=1ns",
+        f"--listen-metrics-urls=http://127.0.0.1:{ports[Ports.METRICS]}",
+        f"--listen-peer-urls={peer_url}",
+        f"--initial-advertise-peer-urls={peer_url}",
+        f"--initial-cluster=default={peer_url}",
+    ) as server:
+        send(server.port, "POST", "/v3/kv/put", {"key": KEY, "value": KEY})
+        send(server.port, "POST", "/v3/auth/user/add", {"name": "secret-user", "password": "pw"})
+        assert has_secrets(send(server.port, "GET", "/v3/maintenance/slow")[1])
+        yield server
+
+
+@pytest.mark.parametrize("page", PAGES, ids=lambda page: page.path)
+def test_page_is_served_on_its_ports_only_and_has_no_secrets(
+    server, ports, page: Page, monkeypatch
+):
+    monkeypatch.setattr(sys, "argv", ["pyetcd", "--discovery-password", "secret-password"])
+    for kind, port in {Ports.CLIENT: server.port, **ports}.items():
+        status, text = send(port, page.verb or "GET", page.path)
+        assert (status != 404) == (kind in page.ports)
+        assert status < 500
+        assert not has_secrets(text)
+
+
+@pytest.mark.parametrize("path", [*METHOD_PATHS, *(page.path for page in PAGES)])
+def test_foreign_web_page_cannot_write_or_read_secrets(server, path: str):
+    foreign = f"foreign.example:{server.port}"
+    for verb in ("POST", "PUT"):
+        assert send(server.port, verb, path, {}, Origin=f"http://{foreign}")[0] == 403
+        # After DNS rebinding, the page and the member seem to have the same origin.
+        assert send(server.port, verb, path, {}, Origin=f"http://{foreign}", Host=foreign)[0] == 403
+    assert not has_secrets(send(server.port, "GET", path, Host=foreign)[1])

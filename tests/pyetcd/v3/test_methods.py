@@ -1,0 +1,236 @@
+"""Calls every method in the table as every kind of caller, so a new row needs no test of its own.
+
+Most checks do not trust the row. They look at what a caller learns and changes, in a cluster whose
+only key and only ordinary user have "secret" in their names.
+"""
+
+from base64 import b64encode
+from enum import IntEnum
+from typing import Any
+
+import pytest
+
+from pyetcd.config import JwtConfig
+from pyetcd.ctl.v3.routes import CACHED, route_of
+from pyetcd.v3.errors import (
+    INVALID_TOKEN,
+    NOT_SUPPORTED_BY_LEARNERS,
+    OLD_AUTH_REVISION,
+    PERMISSION_REFUSED,
+    USER_NAME_EMPTY,
+    V3Error,
+)
+from pyetcd.v3.machine.permissions import may_put, root_only
+from pyetcd.v3.messages import Encoded, Message
+from pyetcd.v3.messages import auth_service as auth
+from pyetcd.v3.messages.cluster import MemberAddRequest
+from pyetcd.v3.messages.lease import LeaseGrantRequest
+from pyetcd.v3.messages.parts import json_steps
+from pyetcd.v3.messages.rpc import PutRequest, RangeRequest, RangeResponse
+from pyetcd.v3.methods import METHODS, PUBLIC
+from pyetcd.v3.row import Json, Lifetime, Row, Served, Touches, by_name, by_request
+from tests.pyetcd.server.cluster import SimulatedCluster
+from tests.pyetcd.v3.services.clients import Client, RecordedCall
+
+LEASE = 7
+# It is also a candidate for the lock and the election "secret".
+KEY = b"secret/%x" % LEASE
+# Fields by name, so that a request gets past validation and aims at the secrets
+BYTES = {"key": KEY, "name": b"secret", "text": b"sec"}
+NUMBERS = {"ID": LEASE, "lease": LEASE, "TTL": 1000, "revision": 2, "start_revision": 2}
+
+every_row = pytest.mark.parametrize("row", METHODS.values(), ids=METHODS)
+
+
+def filled(kind: Any, *, flags: bool, depth: int = 0) -> Any:
+    """Return a message of any class. `flags` sets every boolean, and every enum to 1."""
+    message = kind()
+    for name, declared in message.fields().items():
+        item = declared[0] if isinstance(declared, list) else declared
+        value: object
+        if isinstance(item, range):
+            value = NUMBERS.get(name)
+        elif issubclass(item, Message):
+            value = filled(item, flags=flags, depth=depth + 1) if depth < 2 else None
+        elif issubclass(item, bool | IntEnum):
+            value = item(1) if flags else None
+        else:
+            value = {bytes: BYTES.get(name), str: "secret-user"}.get(item)
+        if value is not None:
+            setattr(message, name, [value] if isinstance(declared, list) else value)
+    return message
+
+
+def requests_for(row: Row) -> list[Any]:
+    return [filled(row.method.request, flags=flags) for flags in (False, True)]
+
+
+class Outcome(RecordedCall):
+    """Keeps the responses as JSON, which every message has."""
+
+    def send(self, message: Message) -> None:
+        if isinstance(message, Encoded):
+            message = self._response.decode(message.encode())
+        self.messages.append(b"".join(json_steps(message)).decode())
+
+    def has_error(self, error: tuple[int, str]) -> bool:
+        """Locks and elections change the code, and watches report errors in a message."""
+        return error[1] in f"{self.ended} {self.messages}"
+
+    @property
+    def shows_key(self) -> bool:
+        return b64encode(b"secret").decode() in "".join(self.messages)
+
+    @property
+    def shows_user(self) -> bool:
+        return "secret-user" in "".join(self.messages)
+
+
+class World:
+    """A voter and a learner, with authentication."""
+
+    def __init__(self, jwt: JwtConfig) -> None:
+        self.cluster = SimulatedCluster(1)
+        self.voter = Client(self.cluster, self.cluster.leader, jwt=jwt)
+        added = self.ask("Cluster.MemberAdd", MemberAddRequest(["http://m9:2380"], isLearner=True))
+        self.ask("Lease.LeaseGrant", LeaseGrantRequest(100_000, LEASE))
+        self.ask("KV.Put", PutRequest(KEY, b"secret", LEASE))
+        for user in ("root", "nobody", "secret-user"):
+            self.ask("Auth.UserAdd", auth.AuthUserAddRequest(user, "pw"))
+        self.ask("Auth.UserGrantRole", auth.AuthUserGrantRoleRequest("root", "root"))
+        self.ask("Auth.AuthEnable", auth.AuthEnableRequest())
+        self.stale_root = self.log_in("root", "pw")
+        change = auth.AuthUserChangePasswordRequest("root", "new")
+        self.ask("Auth.UserChangePassword", change, token=self.stale_root)
+        self.root, self.nobody = self.log_in("root", "new"), self.log_in("nobody", "pw")
+        self.cluster.run(3)
+        self.learner = Client(self.cluster, self.cluster.member(added.member.ID), jwt=jwt)
+
+    def ask(self, name: str, request: Message, **metadata: str) -> Any:
+        response = self.voter.ask(name, request, **metadata)
+        assert isinstance(response, Message), response
+        return response
+
+    def log_in(self, user: str, password: str) -> str:
+        return self.ask("Auth.Authenticate", auth.AuthenticateRequest(user, password)).token
+
+    def call(self, client: Client, row: Row, request: Message, token: str) -> Outcome:
+        """Call a method, assert that it changes nothing, and return what its caller receives."""
+        before = self._state()
+        call = Outcome(row.method.response, {"token": token})
+        method: Any = client.methods[row.name]
+        try:
+            if row.method.client_streams:
+                receiver = method(call)
+                receiver.on_message(request)
+                receiver.on_end()
+                call.on_cancel(receiver.on_cancel)
+            else:
+                method(request, call)
+        except V3Error as error:
+            call.fail(error)
+        for _ in range(10):
+            if call.ended is None:
+                self.cluster.run(0.02)
+        if call.ended is None:
+            assert row.lifetime is Lifetime.ENDLESS
+            call.cancel()
+        assert self._state() == before
+        return call
+
+    def _state(self) -> object:
+        state, server = self.voter.member.v3_state, self.voter.member.server
+        keys = state.store.revision, state.store.compact_revision
+        users = state.auth.revision, state.auth.enabled
+        return keys, users, {*state.alarms}, server.cluster.in_order(), server.term
+
+
+@pytest.fixture(scope="module")
+def world(tmp_path_factory: pytest.TempPathFactory) -> World:
+    key = tmp_path_factory.mktemp("jwt") / "key"
+    key.write_bytes(b"k" * 64)
+    return World(JwtConfig("HS256", key, 100_000))
+
+
+@every_row
+@pytest.mark.parametrize(("token", "error"), [("", USER_NAME_EMPTY), ("forged", INVALID_TOKEN)])
+def test_caller_without_a_valid_token_can_only_call_public_methods(world, row, token, error):
+    for request in requests_for(row):
+        outcome = world.call(world.voter, row, request, token)
+        assert outcome.has_error(error) == (row.permission is not PUBLIC)
+        assert not outcome.shows_key
+        assert not outcome.shows_user
+
+
+@every_row
+def test_user_without_permissions_learns_and_changes_nothing(world, row):
+    for request in requests_for(row):
+        outcome = world.call(world.voter, row, request, world.nobody)
+        assert outcome.has_error(PERMISSION_REFUSED) or row.permission is not root_only
+        assert not outcome.shows_key
+        assert not outcome.shows_user
+
+
+@every_row
+def test_token_of_roots_previous_password_learns_and_changes_nothing(world, row):
+    for request in requests_for(row):
+        outcome = world.call(world.voter, row, request, world.stale_root)
+        assert outcome.has_error(OLD_AUTH_REVISION) == (row.touches is not Touches.NEITHER)
+        assert outcome.has_error(OLD_AUTH_REVISION) or row.permission is not root_only
+        assert not outcome.shows_key
+        assert not outcome.shows_user
+
+
+@every_row
+def test_learner_serves_only_what_its_row_allows_and_changes_nothing(world, row):
+    for request in requests_for(row):
+        outcome = world.call(world.learner, row, request, world.root)
+        is_stale = row.served is Served.LEARNERS_IF_STALE and request.serializable
+        is_served = is_stale or row.served is Served.LEARNERS
+        assert outcome.has_error(NOT_SUPPORTED_BY_LEARNERS) != is_served
+
+
+def test_root_may_send_every_read_and_it_changes_nothing(world):
+    showing = set()
+    for row in METHODS.values():
+        for request in filter(row.only_reads, requests_for(row)):
+            outcome = world.call(world.voter, row, request, world.root)
+            assert not outcome.has_error(PERMISSION_REFUSED), row.name
+            if outcome.shows_key or outcome.shows_user:
+                showing.add(row.name)
+    # So the other tests would notice a leak.
+    assert showing >= {
+        *("KV.Range", "KV.RangeStream", "Watch.Watch", "Lease.LeaseTimeToLive", "Auth.UserList"),
+        *("Election.Observe", "History.Changes", "Browse.Search", "Candidates.List"),
+    }
+
+
+# ----------------------------------------------------------------------------- mistakes in a row
+
+
+def test_no_column_has_a_default():
+    assert Row._field_defaults == {}
+
+
+def test_method_of_the_proto_files_without_a_row_is_an_error():
+    with pytest.raises(ValueError, match=r"KV\.Put"):
+        by_name(*(row for row in METHODS.values() if row.name != "KV.Put"))
+
+
+def test_duplicate_row_is_an_error():
+    with pytest.raises(ValueError, match="same name"):
+        by_name(*METHODS.values(), METHODS["KV.Put"])
+
+
+@pytest.mark.parametrize("column", [{"permission": may_put}, {"touches": Touches.NEITHER}])
+def test_request_class_that_is_guarded_in_two_ways_is_an_error(column):
+    messages = Json(RangeRequest, RangeResponse, "/v3/new")
+    row = METHODS["KV.Range"]._replace(name="New.Method", messages=messages, **column)
+    with pytest.raises(ValueError, match=r"New\.Method .* request class of its own"):
+        by_request([*METHODS.values(), row])
+
+
+@pytest.mark.parametrize("request_class", CACHED)
+def test_routes_that_pyetcdctl_caches_are_those_of_the_table(request_class):
+    name = by_request(METHODS.values())[request_class].name
+    assert route_of(request_class(), name) == CACHED[request_class]

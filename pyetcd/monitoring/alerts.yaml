@@ -56,10 +56,10 @@ groups:
         annotations:
           summary: "{{ $value | humanizePercentage }} of the calls of {{ $labels.grpc_method }} fail on {{ $labels.instance }}"
       - alert: etcdGRPCRequestsSlow
-        # A check of a password takes long on purpose.
+        # Password checks are slow on purpose, and so can be searches and reverts (the pyetcd services).
         expr: >-
           histogram_quantile(0.99, sum by (job, instance, grpc_service, grpc_method, le)
-          (rate(grpc_server_handling_seconds_bucket{job=~".*etcd.*", grpc_type="unary", grpc_method!="Authenticate"}[5m])))
+          (rate(grpc_server_handling_seconds_bucket{job=~".*etcd.*", grpc_type="unary", grpc_service!~"pyetcd.*", grpc_method!="Authenticate"}[5m])))
           > 0.15
         for: 10m
         labels: { severity: warning }

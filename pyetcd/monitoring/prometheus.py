@@ -30,7 +30,7 @@ class MetricsPage:
     def get(self, request: Request) -> None:
         """Answer a request of any method, as Prometheus' own handler does in etcd.
 
-        All requests of one turn of the event loop get the same page, because it takes milliseconds.
+        All requests of one event-loop iteration get the same page, because it takes milliseconds.
         """
         self._waiting.append(request)
         if len(self._waiting) == 1:

@@ -1,5 +1,6 @@
 """etcd's v3 API: keys with revisions, transactions, watches and leases.
 
+    methods.py       the table of all methods; `row.py` explains its columns
     api.py           connects the parts below
     metrics.py       the metrics of etcd 3
     compaction.py    automatic compaction of old revisions
@@ -13,5 +14,5 @@
     proto/           etcd's definitions of messages, methods and HTTP paths
 
 Everything in `machine`, `store` and `messages` must be deterministic, and the linters enforce that
-for each file in these folders. Begin with `services/kv.py`.
+for each file in these folders. Begin with `methods.py` and `services/kv.py`.
 """

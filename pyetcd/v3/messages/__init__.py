@@ -6,7 +6,7 @@
                          requests and responses of the other services
     auth.py              users, roles and permissions
     storage.py           what etcd writes to its disk
-    services.py          `SERVICES`, all methods by gRPC path
+    services.py          `SERVICES`: the messages and paths of etcd's methods, by gRPC path
 
     message.py           the base class of all messages, and their JSON form
     rare.py              the binary form of messages that need no code of their own

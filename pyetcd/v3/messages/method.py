@@ -7,7 +7,7 @@ from pyetcd.v3.messages.message import Message
 
 
 class Method(NamedTuple):
-    """The interface of one method; `SERVICES` has them all."""
+    """The interface of one method; `SERVICES` has those of etcd."""
 
     request: type[Message]
     response: type[Message]

@@ -27,6 +27,7 @@ from pyetcd.certificates.tls import TlsError
 from pyetcd.config import Config, ConfigError, Note, ShowAndExit, parse
 from pyetcd.http import ListenError, bind_unix
 from pyetcd.member import Environment, RunningMember
+from pyetcd.repairing_member import RepairingMember
 from pyetcd.server.commands import BadCommand
 from pyetcd.server.consistency_check import Diverged
 from pyetcd.system import logs
@@ -205,10 +206,7 @@ async def start(config: Config, on_end: Callable[[], None]) -> Running:
         )
     if use is Use.MEMBER or (use is Use.NONE and not config.proxy.enabled):
         try:
-            environment = Environment(memory_limit=container_limit())
-            return await RunningMember.start(
-                config, die=die, on_removed=on_end, environment=environment
-            )
+            return await _start_member(config, on_end)
         except ClusterFull:
             if use is Use.MEMBER or not config.falls_back_to_proxy:
                 raise
@@ -216,6 +214,28 @@ async def start(config: Config, on_end: Callable[[], None]) -> Running:
     from pyetcd.proxy import Proxy
 
     return await Proxy.start(config)
+
+
+async def _start_member(config: Config, on_end: Callable[[], None]) -> RepairingMember:
+    """Start a member. While it waits for the rest of a new cluster, systemd sees it as started."""
+    watched: asyncio.Task[None] | None = None
+
+    def on_first_start() -> None:
+        nonlocal watched
+        if watched is None and is_starting:
+            notify_service_manager("READY=1")
+            watched = asyncio.create_task(send_signs_of_life(os.environ, None))
+
+    environment = Environment(memory_limit=container_limit(), on_first_start=on_first_start)
+    member = RepairingMember(config, die=die, on_removed=on_end, environment=environment)
+    is_starting = True
+    try:
+        await member.start()
+    finally:
+        is_starting = False
+        if watched is not None:
+            watched.cancel()
+    return member
 
 
 async def start_discovery(options: "Options", on_end: Callable[[], None]) -> Running:
@@ -271,18 +291,28 @@ async def run(start_one: Callable[[Callable[[], None]], Awaitable[Running]]) -> 
         # end of the process.
         gc.freeze()
     gc.enable()
-    notify_service_manager("READY=1")
-    wait_for_disk = running.wait_for_disk if isinstance(running, RunningMember) else None
-    watched = asyncio.create_task(send_signs_of_life(os.environ, wait_for_disk))
+    if isinstance(running, RepairingMember):
+        reports = [_announce(running), send_signs_of_life(os.environ, running.wait_for_disk)]
+    else:
+        notify_service_manager("READY=1")
+        reports = [send_signs_of_life(os.environ, None)]
+    reporting = [asyncio.create_task(it) for it in reports]
     while not ended.is_set():
         # On Windows, signals do not wake the event loop, so it has to wake up by itself.
         with suppress(TimeoutError):
             await asyncio.wait_for(ended.wait(), _WAKE_SECONDS)
-    watched.cancel()
+    for task in reporting:
+        task.cancel()
     notify_service_manager("STOPPING=1")
     await running.stop()
     end_on_signals()
     return 0
+
+
+async def _announce(member: RepairingMember) -> None:
+    """Let `systemctl restart` return, at which point the next member may be stopped."""
+    await member.wait_in_service()
+    notify_service_manager("READY=1")
 
 
 def _with_advice(error: Exception) -> str:
@@ -312,7 +342,7 @@ def die(error: BaseException) -> NoReturn:
     if isinstance(error, OSError):
         where = f"cannot use {error.filename}: " if error.filename is not None else ""
         reason = f"{where}{(error.strerror or str(error)).lower()}; {_DISK_FAILED}"
-    elif not isinstance(error, (RaftError, BadCommand, Diverged)):
+    elif not isinstance(error, (RaftError, BadCommand, Diverged, BootstrapError)):
         log.critical("this is a bug, or the memory is damaged", exc_info=error)
     log.critical("pyetcd must stop: %s", reason)
     os._exit(1)

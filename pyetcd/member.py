@@ -10,6 +10,7 @@ import random
 import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack
+from dataclasses import replace
 from socket import socket
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
@@ -19,16 +20,17 @@ from pyetcd.bootstrap import (
     FIRST_TIME,
     Identity,
     Start,
+    SuccessionWatch,
     WaitingPorts,
     first_entries,
     needs_conversion,
 )
 from pyetcd.certificates.tls import Certificates
-from pyetcd.config import Config
+from pyetcd.config import AUTO, Config
 from pyetcd.http.tls_port import PeerNetwork
 from pyetcd.listeners import BoundPorts, Listeners
 from pyetcd.monitoring.certificates import certificate_metrics
-from pyetcd.monitoring.metric import Metric
+from pyetcd.monitoring.metric import Metric, gauge
 from pyetcd.parsers.urls import Urls, is_loopback, is_secure
 from pyetcd.server.apply import ApiState
 from pyetcd.server.interfaces import Peers, RaftNode
@@ -39,9 +41,11 @@ from pyetcd.server.server import MemberServer
 from pyetcd.server.traffic import CountedTransport
 from pyetcd.v2.state import V2State
 from pyetcd.v3.machine.state import V3State
+from pyetcd.v3.orphaned_alarms import clear_orphaned_alarms
 from pyetcd.v3.services.tokens import check_keys
 from pyetcd.v3.transport.call import Methods
-from raft.transport import Transport, Tuning
+from raft.transport import Network, Transport, Tuning
+from raft.transport.handshake import Hello
 
 if TYPE_CHECKING:
     from pyetcd.maintenance.archive.schedule import ScheduledBackups
@@ -93,6 +97,17 @@ class Environment(NamedTuple):
     states: Callable[[V2State, V3State], list[ApiState]] = _states
     # The memory of the container, if the member has the process to itself.
     memory_limit: int | None = None
+    # The connections between members, and the requests of a start; None uses real sockets.
+    peer_network: Network | None = None
+    bootstrap_network: bootstrap.Network | None = None
+    # Adjusts the storage, and the arguments of `raft.Node` that concern the machine.
+    wrap_storage: Callable[[raft.StorageConfig], raft.StorageConfig] = _unchanged
+    create_node: Callable[..., raft.Node] = raft.Node
+    rng: random.Random = random.SystemRandom()
+    # Nanoseconds since 1970; None uses the clock of the machine.
+    wall_clock: Callable[[], int] | None = None
+    # Called while a member with `auto` waits for the other members of a new cluster to start.
+    on_first_start: Callable[[], None] = lambda: None
 
 
 PRODUCTION: Final = Environment()
@@ -111,6 +126,7 @@ class RunningMember:
         die: Die,
         on_removed: Callable[[], None],
         environment: Environment,
+        network: bootstrap.Network | None = None,
     ) -> None:
         """Use `RunningMember.start` instead. This only creates the parts."""
         own = identity.member_as_of(config)
@@ -126,22 +142,23 @@ class RunningMember:
                 identity.cluster_id,
                 events=server,
                 files=disk,
-                random=random.Random(),
+                random=random.Random(environment.rng.getrandbits(128)),
                 peer_urls=own.peer_urls,
                 server_version=introduce(config.leader_priority),
                 tuning=Tuning.for_election_timeout(config.election_milliseconds / 1000),
                 server_tls=certificates.peers.server,
                 client_tls=certificates.peers.client,
                 answer_question=lambda it: server.replacements.answer(it.text, it.sender),
-                network=PeerNetwork(),
+                on_other_cluster=self._on_other_cluster,
+                network=environment.peer_network or PeerNetwork(),
             )
-            self._node = raft.Node(
+            self._node = environment.create_node(
                 _core_config(config, identity.member_id),
                 recovered,
                 disk,
                 CountedTransport(environment.wrap_transport(self._transport), server.traffic),
                 server.applier,
-                rng=random.Random(),
+                rng=random.Random(environment.rng.getrandbits(128)),
                 on_failure=self._fail,
                 on_leadership=server.on_leadership,
                 check_proposal=server.applier.check_proposal,
@@ -159,10 +176,25 @@ class RunningMember:
             environment.states(v2, v3),
             connect,
             known_members=identity.members,
-            wall_clock=time.time_ns,
-            first_request=random.getrandbits(48),
-            on_removed=on_removed,
+            wall_clock=environment.wall_clock or time.time_ns,
+            first_request=environment.rng.getrandbits(48),
+            on_removed=lambda: self._leave(on_removed),
         )
+        self._v3 = v3
+        self._succession: SuccessionWatch | None = None
+        if config.initial_cluster_state == AUTO and network is not None:
+            self._succession = SuccessionWatch(
+                self.server,
+                identity,
+                disk,
+                network,
+                has_client_data=lambda: _has_client_data(v2, v3),
+                fail=self._fail,
+            )
+        # Every leader appends an entry of its own term.
+        first_term = recovered.snapshot.term if recovered.snapshot is not None else 1
+        has_seen_leader = any(entry.term > first_term for entry in recovered.entries)
+        self._may_be_founder = not identity.joined and not has_seen_leader
         self._backups = _scheduled_backups(config, self.server, v3)
         self._listeners = Listeners(
             config, self.server, v2, v3, self._metrics, environment.wrap_methods
@@ -203,12 +235,7 @@ class RunningMember:
         Raises BootstrapError, TlsError, ListenError, RaftError or OSError with a message for the
         user, or the error that `die` has received. Then all files and ports are closed again.
         """
-        storage = raft.StorageConfig(
-            directory=config.data_dir,
-            wal_directory=config.dedicated_wal_dir,
-            max_wals=config.max_wals,
-            max_snapshots=config.max_snapshots,
-        )
+        storage = environment.wrap_storage(storage_of(config))
         files = None
         if config.is_in_memory:
             files = environment.files or raft.MemoryFiles()
@@ -226,18 +253,24 @@ class RunningMember:
                 clients=Certificates(config.client_tls), peers=Certificates(config.peer_tls)
             )
             check_keys(config)
-            ports = BoundPorts.bind(config, sockets, opened)
-            network = bootstrap.real_network(certificates.peers.client)._replace(
+            local = replace(config, listen_peer_urls=()) if environment.peer_network else config
+            ports = BoundPorts.bind(local, sockets, opened)
+            real_network = bootstrap.real_network(certificates.peers.client)
+            network = (environment.bootstrap_network or real_network)._replace(
                 open_ports=lambda waiting: WaitingPorts(
                     waiting,
                     config,
                     [*ports.clients, *ports.metrics],
                     certificates.clients,
                     certificates.peers,
+                    environment.peer_network,
                 )
             )
+            hooks = bootstrap.Hooks(
+                environment.rng, _auto_restore(config), environment.on_first_start
+            )
             plan, disk, recovered = await bootstrap.open_log(
-                config, storage, files, network, opened
+                config, storage, files, network, opened, hooks
             )
             for line in config.start_lines(initial=plan.start is not Start.RESTART):
                 logging.getLogger("pyetcd.server").info("%s", line)
@@ -251,7 +284,15 @@ class RunningMember:
                 extra={"fields": config.limits},
             )
             member = cls(
-                config, identity, disk, recovered, certificates, die, on_removed, environment
+                config,
+                identity,
+                disk,
+                recovered,
+                certificates,
+                die,
+                on_removed,
+                environment,
+                network,
             )
             await member._run(ports)
             opened.pop_all()  # `stop` closes everything
@@ -276,12 +317,49 @@ class RunningMember:
         self._certificates.peers.start()
         if self._backups is not None:
             self._backups.start()
+        if self._succession is not None:
+            self._succession.start()
+        clear_orphaned_alarms(self.server, self._v3)
+
+    @property
+    def is_in_service(self) -> bool:
+        """Whether this member counts towards the quorum, so that another one may be stopped.
+
+        This is also true during the first start of a cluster, which must not wait for members that
+        are started afterwards, and for a learner that serves clients and is meant to stay one.
+        """
+        server = self.server
+        if self._may_be_founder and not server.cluster.client_urls():
+            return True
+        is_promoted = server.config.initial_cluster_state == AUTO
+        return server.is_ready and not (is_promoted and server.is_learner)
+
+    @property
+    def is_superseded(self) -> bool:
+        """Whether this member was removed in favour of another one at its URLs."""
+        return self._succession is not None and self._succession.is_superseded
+
+    def _leave(self, on_removed: Callable[[], None]) -> None:
+        if self._succession is None:
+            on_removed()
+        else:
+            self._succession.on_removed(on_removed)
+
+    def _on_other_cluster(self, hello: Hello) -> None:
+        if self._succession is not None:
+            self._succession.on_other_cluster(hello)
 
     def _metrics(self) -> Iterator[Metric]:
         """Yield the metrics of the parts that no API has."""
         yield from certificate_metrics(self._certificates.clients, self._certificates.peers)
         if self._backups is not None:
             yield from self._backups.metrics()
+        if self._succession is not None:
+            yield gauge(
+                "pyetcd_server_unlisted_members",
+                "Members that --initial-cluster lacks; only with --initial-cluster-state=auto.",
+                self._succession.unlisted,
+            )
 
     async def _check(self) -> None:
         """Raise the error that has ended this member, if there is one."""
@@ -352,6 +430,8 @@ class RunningMember:
         self.server.close()
 
     async def _close(self) -> None:
+        if self._succession is not None:
+            self._succession.stop()
         if self._backups is not None:
             self._backups.stop()
         await self._listeners.close()
@@ -360,6 +440,32 @@ class RunningMember:
 
 
 Member: Final = RunningMember
+
+
+def storage_of(config: Config) -> raft.StorageConfig:
+    """Return the directories of a member, and how many old files it keeps."""
+    return raft.StorageConfig(
+        directory=config.data_dir,
+        wal_directory=config.dedicated_wal_dir,
+        max_wals=config.max_wals,
+        max_snapshots=config.max_snapshots,
+    )
+
+
+def _has_client_data(v2: V2State, v3: V3State) -> bool:
+    """Tell whether clients have written anything that a member would lose with its state."""
+    has_keys = v3.store.revision > 1 or any(node.path != "/" for node in v2.store.nodes())
+    has_users = v3.auth.users or v3.auth.roles or v2.auth.users or v2.auth.roles
+    return bool(has_keys or has_users or len(v3.store.leases))
+
+
+def _auto_restore(config: Config) -> bootstrap.Backups | None:
+    if config.backups is None:
+        return None
+    # Imported here, so that other members start faster.
+    from pyetcd.maintenance.auto_restore import AutoRestore
+
+    return AutoRestore(config, config.backups)
 
 
 def _scheduled_backups(

@@ -1,12 +1,12 @@
-"""The start of a member without data, with `-initial-cluster-state auto`.
+"""The start of a member without usable data, with `--initial-cluster-state auto`.
 
 The member looks for its cluster until it has an identity. There are three cases:
 
 - **The cluster has a member with its URLs.** That was this member, before it lost its data. The
   leader replaces it by this one, see `pyetcd/server/replacement.py`.
 - **`pyetcdctl member add` has added it**, and it starts for the first time. Then it joins.
-- **No member of `-initial-cluster` has any data, and all of them run.** Then they create a cluster.
-  One of them decides on it alone, so that there cannot be two.
+- **No member of `-initial-cluster` has any data, and all of them run.** Then they bootstrap a
+  cluster, see `founding.py`.
 
 The member draws a random ID, which no member before it has used. So nobody takes it for its old
 self, which may have given votes and acknowledged writes that this one does not know.
@@ -14,12 +14,13 @@ self, which may have given votes and acknowledged writes that this one does not 
 
 import asyncio
 import logging
-import time
+from contextlib import closing
 from typing import Final
 
 from pyetcd.bootstrap.advice import how_to_join, how_to_replace
+from pyetcd.bootstrap.founding import QUIET_SECONDS, Founding, Hooks
 from pyetcd.bootstrap.identity import BootstrapError, Identity
-from pyetcd.bootstrap.new_id import draw_id
+from pyetcd.bootstrap.new_id import draw_id, saved_id
 from pyetcd.bootstrap.remote import (
     Failure,
     Finding,
@@ -51,90 +52,139 @@ LAST_PAUSE_SECONDS: Final = 1.0
 PATIENCE_SECONDS: Final = 1.0
 # How often the log repeats what this member waits for.
 REMIND_SECONDS: Final = 30.0
-# All members must be seen without data for this time before they create a cluster. A member with
-# data that is not in -initial-cluster dials them at least this often.
-QUIET_SECONDS: Final = 3.0
 # The leader notices within this time that the connection to a lost machine has broken.
 BREAK_SECONDS: Final = 10.0
 
 
 async def find_identity(
-    config: Config, flags: Membership, member: Member, network: Network
+    config: Config,
+    flags: Membership,
+    member: Member,
+    network: Network,
+    hooks: Hooks,
+    unusable: Exception | None = None,
 ) -> Identity:
-    """Wait for the cluster of a member without data, and return its identity there.
+    """Wait for the cluster of a member without usable data, and return its identity there.
 
-    `flags` is the cluster of `-initial-cluster`, whose IDs depend on nothing else, and `member` is
-    this member in it. Raises BootstrapError if the flags contradict the cluster.
+    `flags` is the cluster of `--initial-cluster`, whose IDs depend on nothing else, and `member` is
+    this member in it. `unusable` says what is wrong with the data in its directory, and is raised
+    if there is no other member. Raises BootstrapError if the flags contradict the cluster.
     """
-    waiting = Waiting(member._replace(id=draw_id(config)), flags.id)
+    saved = saved_id(config)
+    waiting = Waiting(member._replace(id=saved or draw_id(config, hooks.random)), flags.id)
+    start = AutoStart(config, flags, network, waiting, hooks, unusable, is_id_saved=bool(saved))
     async with network.open_ports(waiting):
-        return await AutoStart(config, flags, network, waiting).find()
+        return await start.find()
 
 
 class AutoStart:
-    """Looks for the cluster of a member without data."""
+    """Looks for the cluster of a member without usable data."""
 
     def __init__(
-        self, config: Config, flags: Membership, network: Network, waiting: Waiting
+        self,
+        config: Config,
+        flags: Membership,
+        network: Network,
+        waiting: Waiting,
+        hooks: Hooks,
+        unusable: Exception | None,
+        *,
+        is_id_saved: bool,
     ) -> None:
-        """See `find_identity`."""
+        """See `find_identity`. `is_id_saved` tells whether an earlier process drew the ID."""
         self._config = config
         self._flags = flags
         self._network = network
         self._waiting = waiting
-        self._own = waiting.member
+        self._random = hooks.random
+        self._unusable = unusable
+        waiting.has_unusable_data = unusable is not None
+        self._founding = Founding(config, flags, waiting, hooks)
+        self._may_have_run = is_id_saved
         self._look_seconds = probe_seconds(config, LOOK_SECONDS)
-        # The IDs of all members when they were first seen together without data, and the time.
-        self._seen: tuple[tuple[int, ...], float] = (), 0.0
-        # Since when the leader says that the old member runs; 0 if it does not.
-        self._refused_since = 0.0
+        self._loop = asyncio.get_running_loop()
+        self._began = self._loop.time()
+        # Since when the leader says that the old member runs; None if it does not.
+        self._refused_since: float | None = None
+
+    @property
+    def _own(self) -> Member:
+        return self._waiting.member
 
     async def find(self) -> Identity:
         """Return the identity of this member in its cluster. Raises BootstrapError."""
-        log_at, level, began = 0.0, NOTICE, time.monotonic()
-        while True:
-            found = await self._look()
-            if isinstance(found, Identity):
-                return found
-            now = time.monotonic()
-            if found != self._waiting.reason:
-                self._waiting.reason = found
-                log_at, level = now + PATIENCE_SECONDS, NOTICE
-            elif now >= log_at:
-                log.log(level, "%s has no data, and waits: %s", self._config.name, found)
-                log_at, level = now + REMIND_SECONDS, logging.WARNING
-            await asyncio.sleep(min(max(PAUSE_SECONDS, (now - began) / 20), LAST_PAUSE_SECONDS))
+        log_at, level = 0.0, NOTICE
+        with closing(self._founding):
+            while isinstance(found := await self._look(), str):
+                now = self._loop.time()
+                if self._unusable is not None:
+                    found += f" (its own data is unusable: {self._unusable})"
+                if found != self._waiting.reason:
+                    self._waiting.reason = found
+                    log_at, level = now + PATIENCE_SECONDS, NOTICE
+                elif now >= log_at:
+                    log.log(level, "%s has no data, and waits: %s", self._config.name, found)
+                    log_at, level = now + REMIND_SECONDS, logging.WARNING
+                pause = max(PAUSE_SECONDS, (now - self._began) / 20)
+                await asyncio.sleep(min(pause, LAST_PAUSE_SECONDS))
+        return found
 
     async def _look(self) -> Identity | str:
         """Return the identity, or what is missing."""
         urls = {url for member in self._flags.in_order() for url in member.peer_urls}
         urls |= {url for dialer in self._waiting.dialers for url in dialer.peer_urls}
-        findings = await look(
-            sorted(urls - {*self._own.peer_urls}), self._network, timeout_seconds=self._look_seconds
-        )
+        urls -= {*self._own.peer_urls}
+        findings = await look(sorted(urls), self._network, timeout_seconds=self._look_seconds)
         clusters = [it for it in findings if isinstance(it, RemoteCluster)]
         if not clusters:
             is_slow = any(isinstance(it, Failure) and it.timed_out for it in findings)
             if is_slow and self._look_seconds < LONGEST_LOOK_SECONDS:
                 self._look_seconds *= 2
-            return self._create(findings)
+            is_alone = not urls and self._loop.time() - self._began >= QUIET_SECONDS
+            if is_alone and self._unusable is not None:
+                raise self._unusable
+            if all(isinstance(it, WithoutData) for it in findings):
+                self._may_have_run = False  # No member is left that could have counted on it.
+            return await self._founding.advance(findings)
+        self._founding.withdraw()
         ids = sorted({it.cluster_id for it in clusters})
         if len(ids) > 1:
             where = ", ".join(f"{it.cluster_id:x} at {it.url}" for it in clusters)
             return f"members of several clusters answer: {where}; stop those of the wrong one"
-        return await self._return_to(clusters, findings)
-
-    # ------------------------------------------------------------------------- a running cluster
-
-    async def _return_to(
-        self, clusters: list[RemoteCluster], findings: list[Finding]
-    ) -> Identity | str:
-        """Find this member in its cluster, or let it replace its old self."""
         for remote in clusters:
             same = next((it for it in remote.members if it.id == self._own.id), None)
             if same is not None:
                 await self._check_is_own(same)
-                return self._join(remote, same.id)
+                return self._claim_own_entry(remote, findings)
+        return await self._succeed(clusters, findings)
+
+    def _claim_own_entry(self, remote: RemoteCluster, findings: list[Finding]) -> Identity | str:
+        """Join with an ID that the cluster lists, unless that ID may have voted already.
+
+        A saved ID can come from an old copy of the directory. It is safe only while the cluster has
+        not begun to work, which any single member could be the only one to know.
+        """
+        if self._may_have_run:
+            clusters = [it for it in findings if isinstance(it, RemoteCluster)]
+            if any(member.client_urls for it in clusters for member in it.members):
+                return self._draw_again()
+            answered = {it.url for it in findings if not isinstance(it, Failure)}
+            for member in remote.members:
+                if member.id != self._own.id and answered.isdisjoint(member.peer_urls):
+                    return f"{member.name} does not answer, and may know this member's earlier run"
+        return self._join(remote, self._own.id)
+
+    def _draw_again(self) -> str:
+        """Give up the current ID, and return the reason to look again."""
+        used = self._own.id
+        self._waiting.member = self._own._replace(id=draw_id(self._config, self._random))
+        self._may_have_run = False
+        return f"member ID {used:x} may have been used before, so this member has drawn another"
+
+    async def _succeed(
+        self, clusters: list[RemoteCluster], findings: list[Finding]
+    ) -> Identity | str:
+        """Take the place of the member that the cluster lists at the URLs of this one."""
         config, remote = self._config, clusters[0]
         old = await self._find_old(clusters)
         if old is None:
@@ -199,7 +249,7 @@ class AutoStart:
             if answer.startswith(REFUSED):
                 self._refuse(answer.removeprefix(REFUSED))
                 return answer.removeprefix(REFUSED)
-        self._refused_since = 0.0
+        self._refused_since = None
         if lost := self._describe_lost(old, remote, findings):
             return lost
         if not answers:
@@ -217,16 +267,15 @@ class AutoStart:
         )
 
     async def _ask(self, remote: RemoteCluster, member: Member, url: str, text: str) -> str | None:
-        """Return the answer of a member, or None. Raises BootstrapError if it is final."""
+        """Return the answer of a member, or None."""
         own = self._own
         hello = Hello(remote.cluster_id, own.id, member.id, text, own.peer_urls)
         try:
             return await self._network.ask(url, hello)
         except MemberRemoved:
-            raise BootstrapError(
-                f"member {own.id:x} was removed before it had data; delete {self._config.data_dir},"
-                " and start it again"
-            ) from None
+            if own.id == self._own.id:  # Several members can say so at once.
+                self._draw_again()
+            return None
         except (OSError, PeerRejected) as error:
             log.debug("cannot ask %s: %s", url, error)
             return None
@@ -236,8 +285,9 @@ class AutoStart:
 
         The leader needs some seconds to notice that a machine has lost its power.
         """
-        now = time.monotonic()
-        self._refused_since = self._refused_since or now
+        now = self._loop.time()
+        if self._refused_since is None:
+            self._refused_since = now
         if now - self._refused_since > BREAK_SECONDS:
             raise BootstrapError(reason)
 
@@ -275,68 +325,4 @@ class AutoStart:
             self._config.initial_cluster_token if is_founder else "",
             not is_founder,
             tuple(members),
-        )
-
-    # ----------------------------------------------------------------------------- a new cluster
-
-    def _create(self, findings: list[Finding]) -> Identity | str:
-        """Create a cluster if no member has data, or return what prevents it."""
-        empty = {it.url: it for it in findings if isinstance(it, WithoutData)}
-        others = [it for it in self._flags.in_order() if it.peer_urls != self._own.peer_urls]
-        found = [next((empty[url] for url in it.peer_urls if url in empty), None) for it in others]
-        obstacle = self._find_obstacle(others, found, empty)
-        if obstacle:
-            self._seen = (), 0.0
-            return obstacle
-        founder = self._flags.in_order()[0]
-        if founder.peer_urls != self._own.peer_urls:
-            return f"all members run without data; {founder.name} creates a new cluster"
-        members = [self._own]
-        for other, page in zip(others, found, strict=True):
-            assert page is not None, f"{other.name} was found"
-            members.append(page.member._replace(peer_urls=other.peer_urls))
-        members.sort()
-        ids = tuple(it.id for it in members)
-        if ids != self._seen[0]:
-            self._seen = ids, time.monotonic()
-        if time.monotonic() - self._seen[1] < QUIET_SECONDS:
-            return "all members run without data; this one creates a new cluster"
-        config = self._config
-        return Identity(
-            self._own.id,
-            cluster_id(ids),
-            config.name,
-            config.initial_cluster_token,
-            False,
-            tuple(members),
-        )
-
-    def _find_obstacle(
-        self,
-        others: list[Member],
-        found: list[WithoutData | None],
-        empty: dict[str, WithoutData],
-    ) -> str:
-        """Return why there can be no new cluster yet, or "". `empty` has all pages by their URL."""
-        for other, page in zip(others, found, strict=True):
-            where = f"{other.name} at {','.join(other.peer_urls)}"
-            if page is None:
-                return (
-                    "no cluster answers, and a new one needs all members of -initial-cluster; start"
-                    f" {where}, which may have the data"
-                )
-            if page.flags_id != self._flags.id:
-                return (
-                    f"{where} was started with another -initial-cluster or -initial-cluster-token;"
-                    " write the same on all members"
-                )
-        if len({self._own.id, *(it.member.id for it in empty.values())}) <= len(others):
-            return (
-                "two members have the same ID; each one needs a -data-dir of its own, and no copy"
-            )
-        dialers = {url for it in self._waiting.dialers for url in it.peer_urls}
-        dialers |= {url for it in empty.values() for url in it.dialers}
-        silent = sorted(dialers - empty.keys() - {*self._own.peer_urls})
-        return (
-            f"a member with data runs at {' '.join(silent)}, but does not answer" if silent else ""
         )

@@ -18,6 +18,8 @@ from raft import DiskStorage, StorageConfig
 UNFINISHED: Final = ".unfinished"
 # Name of the directory with the converted files of pyetcd 0.1
 CONVERTED: Final = ".converted"
+# Name of the directory with the unusable files of earlier members, see `set_aside.py`
+SET_ASIDE: Final = "set-aside"
 # The first bytes of the log files of that release
 _OLD_LOG: Final = b"raftwal\1"
 

@@ -1,35 +1,37 @@
 """The ID of a member without data, which it draws and keeps until its log exists.
 
-The file survives a crash of the process, so that a cluster which has counted on this member still
-finds it. The member deletes the file before it sends its first message. So if the file exists, no
-vote and no acknowledgement with this ID does.
+The file survives a crash of the process, so that a new cluster which counts on this member still
+finds it. The member deletes the file before it sends its first message, but a copy of the directory
+can bring it back, so `auto.py` checks that a saved ID has never run.
 """
 
-import secrets
+from random import Random
 from typing import Final
 
 from pyetcd.bootstrap.data_dir import flush
 from pyetcd.config import Config
+from pyetcd.server.membership import MAX_EXACT_ID
 
 NAME: Final = "new-member-id"
-# Programs that read JSON with floating-point numbers round larger ones.
-_MAX_ID: Final = 2**53 - 1
 
 
-def draw_id(config: Config) -> int:
-    """Return the ID of the last attempt to start, or a new one. Raises OSError."""
-    new_id = secrets.randbelow(_MAX_ID) + 1
+def saved_id(config: Config) -> int:
+    """Return the ID of the last attempt to start, or 0. Raises OSError."""
     if config.is_in_memory:
-        return new_id
-    path = config.data_dir / NAME
+        return 0
     try:
-        drawn = int(path.read_text())
-        if 0 < drawn <= _MAX_ID:
-            return drawn
+        saved = int((config.data_dir / NAME).read_text())
     except (FileNotFoundError, ValueError):
-        pass  # A crash can leave an empty file.
-    config.data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
-    path.write_text(f"{new_id}\n")
+        return 0  # A crash can leave an empty file.
+    return saved if 0 < saved <= MAX_EXACT_ID else 0
+
+
+def draw_id(config: Config, random: Random) -> int:
+    """Save and return a new ID. Raises OSError."""
+    new_id = random.randint(1, MAX_EXACT_ID)
+    if not config.is_in_memory:
+        config.data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
+        (config.data_dir / NAME).write_text(f"{new_id}\n")
     return new_id
 
 

@@ -1,20 +1,29 @@
 """Opens the log of a member, and writes the beginning of a new one."""
 
+import logging
 from collections.abc import Iterable
 from contextlib import ExitStack
 from typing import Final, NamedTuple
 
 import raft
 from pyetcd.bootstrap.force_new_cluster import require_stopped, stand_alone
-from pyetcd.bootstrap.identity import Identity
+from pyetcd.bootstrap.founding import Hooks
+from pyetcd.bootstrap.identity import BootstrapError, Identity
 from pyetcd.bootstrap.new_id import forget_id
 from pyetcd.bootstrap.plan import Plan, Start, plan
 from pyetcd.bootstrap.remote import Network
-from pyetcd.config import Config
+from pyetcd.bootstrap.set_aside import has_snapshots, require_space, set_aside
+from pyetcd.bootstrap.succession import check_conflict
+from pyetcd.config import AUTO, Config
 from pyetcd.server.apply import decode_head
 from pyetcd.server.commands import AddMember, config_change
 from pyetcd.server.membership import Member, Membership
 
+log = logging.getLogger(__name__)
+
+# Errors that a copy from the other members repairs. An unknown format is not among them, because
+# another release can read it.
+_UNUSABLE: Final = (raft.CorruptRecord, raft.Unrecoverable, raft.DirectoryOutdated)
 # Cluster time begins at 2001-01-01, because etcd ignores expirations before 2000.
 FIRST_TIME: Final = 978_307_200_000_000_000
 
@@ -33,23 +42,44 @@ async def open_log(
     files: raft.MemoryFiles | None,
     network: Network,
     closing: ExitStack,
+    hooks: Hooks | None = None,
 ) -> Opened:
     """Open the data directory, or create it for a new member. `closing` closes it again.
 
     Raises BootstrapError, RaftError or OSError.
     """
+    check_conflict(config)
+    unusable: Exception | None = None
+    repairs = config.initial_cluster_state == AUTO and files is None
+    repairs = repairs and not config.force_new_cluster
+    opened: tuple[raft.DiskStorage, raft.Recovered] | None = None
     if raft.DiskStorage.exists(storage, files):
         if config.force_new_cluster:
             raft.DiskStorage.clear_outdated(storage, files)
-        disk, recovered = raft.DiskStorage.open(storage, files)
+        try:
+            opened = raft.DiskStorage.open(storage, files)
+        except _UNUSABLE as error:
+            if not repairs:
+                raise
+            unusable = error
+    elif repairs and has_snapshots(storage):
+        unusable = BootstrapError(
+            f"{storage.snapshot_path} has snapshots, but there is no log in {storage.wal_path}"
+        )
+    if opened is None:
+        way = await _plan_without_data(config, storage, network, hooks or Hooks(), unusable)
+        # A new cluster has a log already if it was restored from a backup.
+        if config.if_backups_exist == "restore" and raft.DiskStorage.exists(storage, files):
+            disk, recovered = raft.DiskStorage.open(storage, files)
+        else:
+            metadata = way.identity.encode()
+            disk = raft.DiskStorage.create(storage, metadata, files)
+            recovered = raft.Recovered(metadata)
+        closing.callback(disk.close)
+    else:
+        disk, recovered = opened
         closing.callback(disk.close)
         way = await plan(config, recovered.metadata, network)
-    else:
-        way = await plan(config, None, network)
-        metadata = way.identity.encode()
-        disk = raft.DiskStorage.create(storage, metadata, files)
-        closing.callback(disk.close)
-        recovered = raft.Recovered(metadata)
     forget_id(config)
     identity = way.identity
     is_empty = recovered.snapshot is None and not recovered.entries
@@ -59,6 +89,27 @@ async def open_log(
     if config.force_new_cluster and way.start is Start.RESTART:
         await _remove_others(disk, recovered, identity, network)
     return Opened(way, disk, recovered)
+
+
+async def _plan_without_data(
+    config: Config,
+    storage: raft.StorageConfig,
+    network: Network,
+    hooks: Hooks,
+    unusable: Exception | None,
+) -> Plan:
+    """Plan a first start. Unusable files stay in place until a leader has replaced their member."""
+    if unusable is None:
+        return await plan(config, None, network, hooks=hooks)
+    log.error("%s; looking for a cluster that can replace this member", unusable)
+    require_space(storage)
+    try:
+        way = await plan(config, None, network, hooks=hooks, unusable=unusable)
+    except BaseException:
+        forget_id(config)
+        raise
+    set_aside(storage)
+    return way
 
 
 def _begin_log(disk: raft.DiskStorage, identity: Identity) -> raft.Recovered:

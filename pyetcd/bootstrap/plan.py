@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, NamedTuple, TypeAlias
 
 from pyetcd.bootstrap.auto import find_identity
 from pyetcd.bootstrap.data_dir import find_other_log
+from pyetcd.bootstrap.founding import Hooks
 from pyetcd.bootstrap.identity import BadIdentity, BootstrapError, Identity, ignored_flags
 from pyetcd.bootstrap.joining import joining_identity
 from pyetcd.bootstrap.new_cluster import check_advertised, new_identity
@@ -55,11 +56,15 @@ async def plan(
     stored_identity: bytes | None,
     network: Network,
     discovery: DiscoveryMaker = _real_discovery,
+    *,
+    hooks: Hooks | None = None,
+    unusable: Exception | None = None,
 ) -> Plan:
     """Decide how to start.
 
-    `stored_identity` is the metadata of the log, or None if there is no log yet. Raises
-    BootstrapError, or its subclass ClusterFull if `-discovery-fallback` may start a proxy.
+    `stored_identity` is the metadata of the log, or None if there is no usable log; `unusable`
+    then says what is wrong with an existing one. Raises BootstrapError, or its subclass ClusterFull
+    if `--discovery-fallback` may start a proxy.
     """
     if stored_identity is not None:
         identity = _decode(config, stored_identity)
@@ -69,13 +74,13 @@ async def plan(
     cluster, member = _initial_cluster(config)
     if config.initial_cluster_state == AUTO:
         await check_advertised(config, cluster, member, network)
-        identity = await find_identity(config, cluster, member, network)
+        identity = await find_identity(config, cluster, member, network, hooks or Hooks(), unusable)
         start = Start.JOIN if identity.joined else Start.NEW
     elif config.initial_cluster_state == "new":
         start, identity = Start.NEW, await new_identity(config, cluster, member, network)
     else:
         start, identity = Start.JOIN, await joining_identity(config, cluster, member, network)
-    return Plan(start, identity, (warning,) if warning else ())
+    return Plan(start, identity, (warning,) if warning and unusable is None else ())
 
 
 async def find_peer_urls(

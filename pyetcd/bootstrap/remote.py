@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 from pyetcd.config import Config
 from pyetcd.parsers.urls import Urls
 from pyetcd.server.membership import MAX_ID, BadMembers, Member, members_from_peer_json
+from raft.transport import Network as PeerNetwork
 from raft.transport.addresses import address_text, describe, dialed, is_path, parse_url
 from raft.transport.connection import dial as dial_member
 from raft.transport.dialing import StepTimeout, begin_step, open_stream, step_timeout
@@ -89,6 +90,15 @@ class WithoutData(NamedTuple):
     # The URLs of members with data that have dialed it.
     dialers: tuple[str, ...]
     reason: str = "this member has no data, and looks for its cluster"
+    # Whether its directory holds damaged or outdated data, which may be the last copy.
+    has_unusable_data: bool = False
+    # Any other reason why it cannot be part of a new cluster yet, to follow its name.
+    obstacle: str = ""
+    # The newest backup that it sees, and whether it may restore it.
+    backup: str = ""
+    restores: bool = False
+    # Whether it is about to create a cluster.
+    is_creating: bool = False
 
 
 Finding: TypeAlias = RemoteCluster | WithoutData | Failure
@@ -177,6 +187,11 @@ async def http_get(url: str, tls: Callable[[], SSLContext]) -> Answer:
         answer = await _exchange(url, tls)
     except (OSError, ValueError) as error:
         raise Unreachable(str(error)) from error
+    return parse_answer(answer)
+
+
+def parse_answer(answer: bytes) -> Answer:
+    """Parse a whole HTTP/1.0 response. Raises Unreachable."""
     head, end, body = answer.partition(b"\r\n\r\n")
     status = re.match(_STATUS, head)
     if status is None or not end:
@@ -228,10 +243,12 @@ async def resolve_host(host: str) -> str | None:
     return str(min(found, key=lambda it: (it[0] != socket.AF_INET, it[4]))[4][0])
 
 
-async def ask_member(url: str, hello: Hello, tls: Callable[[], SSLContext]) -> str:
+async def ask_member(
+    url: str, hello: Hello, tls: Callable[[], SSLContext] | None, network: PeerNetwork | None = None
+) -> str:
     """Return the answer of a member to the text of a handshake. Raises OSError or PeerRejected."""
     async with step_timeout(ASK_SECONDS, url):
-        connection = await dial_member(url, hello, tls=tls, network=Tcp())
+        connection = await dial_member(url, hello, tls=tls, network=network or Tcp())
     connection.close()
     return connection.answer_text
 
@@ -284,9 +301,18 @@ def _read_without_data(url: str, body: bytes) -> Finding:
     """Read the page of a member without data, which `Waiting.page` makes."""
     try:
         match json.loads(body):
-            case {"member": member, "flags": str(flags), "dialers": [*dialers]}:
-                known = tuple(it for it in dialers if isinstance(it, str))
-                return WithoutData(url, Member.decode(member), int(flags, 16), known)
+            case {"flags": str(flags), "dialers": [*dialers], **page}:
+                return WithoutData(
+                    url,
+                    Member.decode(page.get("member") or page.get("held")),
+                    int(flags, 16),
+                    tuple(it for it in dialers if isinstance(it, str)),
+                    has_unusable_data=bool(page.get("unusable")),
+                    obstacle=str(page.get("obstacle", "")),
+                    backup=str(page.get("backup", "")),
+                    restores=bool(page.get("restores")),
+                    is_creating=bool(page.get("creating")),
+                )
             case _:
                 pass
     except (ValueError, RecursionError):  # BadMembers is a ValueError

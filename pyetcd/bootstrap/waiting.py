@@ -12,6 +12,7 @@ from collections.abc import Coroutine, Iterable
 from random import Random
 from typing import Any, Final, NamedTuple, NoReturn, Self, cast
 
+from pyetcd.bootstrap.remote import WithoutData
 from pyetcd.certificates.tls import Certificates
 from pyetcd.config import Config
 from pyetcd.http import TEXT_PLAIN, Limits, Listener, Request, Route, Router
@@ -20,6 +21,7 @@ from pyetcd.http.ports import Port, serve
 from pyetcd.http.tls_port import PeerNetwork
 from pyetcd.parsers.urls import Urls, address, is_secure
 from pyetcd.server.membership import Member
+from raft.transport import Network
 from raft.transport.handshake import UNAVAILABLE, Hello, Refusal, decode_hello
 from raft.transport.listener import PeerListener
 from raft.transport.settings import Local, Tuning
@@ -54,13 +56,40 @@ class Waiting:
         # What this member waits for.
         self.reason = _NO_DATA
         self.dialers: set[Dialer] = set()
+        # See `WithoutData`.
+        self.has_unusable_data = False
+        self.obstacle = ""
+        self.backup = ""
+        self.restores = False
+        self.is_creating = False
+
+    def describe(self) -> WithoutData:
+        """Return what other members read on the page."""
+        return WithoutData(
+            self.member.peer_urls[0],
+            self.member,
+            self.flags_id,
+            tuple(sorted({url for it in self.dialers for url in it.peer_urls})),
+            has_unusable_data=self.has_unusable_data,
+            obstacle=self.obstacle,
+            backup=self.backup,
+            restores=self.restores,
+            is_creating=self.is_creating,
+        )
 
     def page(self) -> bytes:
         """Return the answer to `/members`."""
+        # Release 1.1 would bootstrap an empty cluster with any page that has a "member".
+        is_held = self.has_unusable_data or self.obstacle or self.backup
         description = {
-            "member": self.member.encode(),
+            "held" if is_held else "member": self.member.encode(),
             "flags": f"{self.flags_id:x}",
-            "dialers": sorted({url for it in self.dialers for url in it.peer_urls}),
+            "dialers": self.describe().dialers,
+            "unusable": self.has_unusable_data,
+            "obstacle": self.obstacle,
+            "backup": self.backup,
+            "restores": self.restores,
+            "creating": self.is_creating,
         }
         return json.dumps(description).encode()
 
@@ -75,11 +104,13 @@ class WaitingPorts:
         ports: Iterable[Port],
         clients: Certificates,
         peers: Certificates,
+        network: Network | None = None,
     ) -> None:
         """`ports` are bound for clients and for metrics, and stay open."""
         self._waiting = waiting
         self._urls = config.listen_peer_urls
         self._ports = ports
+        self._network = network or PeerNetwork()
         self._certificates = clients, peers
         self._tasks: set[asyncio.Task[None]] = set()
         routes = [
@@ -147,7 +178,7 @@ class WaitingPorts:
             random=Random(),
             tuning=Tuning(),
             client_tls=None,
-            network=PeerNetwork(),
+            network=self._network,
             spawn=self._spawn,
             streams=set(),
         )

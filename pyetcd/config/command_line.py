@@ -67,7 +67,7 @@ _DEPENDENT: Final = {
         "proxy-failure-wait proxy-refresh-interval proxy-dial-timeout proxy-write-timeout"
         " proxy-read-timeout"
     ),
-    ("backup-dir",): "backup-interval max-backups",
+    ("backup-dir",): "if-backups-exist backup-interval max-backups",
     ("auto-tls", "peer-auto-tls"): "self-signed-cert-validity",
     ("auto-compaction-retention",): "auto-compaction-mode",
     ("enable-log-rotation",): "log-rotation-config-json",

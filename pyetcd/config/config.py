@@ -126,6 +126,8 @@ class Config:
     # "new", "existing" or AUTO.
     initial_cluster_state: str
     initial_cluster_token: str
+    # "wait", "restore" or "ignore".
+    if_backups_exist: str = "wait"
     strict_reconfig_check: bool
     max_learners: int
     leader_priority: int
@@ -279,6 +281,7 @@ def parse(argv: Sequence[str], environ: Mapping[str, str]) -> Config:
         initial_cluster=_initial_cluster(settings, name),
         initial_cluster_state=settings.text("initial-cluster-state"),
         initial_cluster_token=read_token(settings),
+        if_backups_exist=settings.text("if-backups-exist"),
         strict_reconfig_check=settings.switch("strict-reconfig-check"),
         max_learners=settings.number("max-learners"),
         leader_priority=settings.number("leader-priority"),

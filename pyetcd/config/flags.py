@@ -177,14 +177,18 @@ _CLUSTERING = read_rows(f"""
 initial-advertise-peer-urls URLS {DEFAULT_PEER_URLS}
     URLs at which the other members reach this one, as in -initial-cluster
 initial-cluster TEXT {DEFAULT_NAME}=http://localhost:2380,{DEFAULT_NAME}=http://localhost:7001
-    all members of the cluster, as NAME=URL,NAME=URL. Ignored after the first start
+    all members of the cluster, as NAME=URL,NAME=URL. Ignored after the first start, except with
+    --initial-cluster-state=auto, where it must stay complete
 initial-cluster-state new|existing|auto new
     how to start with an empty data directory: new creates a cluster, existing joins a running one.
     With auto, a member that has lost its data replaces itself, and the members of a new cluster
     create it together
 initial-cluster-token TEXT etcd-cluster
     text that is mixed into all IDs, the same on all members. Choose a different one for each
-    cluster. Ignored after the first start
+    cluster. Ignored after the first start, except with --initial-cluster-state=auto
+if-backups-exist wait|restore|ignore wait
+    what members with --initial-cluster-state=auto do if all of them are empty and --backup-dir has
+    backups: wait for a decision, restore the newest one, or bootstrap an empty cluster
 advertise-client-urls URLS {DEFAULT_CLIENT_URLS}
     URLs at which clients reach this member
 discovery TEXT

@@ -12,7 +12,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from pyetcd.bootstrap.data_dir import UNFINISHED, flush
+from pyetcd.bootstrap.data_dir import SET_ASIDE, UNFINISHED, flush
+from pyetcd.bootstrap.new_id import NAME as NEW_MEMBER_ID
 from pyetcd.maintenance.errors import BackupError
 from pyetcd.step_size import StepSize
 from raft import DiskStorage, Entry, HardState, Recovered, StorageConfig, Write
@@ -110,14 +111,13 @@ def require_empty(target: Target) -> None:
 
 
 def _files_in(directory: Path) -> Iterator[str]:
-    """Return the names of all files in a directory and below it, except unfinished ones.
+    """Return the names of all files in a directory and below it, except those of no member.
 
     Raises OSError for a directory that it cannot read, because that can hold the log of a member.
     """
     for _, directories, files in os.walk(directory, onerror=_raise):
-        yield from files
-        if UNFINISHED in directories:
-            directories.remove(UNFINISHED)
+        yield from (it for it in files if it != NEW_MEMBER_ID)
+        directories[:] = (it for it in directories if it not in (UNFINISHED, SET_ASIDE))
 
 
 def _raise(error: OSError) -> None:

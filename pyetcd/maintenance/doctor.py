@@ -208,6 +208,13 @@ def _log_findings(storage: raft.StorageConfig, found: raft.Inspection) -> Iterat
             f"if the cluster has other members, {_replace_member(storage)}; if not, restore a"
             " backup: pyetcdctl snapshot restore FILE",
         )
+    if found.is_outdated:
+        yield Finding(
+            Level.WRONG,
+            "old copy: the cluster has seen later entries of this member or its successor",
+            f"if the cluster has other members, {_replace_member(storage)}; if not, restore a"
+            " newer backup, or start it with --force-new-cluster",
+        )
     if found.recovered is not None:
         yield from _state_findings(found.recovered)
 

@@ -95,6 +95,18 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} has saved no backup for two intervals; its log has the reason"
+      - alert: MemberReplaced
+        # Not increase(), which would count a restart that lowers the counter.
+        expr: max by (job) (pyetcd_server_replaced_members_total - min_over_time(pyetcd_server_replaced_members_total[1h])) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "a member of {{ $labels.job }} lost its data and was replaced within the last hour; check its disk and mounts"
+      - alert: InitialClusterIncomplete
+        expr: pyetcd_server_unlisted_members > 0
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "--initial-cluster of {{ $labels.instance }} lacks {{ $value }} of the members"
       - alert: CertificateExpiresSoon
         expr: pyetcd_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         labels: { severity: warning }

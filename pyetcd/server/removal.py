@@ -48,8 +48,8 @@ class Removal:
             " and -initial-cluster-state existing"
         )
         log.error(
-            "if this disk was not mounted for some time, the member has replaced itself (see"
-            " -initial-cluster-state auto); then start it with an empty -data-dir and that flag"
+            "if another member has taken its place, for example while this disk was not mounted,"
+            " --initial-cluster-state=auto sets this data aside and rejoins the cluster"
         )
         self._call_later(
             LAST_RESULTS_SECONDS, lambda: self._end_requests(f"etcdserver: {_REMOVED}")

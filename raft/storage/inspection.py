@@ -21,6 +21,7 @@ from raft.errors import CorruptRecord
 from raft.interfaces import Recovered
 from raft.storage.disk import (
     LOCK,
+    OUTDATED,
     StorageConfig,
     check_format,
     lock_directories,
@@ -57,6 +58,8 @@ class Inspection:
     recovered: Recovered | None = None
     # The bytes that the program passed when it created the storage, if they are readable.
     metadata: bytes = b""
+    # Whether the log is known to lack acknowledged entries, which keeps a server from starting.
+    is_outdated: bool = False
 
 
 def inspect_storage(config: StorageConfig) -> Inspection:
@@ -80,6 +83,7 @@ def inspect_storage(config: StorageConfig) -> Inspection:
     found.segments = list_segments(files, config.wal_path)
     if found.segments:
         _inspect_log(files, found)
+        found.is_outdated = (config.wal_path / OUTDATED).exists()
     return found
 
 

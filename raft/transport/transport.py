@@ -17,7 +17,7 @@ from raft.messages import Envelope, InstallSnapshot
 from raft.transport.channel import PeerStats
 from raft.transport.connection import dial
 from raft.transport.dialing import step_timeout
-from raft.transport.handshake import UNAVAILABLE, Hello, Refusal, check_hello
+from raft.transport.handshake import UNAVAILABLE, Hello, Refusal, check_hello, decode_hello
 from raft.transport.listener import PeerListener, ProtocolFactory
 from raft.transport.network import Network, Tcp
 from raft.transport.peer import Peer
@@ -56,6 +56,7 @@ class Transport:
         client_tls: Callable[[], SSLContext] | None = None,
         find_objection: Callable[[Hello], str] = lambda _: "",
         answer_question: Callable[[Hello], str] = lambda _: "",
+        on_other_cluster: Callable[[Hello], None] = lambda _: None,
         network: Network | None = None,
     ) -> None:
         """`server_version` is a text about this server, which the others receive when it connects.
@@ -64,7 +65,8 @@ class Transport:
         `client_tls` returns the context for a connection to an https URL.
 
         `find_objection` returns why a connection must be refused, or "". `answer_question` returns
-        the answer if another server has called `ask`, or "".
+        the answer if another server has called `ask`, or "". `on_other_cluster` receives the
+        handshakes that are refused for their cluster ID.
         """
         assert member_id > 0, f"ids begin at 1, not {member_id}"
         assert cluster_id > 0, f"ids begin at 1, not {cluster_id}"
@@ -85,6 +87,7 @@ class Transport:
             streams=set(),
         )
         self._find_objection = find_objection
+        self._on_other_cluster = on_other_cluster
         self._listener = PeerListener(
             self._local,
             check_hello=self._check_hello,
@@ -262,6 +265,9 @@ class Transport:
         """Raises Refusal."""
         if not self._is_running:
             raise Refusal(f"this {noun_for(self._local.member_id)} stops", UNAVAILABLE)
+        dialer = decode_hello(data, self._local.member_id, self._local.oldest_version)
+        if dialer.cluster_id != self._local.cluster_id:
+            self._on_other_cluster(dialer)
         hello = check_hello(
             data,
             member_id=self._local.member_id,

@@ -12,6 +12,7 @@ from threading import Event, Thread
 import pytest
 
 from pyetcd.bootstrap.remote import ask_member
+from pyetcd.ctl.main import run
 from pyetcd.server.commands import COMMAND_VERSION
 from pyetcd.server.replacement import ReplaceRequest
 from raft.transport.handshake import Hello
@@ -132,11 +133,8 @@ def test_two_lost_disks_of_three_create_no_second_cluster(tmp_path: Path) -> Non
         third.kill()
         shutil.rmtree(third.data_dir)
         (tmp_path / "infra2.unmounted").rename(third.data_dir)
-        third.start()
-        third.wait_exit()
-        assert "delete its data directory" in third.log.splitlines()[-1]
-        shutil.rmtree(third.data_dir)
         start_without_data(third)
+        assert list(third.data_dir.glob("set-aside/1/member/wal/*.wal"))
 
 
 def test_lost_member_waits_until_earlier_releases_are_upgraded(tmp_path: Path) -> None:
@@ -213,3 +211,30 @@ def test_one_member_continues_alone_after_a_replacement(tmp_path: Path) -> None:
         survivor.start()
         survivor.wait_serving()
         assert writer.acknowledged <= keys(survivor)
+
+
+def test_empty_members_wait_for_a_decision_and_then_all_get_the_newest_backup(
+    tmp_path: Path,
+) -> None:
+    cluster = AutoCluster(tmp_path)
+    with cluster:
+        first, second, third = cluster.members
+        # Each member sees other backups: an old one, the newest one, and none.
+        for member, value, stamp in ((first, "old", "20200101"), (second, "new", "20200102")):
+            assert first.put("key", value).status in (200, 201)
+            directory = tmp_path / f"{member.name}.backups"
+            directory.mkdir()
+            path = directory / f"{stamp}T000000Z-1-{member.name}.db"
+            assert run([f"--endpoints={first.client_url}", "snapshot", "save", str(path)]) == 0
+            member.flags.append(f"--backup-dir={directory}")
+        for member in cluster.members:
+            lose_disk(member)
+        for member in cluster.members:
+            member.start()
+        wait_for(lambda: all(str(path) in reason(it) for it in cluster.members), 60, "the reason")
+        second.kill()
+        second.flags.append("--if-backups-exist=restore")
+        second.start()
+        for member in (first, second, third):
+            member.wait_serving()
+            assert member.value("key", quorum="true") == "new"

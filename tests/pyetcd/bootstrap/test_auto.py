@@ -4,11 +4,12 @@ import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
+from random import Random
 
 import pytest
 
-from pyetcd.bootstrap import BootstrapError, Plan, Start, auto, plan
-from pyetcd.bootstrap.new_id import forget_id
+from pyetcd.bootstrap import BootstrapError, Plan, Start, auto, founding, plan
+from pyetcd.bootstrap.new_id import draw_id, forget_id, saved_id
 from pyetcd.bootstrap.remote import Answer, Network, Unreachable
 from pyetcd.bootstrap.waiting import Dialer, Waiting
 from pyetcd.config import parse
@@ -36,8 +37,9 @@ RUNNING = Membership(
 
 @pytest.fixture(autouse=True)
 def _fast(monkeypatch: pytest.MonkeyPatch) -> None:
-    for name in ("PAUSE_SECONDS", "QUIET_SECONDS", "BREAK_SECONDS", "PATIENCE_SECONDS"):
+    for name in ("PAUSE_SECONDS", "BREAK_SECONDS", "PATIENCE_SECONDS"):
         monkeypatch.setattr(auto, name, 0.0)
+    monkeypatch.setattr(founding, "QUIET_SECONDS", 0.0)
 
 
 class World(FakeNetwork):
@@ -156,7 +158,7 @@ async def test_no_cluster_is_created_while_a_member_is_away(tmp_path: Path) -> N
     world = World()
     world.add_empty(B, 2)
     text = await reason(world, tmp_path)
-    assert "a new one needs all members of -initial-cluster" in text
+    assert "a new one needs all members of --initial-cluster" in text
     assert f"start c at {C}, which may have the data" in text
 
 
@@ -172,7 +174,7 @@ async def test_other_flags_of_a_member_without_data_are_named(tmp_path: Path) ->
     world = World()
     world.add_empty(B, 2, flags=77)
     world.add_empty(C, 3)
-    assert "another -initial-cluster or -initial-cluster-token" in await reason(world, tmp_path)
+    assert "another --initial-cluster or --initial-cluster-token" in await reason(world, tmp_path)
 
 
 async def test_two_of_three_lost_members_wait_and_say_what_to_do(tmp_path: Path) -> None:
@@ -221,11 +223,11 @@ async def test_second_voter_joins_with_the_id_of_member_add(tmp_path: Path) -> N
 async def test_id_stays_until_the_log_exists(tmp_path: Path) -> None:
     """So the cluster still finds a founder whose process has crashed."""
     config = parse(["-data-dir", str(tmp_path / "a")], {})
-    drawn = auto.draw_id(config)
-    assert auto.draw_id(config) == drawn
+    drawn = draw_id(config, Random(1))
+    assert saved_id(config) == drawn
     forget_id(config)
     forget_id(config)
-    assert auto.draw_id(config) != drawn
+    assert saved_id(config) == 0
 
 
 async def test_unreachable_cluster_is_no_reason_to_create_another(tmp_path: Path) -> None:

@@ -124,6 +124,7 @@ def test_each_flag_reaches_its_field() -> None:
         " -listen-metrics-urls http://a:5 -listen-client-http-urls http://a:6"
         " -max-snapshots 0 -max-wals 1 -backup-dir /b -backup-interval 2m -max-backups 3"
         " -max-daily-backups 4 -max-weekly-backups 5 -backup-changes-interval 6s"
+        " --if-backups-exist restore"
         " -cors http://x:1,*, -host-whitelist a,b"
         " -initial-advertise-peer-urls http://a:3"
         " -advertise-client-urls http://a:4 -initial-cluster a=http://a:3,b=http://b:3"
@@ -142,7 +143,7 @@ def test_each_flag_reaches_its_field() -> None:
     assert [note.text.partition(" on ")[0] for note in given.pop("notes")] == [
         "-auth-token-ttl has no effect"
     ]
-    assert len(explicit) == 45
+    assert len(explicit) == 46
     assert given == {
         "name": "a",
         "data_dir": Path("/d"),
@@ -164,6 +165,7 @@ def test_each_flag_reaches_its_field() -> None:
         "initial_cluster": {"a": ("http://a:3",), "b": ("http://b:3",)},
         "initial_cluster_state": "existing",
         "initial_cluster_token": "t",
+        "if_backups_exist": "restore",
         "strict_reconfig_check": False,
         "max_learners": 2,
         "leader_priority": 3,

@@ -54,7 +54,7 @@ warning-unary-request-duration watch-progress-notify-interval
 """
 OWN_FLAGS = """
 backup-changes-interval backup-dir backup-interval client-cert-allowed-cn leader-priority
-max-backups max-daily-backups max-weekly-backups ui
+max-backups max-daily-backups max-weekly-backups ui if-backups-exist
 """
 
 

@@ -193,3 +193,10 @@ def test_newest_log_is_found_by_its_last_entry_and_not_by_votes(tmp_path: Path) 
     other = IDENTITY._replace(cluster_id=0xC2)
     reports[Path("other")] = examine(fill(tmp_path / "other", other.encode()))
     assert "different clusters" in compare(reports)
+
+
+def test_known_old_copy_is_reported(data_dir: Path) -> None:
+    DiskStorage.mark_outdated(StorageConfig(data_dir))
+    report = examine(data_dir)
+    assert not report.is_healthy
+    assert "old copy" in str(report)

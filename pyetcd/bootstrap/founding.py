@@ -1,0 +1,204 @@
+"""Decides whether members without data may bootstrap a cluster, and which of them does it.
+
+All members of `--initial-cluster` must be running and empty, and no member with data may have
+dialed any of them. One member then creates the cluster, and the others find it as they would find
+any running cluster. If there are backups, the member that sees the newest one restores it, and the
+others receive its state through Raft, so it does not matter which backups they see.
+"""
+
+import asyncio
+import logging
+from collections.abc import Callable
+from random import Random, SystemRandom
+from typing import Final, NamedTuple, Protocol
+
+from pyetcd.bootstrap.identity import BootstrapError, Identity
+from pyetcd.bootstrap.remote import Finding, WithoutData
+from pyetcd.bootstrap.waiting import Waiting
+from pyetcd.config import Config
+from pyetcd.server.membership import MAX_EXACT_ID, Member, Membership, cluster_id
+from pyetcd.system.logs import NOTICE
+
+log = logging.getLogger(__name__)
+
+# All members must be seen without data for this long before they create a cluster. A member with
+# data that is not in --initial-cluster dials them more often than that.
+QUIET_SECONDS: Final = 3.0
+# A longer gap between two looks counts as this much, because a suspended process sees no dialers.
+_LONGEST_GAP_SECONDS: Final = 1.0
+# How often the backups are listed, and a failed restore is retried.
+BACKUP_SECONDS: Final = 10.0
+
+
+class Backups(Protocol):
+    """The backups in `--backup-dir`. Both methods raise BootstrapError."""
+
+    async def find_newest(self) -> str:
+        """Return the path of the newest backup, whose file name sorts by time; "" if none."""
+
+    async def restore(self, identity: Identity) -> None:
+        """Create the data directory of this member from the newest backup."""
+
+
+class Hooks(NamedTuple):
+    """What a start with `auto` uses besides the network."""
+
+    # Draws the IDs.
+    random: Random = SystemRandom()
+    backups: Backups | None = None
+    # Called while the member waits for other members of a new cluster to start.
+    on_first_start: Callable[[], None] = lambda: None
+
+
+class Founding:
+    """One member's part in bootstrapping a cluster."""
+
+    def __init__(self, config: Config, flags: Membership, waiting: Waiting, hooks: Hooks) -> None:
+        """`flags` is the cluster that `--initial-cluster` describes."""
+        self._config = config
+        self._flags = flags
+        self._waiting = waiting
+        self._hooks = hooks
+        self._loop = asyncio.get_running_loop()
+        self._began = self._looked_at = self._loop.time()
+        # The IDs that the members had at the last look without an obstacle, and for how long.
+        self._quiet_ids: tuple[int, ...] = ()
+        self._quiet_seconds = 0.0
+        self._backups = None if config.if_backups_exist == "ignore" else hooks.backups
+        self._listing: asyncio.Task[None] | None = None
+        # Why the last restore failed, and when to try again.
+        self._failed_restore = "", 0.0
+        if self._backups is not None:
+            waiting.obstacle = "is listing its backups"
+            waiting.restores = config.if_backups_exist == "restore"
+
+    def close(self) -> None:
+        """Stop listing the backups."""
+        if self._listing is not None:
+            self._listing.cancel()
+
+    def withdraw(self) -> None:
+        """Stop preparing a new cluster, so that the quiet period starts over."""
+        self._waiting.is_creating = False
+        self._quiet_ids, self._quiet_seconds = (), 0.0
+
+    async def advance(self, findings: list[Finding]) -> Identity | str:
+        """Create a cluster, or return what prevents it. `findings` must contain no cluster."""
+        if self._backups is not None and self._listing is None:
+            self._listing = asyncio.create_task(self._list_backups(self._backups))
+        pages = self._pages(findings)
+        if isinstance(pages, str):
+            self.withdraw()
+            return pages
+        own = self._waiting.describe()
+        # The first of equals, which is the first in the order of the flags.
+        creator = max(pages, key=_rank)
+        if creator.backup and not creator.restores:
+            self.withdraw()
+            return (
+                f"all members are empty, but {creator.member.name} has the backup {creator.backup};"
+                f" restart {creator.member.name} with --if-backups-exist=restore to restore it, or"
+                " all members with --if-backups-exist=ignore to bootstrap an empty cluster"
+            )
+        action = f"restores {creator.backup}" if creator.backup else "creates a new cluster"
+        reason = f"all members run without data; {creator.member.name} {action}"
+        if creator.member.id != own.member.id:
+            self.withdraw()
+            return reason
+        # Members can briefly disagree on who has the newest backup. Each one announces its claim
+        # before it looks for other claims, so at least one of two sees the other.
+        self._waiting.is_creating = True
+        members = tuple(sorted(it.member for it in pages))
+        is_contested = any(it.is_creating and it is not creator for it in pages)
+        if not self._is_quiet(() if is_contested else tuple(it.id for it in members)):
+            return reason
+        config = self._config
+        new_id = cluster_id(it.id for it in members)
+        identity = Identity(
+            own.member.id, new_id, config.name, config.initial_cluster_token, False, members
+        )
+        return await self._restore(identity, creator.backup) if creator.backup else identity
+
+    def _is_quiet(self, ids: tuple[int, ...]) -> bool:
+        """Tell whether exactly these members have been empty for the whole quiet period."""
+        now = self._loop.time()
+        gap, self._looked_at = now - self._looked_at, now
+        if not ids or ids != self._quiet_ids:
+            self._quiet_ids, self._quiet_seconds = ids, 0.0
+            return False
+        self._quiet_seconds += min(gap, _LONGEST_GAP_SECONDS)
+        return self._quiet_seconds >= QUIET_SECONDS
+
+    def _pages(self, findings: list[Finding]) -> list[WithoutData] | str:
+        """Return all members in the order of the flags, or why they cannot bootstrap a cluster."""
+        own = self._waiting.describe()
+        empty = {it.url: it for it in findings if isinstance(it, WithoutData)}
+        empty |= dict.fromkeys(own.member.peer_urls, own)
+        pages: list[WithoutData] = []
+        for member in self._flags.in_order():
+            page = next((empty[url] for url in member.peer_urls if url in empty), None)
+            if page is None:
+                if not own.dialers and self._loop.time() - self._began >= QUIET_SECONDS:
+                    self._hooks.on_first_start()
+                return (
+                    "no cluster answers, and a new one needs all members of --initial-cluster;"
+                    f" start {_describe(member)}, which may have the data"
+                )
+            if page.flags_id != self._flags.id:
+                return (
+                    f"{_describe(member)} was started with another --initial-cluster or"
+                    " --initial-cluster-token; set the same on all members"
+                )
+            pages.append(page._replace(member=page.member._replace(peer_urls=member.peer_urls)))
+        if len({it.member.id for it in pages}) < len(pages):
+            return "two members have the same ID; each needs its own --data-dir, not a copy"
+        if silent := sorted({url for it in empty.values() for url in it.dialers} - empty.keys()):
+            return f"a member with data runs at {' '.join(silent)}, but does not answer"
+        for page in pages:
+            if page.has_unusable_data:
+                return (
+                    f"no cluster answers, and {page.member.name} has data that it cannot use;"
+                    " repair it (see pyetcdctl doctor), or restore a backup"
+                )
+            if page.obstacle:
+                return f"{page.member.name} {page.obstacle}"
+        return pages
+
+    async def _list_backups(self, backups: Backups) -> None:
+        waiting = self._waiting
+        while True:
+            try:
+                waiting.backup, waiting.obstacle = await backups.find_newest(), ""
+            except BootstrapError as error:
+                waiting.obstacle = (
+                    f"cannot tell whether there are backups: {error}; fix that, or set"
+                    " --if-backups-exist=ignore"
+                )
+            await asyncio.sleep(BACKUP_SECONDS)
+
+    async def _restore(self, identity: Identity, backup: str) -> Identity | str:
+        assert self._backups is not None, f"{backup} was found"
+        problem, retry_at = self._failed_restore
+        if self._loop.time() < retry_at:
+            return problem
+        # With the usual cluster ID, the other members would write the first entries of an empty
+        # cluster instead of waiting for the snapshot.
+        identity = identity._replace(cluster_id=self._hooks.random.randint(1, MAX_EXACT_ID))
+        self._waiting.reason = f"restoring {backup}"
+        log.log(NOTICE, "all members are empty; restoring %s", backup)
+        try:
+            await self._backups.restore(identity)
+        except BootstrapError as error:
+            problem = f"cannot restore {backup}: {error}"
+            self._failed_restore = problem, self._loop.time() + BACKUP_SECONDS
+            return problem
+        return identity
+
+
+def _rank(page: WithoutData) -> tuple[str, bool]:
+    """The member with the highest rank creates the cluster."""
+    return page.backup.rpartition("/")[2], bool(page.backup) and page.restores
+
+
+def _describe(member: Member) -> str:
+    return f"{member.name} at {','.join(member.peer_urls)}"

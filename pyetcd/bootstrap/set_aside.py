@@ -1,0 +1,99 @@
+"""Moves the unusable files of a member out of the way, and never deletes them.
+
+They go to `DATA-DIR/set-aside/NUMBER`, which is itself a data directory that `pyetcdctl doctor` and
+`pyetcdctl snapshot restore` can read. It is inside the data directory because that may be a mount
+point, which cannot be renamed, and whose parent may be read-only. For the same reason, a log on
+another file system goes to `WAL-DIR/set-aside/NUMBER`.
+"""
+
+import errno
+import logging
+import shutil
+from pathlib import Path
+from typing import Final
+
+import raft
+from pyetcd.bootstrap.data_dir import SET_ASIDE, flush
+from pyetcd.bootstrap.identity import BootstrapError
+
+log = logging.getLogger(__name__)
+
+# The current log file, the next one, and two more until a snapshot replaces them.
+_SEGMENTS: Final = 4
+
+
+def has_snapshots(storage: raft.StorageConfig) -> bool:
+    """Tell whether the directory contains a snapshot."""
+    return any(storage.snapshot_path.glob("*.snap"))
+
+
+def require_space(storage: raft.StorageConfig) -> None:
+    """Raise BootstrapError unless a fresh copy of the data fits beside the old one.
+
+    This keeps repeated repairs from filling the disk. Raises OSError.
+    """
+    largest = max((it.stat().st_size for it in _files(storage.snapshot_path)), default=0)
+    # A member writes a new snapshot before it deletes the previous one.
+    needed = 2 * largest + _SEGMENTS * storage.segment_bytes
+    free = shutil.disk_usage(storage.directory).free
+    if free < needed:
+        raise BootstrapError(
+            f"cannot replace the unusable data in {storage.directory}: a new copy needs {needed}"
+            f" bytes, but only {free} are free; free some space, for example by deleting earlier"
+            f" copies in {storage.directory / SET_ASIDE}"
+        )
+
+
+def set_aside(storage: raft.StorageConfig) -> None:
+    """Move the log and the snapshots away. Raises RaftError or OSError."""
+    storage.wal_path.mkdir(mode=0o700, parents=True, exist_ok=True)
+    with raft.lock_storage(storage):
+        # After a crash, the files that are left must not pass for a complete log.
+        raft.DiskStorage.mark_outdated(storage)
+        taken = [int(it.name) for it in list_copies(storage) if it.name.isdecimal()]
+        number = str(max(taken, default=0) + 1)
+        copy = raft.StorageConfig(storage.directory / SET_ASIDE / number)
+        places = {copy.directory}
+        for source, target in (
+            (storage.snapshot_path, copy.snapshot_path),
+            (storage.wal_path, copy.wal_path),
+        ):
+            try:
+                _move_files(source, target)
+            except OSError as error:
+                if error.errno != errno.EXDEV:
+                    raise
+                _move_files(source, source / SET_ASIDE / number)
+                places.add(source / SET_ASIDE / number)
+    log.warning(
+        "moved the unusable data of this member to %s; delete it when you no longer need it",
+        " and ".join(map(str, sorted(places))),
+    )
+
+
+def list_copies(storage: raft.StorageConfig) -> list[Path]:
+    """Return the directories that `set_aside` has created."""
+    parents = {storage.directory, storage.snapshot_path, storage.wal_path}
+    return sorted(it for parent in parents for it in (parent / SET_ASIDE).glob("*"))
+
+
+def _files(directory: Path) -> list[Path]:
+    return sorted(it for it in directory.glob("*") if it.suffix in (".snap", ".wal"))
+
+
+def _move_files(source: Path, target: Path) -> None:
+    _make_directory(target)
+    files = _files(source)
+    for path in files:
+        path.rename(target / path.name)
+    if files:
+        flush(target)
+        flush(source)
+
+
+def _make_directory(path: Path) -> None:
+    """Create a directory and its parents durably, and only for this user."""
+    if not path.is_dir():
+        _make_directory(path.parent)
+        path.mkdir(mode=0o700)
+        flush(path.parent)

@@ -1,0 +1,137 @@
+"""Finds out, while a member with `auto` runs, that another member or cluster holds its place.
+
+- A member that was removed is *superseded* if its cluster has another member at its URLs.
+- A cluster that was bootstrapped from empty directories has a *rival* if an earlier cluster still
+  counts on its machines. That happens if all members of an incomplete `--initial-cluster` lose
+  their disks while the remaining members cannot reach them.
+"""
+
+import asyncio
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Final
+
+from pyetcd.bootstrap.data_dir import flush
+from pyetcd.bootstrap.identity import BootstrapError, Identity
+from pyetcd.bootstrap.remote import Network, RemoteCluster, look, same_urls
+from pyetcd.config import Config
+from pyetcd.server.membership import MAX_EXACT_ID, Member, Membership
+from raft.transport.handshake import Hello
+
+# The file in the member's directory that keeps it from starting after it has met a rival.
+CONFLICT: Final = "CONFLICT"
+# The limit on each step of a request.
+_LOOK_SECONDS: Final = 4.0
+# How often a removed member asks the others, a second apart, before it shuts down.
+_ATTEMPTS: Final = 5
+
+
+async def is_superseded(own: Member, cluster: Membership, config: Config, network: Network) -> bool:
+    """Tell whether the cluster that has removed this member has another one at its URLs."""
+    urls = {*_peer_urls(cluster.in_order()), *_listed_urls(config)} - {*own.peer_urls}
+    for _ in range(_ATTEMPTS):
+        views = await _views_of(cluster.id, urls, network)
+        # A member that lags behind does not know of the removal.
+        views = [view for view in views if all(it.id != own.id for it in view.members)]
+        for member in sorted({it for view in views for it in view.members}):
+            is_namesake = member.name in ("", own.name)
+            if is_namesake and await same_urls(member.peer_urls, own.peer_urls, network):
+                return True
+        if views:
+            break
+        await asyncio.sleep(1)
+    return False
+
+
+def may_have_rival(identity: Identity) -> bool:
+    """Tell whether the first members drew their IDs, so that no operator chose this cluster.
+
+    The IDs that a restore or `--initial-cluster-state=new` computes have 64 bits.
+    """
+    return all(it.id <= MAX_EXACT_ID for it in identity.members)
+
+
+async def find_rival(hello: Hello, own: Member, cluster: Membership, network: Network) -> str:
+    """Describe the cluster of a dialer if this member must yield to it; otherwise return "".
+
+    It must list an earlier member with this name at these URLs. It must also have a quorum, or at
+    least as many members running outside this cluster as this one has voters, so that one forgotten
+    machine cannot stop a larger cluster.
+    """
+    views = await _views_of(hello.cluster_id, hello.peer_urls, network)
+    members = views[0].members if views else ()
+    earlier = next((it for it in members if it.id == hello.recipient), None)
+    if earlier is None or earlier.name != own.name or not earlier.client_urls:
+        return ""
+    if not await same_urls(earlier.peer_urls, own.peer_urls, network):
+        return ""
+    voters = [it for it in members if not it.is_learner]
+    views = await _views_of(hello.cluster_id, _peer_urls(voters), network)
+    running = [it for it in voters if any(view.url in it.peer_urls for view in views)]
+    ours = _peer_urls(cluster.in_order())
+    outside = [it for it in running if ours.isdisjoint(it.peer_urls)]
+    our_voters = sum(not it.is_learner for it in cluster.in_order())
+    if 2 * len(running) <= len(voters) and len(outside) < max(our_voters, 1):
+        return ""
+    return (
+        f"cluster {hello.cluster_id:x} runs at {' '.join(sorted(_peer_urls(running)))} and expects"
+        f" its member {own.name} here, but this directory belongs to cluster {cluster.id:x}"
+    )
+
+
+def record_conflict(config: Config, rival: str) -> BootstrapError:
+    """Keep this member from starting until an operator has chosen a cluster; return the error."""
+    if config.is_in_memory:
+        return BootstrapError(rival)
+    path = config.member_dir / CONFLICT
+    try:
+        path.write_text(rival)
+        flush(path.parent)
+    except OSError as error:
+        return BootstrapError(f"{rival}; do not restart it, since {path} is missing: {error}")
+    return _conflict(path, rival)
+
+
+def check_conflict(config: Config) -> None:
+    """Raise BootstrapError if `record_conflict` was called for this directory."""
+    path = config.member_dir / CONFLICT
+    if not config.is_in_memory and path.exists():
+        raise _conflict(path, path.read_text(errors="replace") or "it has met another cluster")
+
+
+async def find_unlisted(config: Config, cluster: Membership, network: Network) -> list[Member]:
+    """Return the members that `--initial-cluster` lacks, which an empty member would not ask."""
+    if config.discovery_url or config.discovery_srv or config.discovery_v3 is not None:
+        return []
+    if len(cluster.members) == 1:
+        return []  # There is nobody to ask.
+    listed = _listed_urls(config)
+    return [
+        member
+        for member in cluster.in_order()
+        if listed.isdisjoint(member.peer_urls)
+        and not await same_urls(
+            member.peer_urls, config.initial_cluster.get(member.name, ()), network
+        )
+    ]
+
+
+def _conflict(path: Path, rival: str) -> BootstrapError:
+    return BootstrapError(
+        f"two clusters claim this member: {rival}, which may have accepted writes. To join the"
+        " other cluster, save this data with pyetcdctl backup and start with an empty data"
+        f" directory; to keep this cluster, stop the other one and delete {path}"
+    )
+
+
+async def _views_of(cluster_id: int, urls: Iterable[str], network: Network) -> list[RemoteCluster]:
+    findings = await look(sorted(urls), network, timeout_seconds=_LOOK_SECONDS)
+    return [it for it in findings if isinstance(it, RemoteCluster) and it.cluster_id == cluster_id]
+
+
+def _peer_urls(members: Iterable[Member]) -> set[str]:
+    return {url for member in members for url in member.peer_urls}
+
+
+def _listed_urls(config: Config) -> set[str]:
+    return {url for urls in config.initial_cluster.values() for url in urls}

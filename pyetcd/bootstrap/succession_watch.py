@@ -1,0 +1,128 @@
+"""Applies the checks of `succession.py` to a running member with `auto`."""
+
+import asyncio
+import logging
+from collections.abc import Callable, Coroutine
+from typing import Final
+
+import raft
+from pyetcd.bootstrap import succession
+from pyetcd.bootstrap.identity import Identity
+from pyetcd.bootstrap.remote import Network
+from pyetcd.parsers.urls import format_urls_map
+from pyetcd.server.server import MemberServer
+from raft.transport.handshake import Hello
+
+log = logging.getLogger(__name__)
+
+# The pause after looking at the cluster of a dialer, which dials again and again.
+_RIVAL_SECONDS: Final = 1.0
+# How often the members are compared with --initial-cluster, and a warning is repeated.
+_COMPARE_SECONDS: Final = 5.0
+_REMIND_SECONDS: Final = 3600.0
+
+
+class SuccessionWatch:
+    """Stops a member whose place another one holds, and warns of what could lead to that."""
+
+    def __init__(
+        self,
+        server: MemberServer,
+        identity: Identity,
+        disk: raft.DiskStorage,
+        network: Network,
+        *,
+        has_client_data: Callable[[], bool],
+        fail: Callable[[BaseException], None],
+    ) -> None:
+        """`fail` ends the member with an error."""
+        # How many members --initial-cluster lacks.
+        self.unlisted = 0
+        # Whether this member was removed in favour of another one at its URLs.
+        self.is_superseded = False
+        self._server = server
+        self._identity = identity
+        self._own = identity.member_as_of(server.config)
+        self._disk = disk
+        self._network = network
+        self._has_client_data = has_client_data
+        self._fail = fail
+        self._tasks: set[asyncio.Task[None]] = set()
+        # The clusters that are being examined.
+        self._examined: set[int] = set()
+
+    def start(self) -> None:
+        """Begin to compare the members with `--initial-cluster`."""
+        self._spawn(self._compare_members())
+
+    def stop(self) -> None:
+        """Cancel all checks."""
+        for task in self._tasks:
+            task.cancel()
+
+    def on_other_cluster(self, hello: Hello) -> None:
+        """Examine the cluster of a dialer that this member has refused."""
+        if succession.may_have_rival(self._identity) and hello.cluster_id not in self._examined:
+            self._examined.add(hello.cluster_id)
+            self._spawn(self._examine(hello))
+
+    def on_removed(self, shut_down: Callable[[], None]) -> None:
+        """Find out whether this removed member is superseded, and then call `shut_down`."""
+        self._spawn(self._leave(shut_down))
+
+    def _spawn(self, check: Coroutine[None, None, None]) -> None:
+        task = asyncio.create_task(check)
+        self._tasks.add(task)
+        task.add_done_callback(self._end)
+
+    def _end(self, task: asyncio.Task[None]) -> None:
+        self._tasks.discard(task)
+        if not task.cancelled() and (error := task.exception()) is not None:
+            self._server.fail(error)
+            self._fail(error)
+
+    async def _leave(self, shut_down: Callable[[], None]) -> None:
+        server = self._server
+        if await succession.is_superseded(self._own, server.cluster, server.config, self._network):
+            self._disk.record_log_lost()
+            self.is_superseded = True
+        shut_down()
+
+    async def _examine(self, hello: Hello) -> None:
+        server = self._server
+        rival = await succession.find_rival(hello, self._own, server.cluster, self._network)
+        if not rival:
+            await asyncio.sleep(_RIVAL_SECONDS)
+            self._examined.discard(hello.cluster_id)
+            return
+        # Only a member that is alone and has caught up knows everything that its cluster holds.
+        is_empty = (
+            server.is_ready and len(server.cluster.members) == 1 and not self._has_client_data()
+        )
+        error: Exception
+        if is_empty:
+            self._disk.record_log_lost()
+            error = raft.DirectoryOutdated(f"{rival}, which has no data and gives way")
+        else:
+            error = succession.record_conflict(server.config, rival)
+        # Now, so that no further write is acknowledged.
+        server.fail(error)
+        self._fail(error)
+
+    async def _compare_members(self) -> None:
+        server, loop = self._server, asyncio.get_running_loop()
+        await server.ready.wait()
+        last, remind_at = "", 0.0
+        while True:
+            unlisted = await succession.find_unlisted(server.config, server.cluster, self._network)
+            self.unlisted = len(unlisted)
+            text = format_urls_map({it.name or f"{it.id:x}": it.peer_urls for it in unlisted})
+            if unlisted and (text != last or loop.time() >= remind_at):
+                remind_at = loop.time() + _REMIND_SECONDS
+                log.warning(
+                    "--initial-cluster lacks %s; add that before the next start, or this member"
+                    " may bootstrap a second cluster after losing its disk",
+                    text,
+                )
+            last = text
+            await asyncio.sleep(_COMPARE_SECONDS)

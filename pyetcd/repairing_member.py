@@ -1,0 +1,135 @@
+"""Restarts a member with `auto` within its process when its data turns out to be outdated.
+
+The running member only marks its directory. The next start finds the mark, and lets the leader
+replace the member, exactly as it would after a restart by a supervisor.
+"""
+
+import asyncio
+import gc
+import logging
+from collections.abc import Callable
+from typing import Final
+
+import raft
+from pyetcd.config import AUTO, Config
+from pyetcd.member import PRODUCTION, Die, Environment, RunningMember, storage_of
+
+log = logging.getLogger(__name__)
+
+_OUTDATED: Final = (raft.LogLost, raft.DirectoryOutdated)
+_POLL_SECONDS: Final = 0.05
+
+
+class RepairingMember:
+    """A succession of running members, of which at most one exists at a time."""
+
+    def __init__(
+        self,
+        config: Config,
+        *,
+        die: Die,
+        on_removed: Callable[[], None],
+        environment: Environment = PRODUCTION,
+    ) -> None:
+        """The arguments are those of `RunningMember.start`."""
+        # None during a start.
+        self.member: RunningMember | None = None
+        self._config = config
+        self._die = die
+        self._on_removed = on_removed
+        self._environment = environment
+        self._repairs = config.initial_cluster_state == AUTO and not config.is_in_memory
+        self._is_outdated = asyncio.Event()
+        self._supervisor: asyncio.Task[None] | None = None
+        self._aborting: asyncio.Task[None] | None = None
+
+    async def start(self) -> None:
+        """Start the member. Raises what `RunningMember.start` raises."""
+        await self._start()
+        self._supervisor = asyncio.create_task(self._supervise())
+
+    async def wait_in_service(self) -> None:
+        """Return when another member can be stopped, as `RunningMember.is_in_service` defines."""
+        while self.member is None or not self.member.is_in_service:  # noqa: ASYNC110
+            await asyncio.sleep(_POLL_SECONDS)
+
+    async def wait_for_disk(self) -> None:
+        """Return when the disk has answered, or while no member is using it."""
+        if self.member is None:
+            return
+        # The log of a failed member never answers.
+        waits = [
+            asyncio.ensure_future(self.member.wait_for_disk()),
+            asyncio.ensure_future(self._is_outdated.wait()),
+        ]
+        try:
+            await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            for wait in waits:
+                wait.cancel()
+
+    async def stop(self) -> None:
+        """Stop gracefully, as `RunningMember.stop` does."""
+        if (member := await self._detach()) is not None:
+            await member.stop()
+
+    async def abort(self) -> None:
+        """Stop at once, as `RunningMember.abort` does."""
+        if (member := await self._detach()) is not None:
+            await member.abort()
+
+    async def _detach(self) -> RunningMember | None:
+        """End the repairs, and return the member that is left to stop."""
+        if self._supervisor is not None:
+            self._supervisor.cancel()
+            await asyncio.wait([self._supervisor])
+        if self._aborting is not None:
+            await self._aborting
+        member, self.member = self.member, None
+        return member
+
+    async def _start(self) -> None:
+        while self.member is None:
+            if self._is_outdated.is_set():
+                # Again, because the member only logs a failure to do so, and must not vote.
+                raft.DiskStorage.mark_outdated(storage_of(self._config))
+                self._is_outdated.clear()
+            try:
+                self.member = await RunningMember.start(
+                    self._config,
+                    die=self._on_failure,
+                    on_removed=self._on_member_removed,
+                    environment=self._environment,
+                )
+            except _OUTDATED:
+                if not self._is_outdated.is_set():
+                    raise
+
+    async def _supervise(self) -> None:
+        try:
+            while True:
+                await self._is_outdated.wait()
+                assert self.member is not None, "only this task replaces the member"
+                self._aborting = asyncio.create_task(self.member.abort())
+                self.member = None
+                await asyncio.shield(self._aborting)
+                # The command freezes everything that a start has created, including the old keys.
+                gc.unfreeze()
+                await self._start()
+        except Exception as error:
+            self._die(error)
+
+    def _on_failure(self, error: BaseException) -> None:
+        """Called from any thread, but in the event loop for outdated data."""
+        if self._repairs and isinstance(error, _OUTDATED):
+            log.error("restarting to replace this member: %s", error)
+            self._is_outdated.set()
+        else:
+            self._die(error)
+
+    def _on_member_removed(self) -> None:
+        if self._repairs and self.member is not None and self.member.is_superseded:
+            log.error("restarting to replace this member: another one has taken its place")
+            self._is_outdated.set()
+        else:
+            self._on_removed()

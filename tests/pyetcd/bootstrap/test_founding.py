@@ -1,0 +1,132 @@
+"""When empty members bootstrap a cluster, and what they do about their backups."""
+
+import asyncio
+from dataclasses import dataclass, field
+from random import Random
+
+from pyetcd.bootstrap import BootstrapError, Hooks, Identity
+from pyetcd.bootstrap.founding import BACKUP_SECONDS, QUIET_SECONDS, Founding
+from pyetcd.bootstrap.remote import Answer, Finding, look
+from pyetcd.bootstrap.waiting import Waiting
+from pyetcd.config import parse
+from pyetcd.parsers.urls import parse_urls_map
+from pyetcd.server.membership import Membership, cluster_id
+from raft.testing import virtual_time
+from tests.pyetcd.bootstrap.network import FakeNetwork
+
+FLAGS = Membership.initial(parse_urls_map("a=http://1.0.0.1:1,b=http://1.0.0.2:1"), "token")
+
+
+@dataclass
+class FakeBackups:
+    newest: str = ""
+    listing_error: str = ""
+    restore_error: str = ""
+    restored: list[Identity] = field(default_factory=list)
+
+    async def find_newest(self) -> str:
+        if self.listing_error:
+            raise BootstrapError(self.listing_error)
+        return self.newest
+
+    async def restore(self, identity: Identity) -> None:
+        if self.restore_error:
+            raise BootstrapError(self.restore_error)
+        self.restored.append(identity)
+
+
+class Pair:
+    """This member, which comes first in the order of the flags, and another one."""
+
+    def __init__(self, backups: FakeBackups | None = None, policy: str = "wait") -> None:
+        own, other = FLAGS.in_order()
+        flags = [f"--name={own.name}", "--backup-dir=b", f"--if-backups-exist={policy}"]
+        self.other = Waiting(other._replace(id=2), FLAGS.id)
+        self.own = Waiting(own._replace(id=1), FLAGS.id)
+        self.is_other_up = True
+        self._founding = Founding(parse(flags, {}), FLAGS, self.own, Hooks(Random(1), backups))
+
+    async def run(self, seconds: float, pause: float = 0.25) -> Identity | str:
+        """Look repeatedly; return the identity, or the last reason to wait."""
+        for _ in range(round(seconds / pause)):
+            await asyncio.sleep(pause)
+            if isinstance(found := await self._founding.advance(await self._look()), Identity):
+                break
+        return found
+
+    async def _look(self) -> list[Finding]:
+        (url,) = self.other.member.peer_urls
+        answers = {f"{url}/members": Answer(503, "", self.other.page())} if self.is_other_up else {}
+        return await look([url], FakeNetwork(answers).network(), timeout_seconds=1)
+
+
+@virtual_time
+async def test_obstacle_restarts_the_quiet_period() -> None:
+    pair = Pair()
+    assert isinstance(await pair.run(0.75 * QUIET_SECONDS), str)
+    pair.is_other_up = False
+    await pair.run(0.25)
+    pair.is_other_up = True
+    assert isinstance(await pair.run(0.75 * QUIET_SECONDS), str)
+    assert isinstance(await pair.run(0.5 * QUIET_SECONDS), Identity)
+
+
+@virtual_time
+async def test_time_in_suspension_does_not_count_as_quiet() -> None:
+    assert isinstance(await Pair().run(200, pause=100), str)
+
+
+@virtual_time
+async def test_claim_of_another_member_prevents_a_second_cluster() -> None:
+    pair = Pair()
+    pair.other.is_creating = True
+    assert isinstance(await pair.run(10), str)
+    assert pair.own.is_creating
+    pair.other.is_creating = False
+    assert isinstance(await pair.run(10), Identity)
+
+
+@virtual_time
+async def test_members_wait_while_backups_exist() -> None:
+    backups = FakeBackups("/b/2020.db")
+    pair = Pair(backups)
+    assert "has the backup /b/2020.db; restart" in str(await pair.run(30))
+    assert b'"member"' not in pair.own.page(), "release 1.1 would ignore the backup"
+    backups.newest = ""
+    assert isinstance(await pair.run(2 * BACKUP_SECONDS), Identity)
+    assert not backups.restored
+
+
+@virtual_time
+async def test_ignored_backups_do_not_prevent_an_empty_cluster() -> None:
+    backups = FakeBackups("/b/2020.db")
+    assert isinstance(await Pair(backups, "ignore").run(10), Identity)
+    assert not backups.restored
+
+
+@virtual_time
+async def test_unreadable_backups_prevent_an_empty_cluster() -> None:
+    pair = Pair(FakeBackups(listing_error="timeout"))
+    assert "cannot tell whether there are backups: timeout" in str(await pair.run(30))
+
+
+@virtual_time
+async def test_older_backup_is_not_restored_even_if_only_its_member_may_restore() -> None:
+    backups = FakeBackups("/z/2020.db")
+    pair = Pair(backups, "restore")
+    pair.other.backup = "/a/2021.db"
+    assert "has the backup /a/2021.db" in str(await pair.run(10))
+    pair.other.restores = True
+    assert str(await pair.run(10)).endswith("restores /a/2021.db")
+    assert not backups.restored
+
+
+@virtual_time
+async def test_failed_restore_is_retried_and_never_leads_to_an_empty_cluster() -> None:
+    backups = FakeBackups("/b/2020.db", restore_error="damaged")
+    pair = Pair(backups, "restore")
+    assert await pair.run(2 * QUIET_SECONDS) == "cannot restore /b/2020.db: damaged"
+    backups.restore_error = ""
+    identity = await pair.run(2 * BACKUP_SECONDS)
+    assert backups.restored == [identity]
+    assert backups.restored[0].cluster_id != cluster_id([1, 2]), "the other one would start empty"

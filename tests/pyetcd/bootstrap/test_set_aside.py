@@ -1,0 +1,74 @@
+"""Unusable files are moved away, and stay readable."""
+
+import errno
+import os
+from pathlib import Path
+
+import pytest
+
+import raft
+from pyetcd.bootstrap import BootstrapError
+from pyetcd.bootstrap.set_aside import require_space, set_aside
+
+
+def create(storage: raft.StorageConfig, metadata: bytes) -> None:
+    raft.DiskStorage.create(storage, metadata).close()
+
+
+def metadata(storage: raft.StorageConfig) -> bytes:
+    disk, recovered = raft.DiskStorage.open(storage)
+    disk.close()
+    return recovered.metadata
+
+
+def test_each_copy_is_a_data_directory_inside_the_original_one(tmp_path: Path) -> None:
+    storage = raft.StorageConfig(tmp_path / "data", segment_bytes=4096)
+    for text in (b"first", b"second"):
+        create(storage, text)
+        set_aside(storage)
+    create(storage, b"third")
+    assert os.listdir(tmp_path) == ["data"]
+    places = ("set-aside/1", "set-aside/2", ".")
+    found = [metadata(raft.StorageConfig(tmp_path / "data" / it)) for it in places]
+    assert found == [b"first", b"second", b"third"]
+
+
+def test_log_on_another_file_system_stays_there(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    storage = raft.StorageConfig(tmp_path / "data", tmp_path / "log", segment_bytes=4096)
+    create(storage, b"old")
+    rename = Path.rename
+
+    def rename_within_mount(source: Path, target: Path) -> Path:
+        if source.is_relative_to(storage.wal_path) != target.is_relative_to(storage.wal_path):
+            raise OSError(errno.EXDEV, "cross-device link")
+        return rename(source, target)
+
+    monkeypatch.setattr(Path, "rename", rename_within_mount)
+    set_aside(storage)
+    create(storage, b"new")
+    copy = raft.StorageConfig(tmp_path / "data/set-aside/1", tmp_path / "log/set-aside/1")
+    assert metadata(copy) == b"old"
+
+
+def test_interrupted_move_leaves_no_usable_log(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    storage = raft.StorageConfig(tmp_path, segment_bytes=4096)
+    create(storage, b"old")
+
+    def fail(*_: Path) -> Path:
+        raise OSError(errno.EIO, "input/output error")
+
+    monkeypatch.setattr(Path, "rename", fail)
+    with pytest.raises(OSError, match="input/output"):
+        set_aside(storage)
+    with pytest.raises(raft.DirectoryOutdated):
+        metadata(storage)
+
+
+def test_repair_needs_space_for_a_new_copy(tmp_path: Path) -> None:
+    require_space(raft.StorageConfig(tmp_path, segment_bytes=4096))
+    with pytest.raises(BootstrapError, match=r"deleting earlier copies in .*/set-aside"):
+        require_space(raft.StorageConfig(tmp_path, segment_bytes=2**60))

@@ -1,0 +1,256 @@
+"""One simulated machine: a data directory, a member, and a supervisor that restarts it."""
+
+import asyncio
+import logging
+import shutil
+from collections import deque
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from random import Random
+from typing import Final
+
+import raft
+from pyetcd import bootstrap
+from pyetcd.bootstrap.remote import Answer, Unreachable, ask_member, parse_answer
+from pyetcd.config import parse
+from pyetcd.member import Environment, RunningMember
+from pyetcd.repairing_member import RepairingMember
+from pyetcd.server.apply import ApiState
+from pyetcd.server.server import MemberServer
+from pyetcd.v2.state import V2State
+from pyetcd.v3.machine.state import V3State
+from raft.testing.network import Host, MemoryNetwork
+from raft.transport.addresses import parse_url
+
+log = logging.getLogger(__name__)
+
+_RESTART_SECONDS: Final = 2.0
+_WRITE_SECONDS: Final = 0.001
+_SEGMENT_BYTES: Final = 64 * 1024
+
+
+class Machine:
+    """A machine that always starts its member with the same command line."""
+
+    def __init__(self, number: int, root: Path, network: MemoryNetwork, rng: Random) -> None:
+        self.number = number
+        self.name = f"m{number}"
+        self.url = f"http://10.0.0.{number + 1}:2380"
+        self.directory = root / self.name
+        # The machines in --initial-cluster, and further flags.
+        self.listed: list[Machine] = [self]
+        self.flags: list[str] = []
+        # How far its clocks are ahead, in seconds. The monotonic one must never go back.
+        self.wall_offset = 0.0
+        self.monotonic_offset = 0.0
+        # The errors that have ended its processes.
+        self.errors: list[BaseException] = []
+        # Whether the current process has told its supervisor that it is ready.
+        self.has_notified = False
+        self.state = V3State()
+        self._network = network
+        self._rng = rng
+        self._process: RepairingMember | None = None
+        self._supervisor: asyncio.Task[None] | None = None
+
+    @property
+    def member(self) -> RunningMember | None:
+        """The running member; None while the machine is down or the member is starting."""
+        return self._process.member if self._process is not None else None
+
+    @property
+    def server(self) -> MemberServer | None:
+        """The server of that member, unless it has failed."""
+        member = self.member
+        return member.server if member is not None and not member.server.failure else None
+
+    @property
+    def is_voter(self) -> bool:
+        """Whether the member serves clients and has a vote."""
+        return self.server is not None and self.server.is_ready and not self.server.is_learner
+
+    def start(self) -> None:
+        """Start the supervisor, unless it is running."""
+        if self._supervisor is None:
+            self._supervisor = asyncio.create_task(self._supervise())
+
+    async def kill(self, *, silently: bool = False) -> None:
+        """Stop the machine. After a power failure, the others are not told."""
+        supervisor, self._supervisor = self._supervisor, None
+        if supervisor is not None:
+            self._network.disconnect(self.number, silently=silently)
+            supervisor.cancel()
+            await asyncio.wait([supervisor])
+            if not supervisor.cancelled():
+                supervisor.result()
+
+    async def wipe(self) -> None:
+        """Stop the machine and delete its data directory."""
+        await self.kill(silently=self._rng.random() < 0.5)
+        shutil.rmtree(self.directory, ignore_errors=True)
+
+    async def save_disk(self) -> Path:
+        """Stop the machine and return a copy of its data directory."""
+        await self.kill()
+        copy = self.directory.with_suffix(f".{self._rng.getrandbits(32):x}")
+        return shutil.copytree(self.directory, copy)
+
+    async def mount(self, copy: Path) -> None:
+        """Stop the machine and put an earlier copy in the place of its data directory."""
+        await self.wipe()
+        shutil.move(copy, self.directory)
+
+    async def damage(self) -> None:
+        """Stop the machine and flip a bit in the head of its newest log file."""
+        await self.kill()
+        path = max((self.directory / "member" / "wal").glob("*.wal"))
+        content = bytearray(path.read_bytes())
+        content[self._rng.randrange(20, 40)] ^= 1 << self._rng.randrange(8)
+        path.write_bytes(content)
+
+    async def _supervise(self) -> None:
+        """Restart the member after a failure, as `Restart=on-failure` does."""
+        while (error := await self._run()) is not None:
+            log.info("%s has exited: %s", self.name, error)
+            self.errors.append(error)
+            await asyncio.sleep(_RESTART_SECONDS)
+
+    async def _run(self) -> BaseException | None:
+        """Run one process; return its error, or None if the member was removed."""
+        ends: asyncio.Queue[BaseException | None] = asyncio.Queue()
+        flags = [
+            f"--name={self.name}",
+            f"--data-dir={self.directory}",
+            f"--listen-peer-urls={self.url}",
+            f"--initial-advertise-peer-urls={self.url}",
+            f"--advertise-client-urls={self.url.replace('2380', '2379')}",
+            f"--initial-cluster={','.join(f'{it.name}={it.url}' for it in self.listed)}",
+            "--initial-cluster-state=auto",
+            "--heartbeat-interval=200",
+            "--snapshot-count=40",
+            "--snapshot-catchup-entries=10",
+            "--ui=off",
+        ]
+        self.has_notified = False
+        process = self._process = RepairingMember(
+            replace(parse([*flags, *self.flags], {}), listen_client_urls=()),
+            die=ends.put_nowait,
+            on_removed=lambda: ends.put_nowait(None),
+            environment=self._environment(),
+        )
+        notifying = asyncio.create_task(self._notify_in_service(process))
+        try:
+            await process.start()
+            return await ends.get()
+        except Exception as error:
+            return error
+        finally:
+            self._process = None
+            notifying.cancel()
+            # A kill must not interrupt this, because the files would stay locked.
+            aborting = asyncio.create_task(process.abort())
+            try:
+                await asyncio.shield(aborting)
+            finally:
+                await aborting
+
+    async def _notify_in_service(self, process: RepairingMember) -> None:
+        await process.wait_in_service()
+        self._notify()
+
+    def _notify(self) -> None:
+        self.has_notified = True
+
+    def _environment(self) -> Environment:
+        loop, host = asyncio.get_running_loop(), Host(self._network, self.number)
+        return Environment(
+            clock=lambda: int((loop.time() + self.monotonic_offset) * 1e9),
+            wall_clock=lambda: int((1.8e9 + loop.time() + self.wall_offset) * 1e9),
+            states=self._note_state,
+            peer_network=host,
+            bootstrap_network=bootstrap.Network(
+                partial(_get, host), _resolve, partial(ask_member, tls=None, network=host)
+            ),
+            wrap_storage=lambda storage: replace(storage, segment_bytes=_SEGMENT_BYTES),
+            create_node=partial(raft.Node, start_worker=_LogThread),
+            rng=Random(self._rng.getrandbits(64)),
+            on_first_start=self._notify,
+        )
+
+    def _note_state(self, v2: V2State, v3: V3State) -> list[ApiState]:
+        self.state = v3
+        return [v2, v3]
+
+
+async def _get(host: Host, url: str) -> Answer:
+    """Send a GET request over the simulated network."""
+    base, _, page = url.rpartition("/")
+    address, port, _ = parse_url(base)
+    try:
+        client = await host.connect(_HttpClient, address, port, tls=None)
+    except OSError as error:
+        raise Unreachable(str(error)) from error
+    try:
+        client.transport.write(f"GET /{page} HTTP/1.0\r\n\r\n".encode())
+        await client.is_closed.wait()
+    finally:
+        client.transport.abort()
+    return parse_answer(client.received)
+
+
+async def _resolve(host: str) -> None:
+    """All URLs have IP addresses."""
+
+
+class _HttpClient(asyncio.Protocol):
+    """Collects a response, which ends with its connection."""
+
+    transport: asyncio.Transport
+
+    def __init__(self) -> None:
+        self.received = b""
+        self.is_closed = asyncio.Event()
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        assert isinstance(transport, asyncio.Transport), f"{transport} cannot write"
+        self.transport = transport
+
+    def data_received(self, data: bytes) -> None:
+        self.received += data
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self.is_closed.set()
+
+
+class _LogThread:
+    """Does the work of the thread that writes the log, in virtual time."""
+
+    def __init__(
+        self, loop: asyncio.AbstractEventLoop, _name: str, fail: Callable[[BaseException], None]
+    ) -> None:
+        self._loop = loop
+        self._fail = fail
+        self._jobs: deque[tuple[Callable[[], None], Callable[[], None]]] = deque()
+        self._has_ended = False
+
+    def submit(self, job: Callable[[], None], done: Callable[[], None]) -> None:
+        self._jobs.append((job, done))
+        self._loop.call_later(_WRITE_SECONDS, self._run_next)
+
+    def stop(self) -> None:
+        """Drop the writes in flight, as a crash would."""
+        self._has_ended = True
+
+    def _run_next(self) -> None:
+        if self._has_ended:
+            return
+        job, done = self._jobs.popleft()
+        try:
+            job()
+        except Exception as error:
+            self._has_ended = True
+            self._fail(error)
+        else:
+            done()

@@ -8,13 +8,15 @@ the step.
 import asyncio
 import logging
 import socket
+import threading
 from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
+from concurrent.futures import Future
 from contextlib import asynccontextmanager, suppress
 from contextvars import ContextVar
 from functools import partial
 from itertools import chain, zip_longest
 from ssl import SSLContext
-from typing import Final, TypeAlias, TypeVar
+from typing import Any, Final, TypeAlias, TypeVar
 
 log = logging.getLogger(__name__)
 
@@ -29,6 +31,9 @@ SLOW_SECONDS: Final = 1.0
 P = TypeVar("P", bound=asyncio.Protocol)
 T = TypeVar("T")
 Attempt: TypeAlias = Callable[[], Coroutine[None, None, T]]
+
+# The DNS lookups in progress, by host name.
+_lookups: Final[dict[str, Future[list[Any]]]] = {}
 
 
 class StepTimeout(TimeoutError):
@@ -198,9 +203,9 @@ async def _look_up(host: str) -> list[str]:
     for family in (socket.AF_INET, socket.AF_INET6):
         with suppress(OSError):
             socket.inet_pton(family, host.partition("%")[0])
-            return [host]  # without waiting for a resolver thread, all of which may be stuck
+            return [host]
     try:
-        found = await asyncio.get_running_loop().getaddrinfo(host, None, type=socket.SOCK_STREAM)
+        found = await asyncio.wrap_future(_start_lookup(host))
     except socket.gaierror:
         if not host.endswith("."):
             raise
@@ -210,3 +215,33 @@ async def _look_up(host: str) -> list[str]:
         zone = f"%{flow_and_zone[1]}" if flow_and_zone and flow_and_zone[1] else ""
         by_family.setdefault(family, []).append(f"{address}{zone}")
     return [it for it in chain.from_iterable(zip_longest(*by_family.values())) if it]
+
+
+def _start_lookup(host: str) -> Future[list[Any]]:
+    """Return the result of the lookup in progress, or of a new one.
+
+    A lookup cannot be cancelled. In the event loop's small thread pool, the repeated lookups of one
+    slow name would pile up and delay all other names, so each name gets one thread of its own.
+    """
+    new: Future[list[Any]] = Future()
+    new.set_running_or_notify_cancel()  # so that one caller cannot cancel it for the others
+
+    def look_up() -> None:
+        try:
+            try:
+                found = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
+            finally:
+                del _lookups[host]
+        except Exception as error:
+            new.set_exception(error)
+        else:
+            new.set_result(list(found))
+
+    lookup = _lookups.setdefault(host, new)
+    if lookup is new:
+        try:
+            threading.Thread(target=look_up, name="raft-dns", daemon=True).start()
+        except RuntimeError as error:
+            del _lookups[host]
+            new.set_exception(OSError(f"cannot look up {host}: {error}"))
+    return lookup

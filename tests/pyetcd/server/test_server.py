@@ -181,3 +181,14 @@ def test_leader_that_stops_right_after_a_quorum_check_hands_over():
         with pytest.raises(StopIteration):
             leader.transfer_leadership().send(None)
     assert len(transferees) == 2
+
+
+def test_parts_of_a_large_message_keep_the_leader_in_office():
+    cluster = SimulatedCluster()
+    member, leader = cluster.followers[0].server, cluster.leader
+    member.node.report_receiving = member.node.core.report_receiving
+    cluster.isolate(leader)
+    for _ in range(50):
+        member.on_receiving(leader.server.member_id)
+        cluster.run(0.1)
+    assert member.leader == leader.server.member_id

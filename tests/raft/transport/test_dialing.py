@@ -4,6 +4,7 @@ import asyncio
 import logging
 import socket
 import ssl
+import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
@@ -20,15 +21,34 @@ from tests.raft.transport.conftest import Run
 from tests.raft.transport.members import Member, cluster, stranger
 
 
-def resolve(name: str, *addresses: str) -> None:
-    """Make `name` the only host name that the running event loop can resolve."""
+class Resolver:
+    """Replaces DNS. The lookup of "slow.test" hangs until `responds` is set."""
 
-    async def getaddrinfo(host: str, *_: object, **__: object) -> list[Any]:
-        if host != name:
+    def __init__(self) -> None:
+        self.names: dict[str, list[str]] = {"slow.test": ["127.0.0.1"]}
+        self.asked: list[str] = []
+        self.responds = threading.Event()
+
+    def getaddrinfo(self, host: str | bytes, port: int | None, *_: Any, **__: Any) -> list[Any]:
+        name = host.decode() if isinstance(host, bytes) else host
+        self.asked.append(name)
+        if name == "slow.test":
+            self.responds.wait(30)
+        addresses = [name] if name.startswith("127.") else self.names.get(name)
+        if addresses is None:
             raise socket.gaierror(socket.EAI_NONAME, "unknown")
-        return [(socket.AF_INET, socket.SOCK_STREAM, 6, "", (it, 0)) for it in addresses]
+        return [(socket.AF_INET, socket.SOCK_STREAM, 6, "", (it, port or 0)) for it in addresses]
 
-    asyncio.get_running_loop().getaddrinfo = getaddrinfo
+
+@pytest.fixture
+def dns(monkeypatch: pytest.MonkeyPatch) -> Iterator[Resolver]:
+    resolver = Resolver()
+    monkeypatch.setattr(socket, "getaddrinfo", resolver.getaddrinfo)
+    yield resolver
+    resolver.responds.set()
+    for thread in threading.enumerate():
+        if thread.name == "raft-dns":
+            thread.join()
 
 
 @contextmanager
@@ -47,11 +67,13 @@ async def say_nothing(_: asyncio.StreamReader, __: asyncio.StreamWriter) -> None
 
 @pytest.mark.slow
 @pytest.mark.parametrize("has_two_urls", [False, True])
-def test_peer_is_reached_although_its_first_address_is_dead(run: Run, has_two_urls: bool) -> None:
+def test_peer_is_reached_although_its_first_address_is_dead(
+    run: Run, dns: Resolver, has_two_urls: bool
+) -> None:
     async def scenario() -> None:
         a, b = Member(1, tuning=Tuning(dial_seconds=60)), Member(2)
         async with cluster(a, b, connect=False):
-            resolve("b.test", "127.0.0.2", "127.0.0.1")
+            dns.names["b.test"] = ["127.0.0.2", "127.0.0.1"]
             hosts = ["127.0.0.2", "127.0.0.1"] if has_two_urls else ["b.test"]
             with dead_address("127.0.0.2", b.port):
                 a.transport.add_peer(2, [f"http://{host}:{b.port}" for host in hosts])
@@ -60,7 +82,9 @@ def test_peer_is_reached_although_its_first_address_is_dead(run: Run, has_two_ur
     run(scenario())
 
 
-def test_host_name_with_a_dot_is_resolved_and_verified_without_it(run: Run, tmp_path: Path) -> None:
+def test_host_name_with_a_dot_is_resolved_and_verified_without_it(
+    run: Run, dns: Resolver, tmp_path: Path
+) -> None:
     authority = Authority(tmp_path)
     server_tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     server_tls.load_cert_chain(*authority.issue("server", "localhost"))
@@ -69,13 +93,13 @@ def test_host_name_with_a_dot_is_resolved_and_verified_without_it(run: Run, tmp_
     async def scenario() -> None:
         member = Member(2, server_tls=server_tls)
         async with cluster(member):
-            resolve("localhost", "127.0.0.1")
+            dns.names["localhost"] = ["127.0.0.1"]
             _, writer = await open_stream("localhost.", member.port, tls)
             assert writer.get_extra_info("ssl_object").server_hostname == "localhost"
             writer.transport.abort()
             with pytest.raises(socket.gaierror):
                 await open_stream("other.test", member.port, tls)
-            resolve("other.test", "127.0.0.1")
+            dns.names["other.test"] = ["127.0.0.1"]
             with pytest.raises(ssl.SSLCertVerificationError):
                 await open_stream("other.test", member.port, tls)
 
@@ -84,9 +108,9 @@ def test_host_name_with_a_dot_is_resolved_and_verified_without_it(run: Run, tmp_
 
 @pytest.mark.slow
 @pytest.mark.parametrize("step", ["DNS lookup", "TCP connection", "TLS handshake"])
+@pytest.mark.usefixtures("dns")
 def test_timeout_names_the_step(run: Run, step: str) -> None:
     async def scenario() -> None:
-        asyncio.get_running_loop().getaddrinfo = lambda *_, **__: asyncio.Event().wait()
         async with stranger(say_nothing) as url:
             with dead_address("127.0.0.1") as dead_port:
                 host = "slow.test" if step == "DNS lookup" else "127.0.0.1"
@@ -96,6 +120,32 @@ def test_timeout_names_the_step(run: Run, step: str) -> None:
                         await open_stream(host, port, ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT))
 
     run(scenario())
+
+
+def test_hanging_lookup_is_shared_and_delays_no_other_name(run: Run, dns: Resolver) -> None:
+    async def scenario() -> None:
+        a, b, c = Member(1), Member(2), Member(3)
+        dns.names["c.test"] = ["127.0.0.1"]
+        async with cluster(a, b, c, connect=False):
+            for _ in range(40):
+                with pytest.raises(StepTimeout):
+                    async with step_timeout(0.001, "b"):
+                        await open_stream("slow.test", b.port, None)
+            a.transport.add_peer(2, [f"http://slow.test:{b.port}"])
+            a.transport.add_peer(3, [f"http://c.test:{c.port}"])
+            await a.reach(c)
+            assert dns.asked.count("slow.test") == 1
+            dns.responds.set()
+            await a.reach(b)
+
+    run(scenario())
+
+
+def test_timeouts_grow_with_the_election_timeout() -> None:
+    assert Tuning.for_election_timeout(1) == Tuning()
+    assert Tuning.for_election_timeout(30) == Tuning(
+        silent_ticks=30, dial_seconds=30, handshake_seconds=30, stall_seconds=30
+    )
 
 
 @virtual_time

@@ -61,6 +61,7 @@ def test_lines_about_lost_members_are_on_the_page(tmp_path: Path) -> None:
             30,
             "a line with both members",
         )
+        wait_for(lambda: "peer handshake timed out" in alone.log, 60, "the step that hangs")
         alone.kill()
         alone.start()
         wait_for(lambda: "does not serve clients yet" in alone.log, 30, "the reason after a start")

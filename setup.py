@@ -121,6 +121,8 @@ COMPILED = {
         "pyetcd/v3/services/watch.py",
         "pyetcd/v3/services/keep_alive.py",
         "pyetcd/http/body.py",
+        "pyetcd/http/budget.py",
+        "pyetcd/http/outbox.py",
         "pyetcd/http/departures.py",
         "pyetcd/http/form.py",
         "pyetcd/http/frames.py",

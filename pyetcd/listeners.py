@@ -37,6 +37,7 @@ log = logging.getLogger(__name__)
 RESERVED_DESCRIPTORS: Final = 150
 # HTTP connections to the peer ports, and to the ports for metrics.
 MAX_PAGE_CONNECTIONS: Final = 32
+_PAGE_BUDGET_BYTES: Final = 16 << 20
 
 
 class BoundPorts(NamedTuple):
@@ -106,9 +107,9 @@ class Listeners:
         router = Router(cors.allow_options(routes, other_paths))
         descriptors = descriptor_limit()
         limits = Limits(connections=max(descriptors - RESERVED_DESCRIPTORS, descriptors // 2))
-        # With a high -max-request-bytes, a single write can need more than all of them usually.
+        # With a high --max-request-bytes, a single write can exceed the usual limit.
         largest = max(limits.body_bytes, v3_api.max_body_bytes)
-        limits = limits._replace(body_bytes=largest, held_bytes=max(limits.held_bytes, 2 * largest))
+        limits = limits._replace(body_bytes=largest, budget_bytes=config.connection_quota_bytes)
         self._clients = Listener(
             cors.wrap(
                 router, config.cors, config.host_whitelist, member_urls, lambda: v3.auth.enabled
@@ -117,7 +118,7 @@ class Listeners:
             open_stream=v3_api.open_stream,
             limits=limits,
         )
-        few = Limits(connections=MAX_PAGE_CONNECTIONS)
+        few = Limits(connections=MAX_PAGE_CONNECTIONS, budget_bytes=_PAGE_BUDGET_BYTES)
         metrics = Router(pages.routes(Ports.METRICS, **handlers))
         self._metrics = Listener(metrics, clock=time.time, limits=few)
         peers = Router(pages.routes(Ports.PEER, **handlers))

@@ -7,9 +7,9 @@ Long work is an iterator. It does a part of its work for each item, in about a m
             reader.send(piece)
             yield reader  # continue when the client has taken enough of its answers
 
-An item is None, or the client that has to read before the work continues. Everything else is
-decided here: the time for each turn of the event loop, the order of the clients, and the end of a
-client that reads nothing. Clients are told apart by their addresses.
+An item is None, or the client that has to read before the work continues. The scheduler decides how
+long the time slice of each event-loop iteration is, and in which order clients get it. It tells
+clients apart by their addresses. When to give up on a client is decided in `http/outbox.py`.
 """
 
 from collections import deque
@@ -29,13 +29,11 @@ TURN_SECONDS: Final = 0.002
 # virtual machine, the rest would wait for thousands of turns.
 LONGEST_SECONDS: Final = 0.1
 
-# A client that has not taken this much of an answer has to read first.
-AHEAD_BYTES: Final[StepSize] = 512 << 10
-# How often the scheduler looks whether it has, and at how many clients
-LOOK_SECONDS: Final = 0.01
-_LOOKED_AT_ONCE: Final[StepSize] = 1000
-# The answer ends after so many looks, because the store keeps old versions until its end.
-PATIENCE: Final = 3000
+# How often the scheduler checks whether blocked work can continue, and how much of it
+POLL_SECONDS: Final = 0.01
+_POLLED_AT_ONCE: Final[StepSize] = 1000
+# A cancelled `Timer` stays in the event loop for at most this long.
+_TIMER_SECONDS: Final = 30.0
 
 
 class Client(Protocol):
@@ -60,12 +58,13 @@ class Reader(Protocol):
     def has_room(self) -> bool:
         """Whether the client has taken most of what it was sent, or has left."""
 
+
+class Recipient(Reader, Protocol):
+    """A reader whose response can end early."""
+
     @property
     def is_closed(self) -> bool:
-        """Whether the answer is complete, or cannot reach the client any more."""
-
-    def drop(self) -> None:
-        """End the answer, because the client reads too slowly."""
+        """Whether the response is complete, or cannot reach the client any more."""
 
 
 Work: TypeAlias = Iterator[Reader | None]
@@ -79,7 +78,7 @@ class Scheduler:
 
     Invariants:
       1. Work waits only while `_on_turn` is scheduled.
-      2. Work waits for its reader only while `_look` is scheduled.
+      2. Work waits for its reader only while `_poll` is scheduled.
     """
 
     __slots__ = (
@@ -88,7 +87,6 @@ class Scheduler:
         "_is_scheduled",
         "_is_step_due",
         "_is_working",
-        "_looks",
         "_seconds",
         "_tasks",
         "call_later",
@@ -104,7 +102,6 @@ class Scheduler:
         self._tasks: dict[str, deque[_Task]] = {}
         # Those whose clients have to read first
         self._blocked: deque[_Task] = deque()
-        self._looks = 0
         # The time that the work has taken, less that of the turns which have passed since then
         self._seconds = 0.0
         self._is_scheduled = False
@@ -182,7 +179,6 @@ class Scheduler:
         if task.reader is not None and not task.reader.has_room:
             self._wait(task)
             return
-        task.blocked_at = -1
         for reader in task.work:
             task.reader = reader
             self._continue(task)
@@ -193,38 +189,76 @@ class Scheduler:
     def _wait(self, task: "_Task") -> None:
         """Let a task continue when its client has read enough.
 
-        The scheduler looks, because clients are connected in several ways, and none of them has to
+        The scheduler polls, because clients are connected in several ways, and none of them has to
         tell. So a change of a connection cannot leave work behind for ever.
         """
-        if task.blocked_at < 0:
-            task.blocked_at = self._looks
         if not self._blocked:
-            self.call_later(LOOK_SECONDS, self._look)
+            self.call_later(POLL_SECONDS, self._poll)
         self._blocked.append(task)
 
-    def _look(self) -> None:
-        self._looks += 1
+    def _poll(self) -> None:
         try:
-            for _ in range(min(len(self._blocked), _LOOKED_AT_ONCE)):
+            for _ in range(min(len(self._blocked), _POLLED_AT_ONCE)):
                 task = self._blocked.popleft()
-                reader = task.reader
-                assert reader is not None, "a task waits for nobody"
-                if self._looks - task.blocked_at > PATIENCE:
-                    reader.drop()
-                if reader.has_room:
+                assert task.reader is not None, "a task waits for nobody"
+                if task.reader.has_room:
                     self._continue(task)
                 else:
                     self._blocked.append(task)
         finally:
-            # A client that cannot be dropped must not keep the others from continuing.
+            # A reader with a bug must not keep the others from continuing.
             if self._blocked:
-                self.call_later(LOOK_SECONDS, self._look)
+                self.call_later(POLL_SECONDS, self._poll)
+
+
+class Timer:
+    """A callback that is due later and can be cancelled.
+
+    Clients choose delays of hours. The timer waits in short stretches, so that cancelled ones do
+    not pile up in the event loop.
+    """
+
+    __slots__ = ("_callback", "_scheduler", "_seconds")
+
+    def __init__(self, scheduler: Scheduler, seconds: float, callback: Callable[[], None]) -> None:
+        self._scheduler = scheduler
+        self._seconds = seconds
+        self._callback: Callable[[], None] | None = callback
+        self._wait()
+
+    def cancel(self) -> None:
+        """Forget the callback."""
+        self._callback = None
+
+    def _wait(self) -> None:
+        seconds = min(self._seconds, _TIMER_SECONDS)
+        self._seconds -= seconds
+        self._scheduler.call_later(seconds, self._on_time)
+
+    def _on_time(self) -> None:
+        if self._callback is None:
+            return
+        if self._seconds > 0:
+            self._wait()
+        else:
+            # Thousands can be due at the same time.
+            self._scheduler.call(_fire, self, None)
+
+    def fire(self) -> None:
+        """Call the callback now, unless the timer is cancelled."""
+        callback, self._callback = self._callback, None
+        if callback is not None:
+            callback()
+
+
+def _fire(timer: Timer) -> None:
+    timer.fire()
 
 
 class _Task:
     """Long work that is not complete."""
 
-    __slots__ = ("address", "blocked_at", "client", "reader", "work")
+    __slots__ = ("address", "client", "reader", "work")
 
     def __init__(self, work: Work, client: Client | None) -> None:
         self.work = work
@@ -233,8 +267,6 @@ class _Task:
         self.address = _address_of(client)
         # The client that has to read before the next step
         self.reader: Reader | None = None
-        # The number of the look since which it has no room; -1 if it has
-        self.blocked_at = -1
 
 
 def _address_of(client: Client | None) -> str:
@@ -253,7 +285,7 @@ def _next_of(queues: dict[str, deque[T]]) -> T:
 
 def in_pieces(
     pieces: Iterator[T | None],
-    reader: Reader,
+    reader: Recipient,
     send: Callable[[T], object],
     done: Callable[[], object],
 ) -> Work:

@@ -153,6 +153,7 @@ class Config:
     max_txn_operations: int
     # Negative without a limit.
     quota_bytes: int
+    connection_quota_bytes: int
     # Only one of them limits the history, besides its budget; 0 is no limit.
     history_bytes: int
     history_revisions: int
@@ -258,6 +259,7 @@ def parse(argv: Sequence[str], environ: Mapping[str, str]) -> Config:
     )
     peer_tls = read_tls_files(settings, listen_peer_urls, "peer-", data_dir)
     history_bytes, history_revisions, history_seconds = _history(settings)
+    request_bytes = _max_request_bytes(settings)
     return Config(
         name=name,
         data_dir=data_dir,
@@ -295,9 +297,10 @@ def parse(argv: Sequence[str], environ: Mapping[str, str]) -> Config:
         force_new_cluster=settings.switch("force-new-cluster"),
         enable_v2=settings.switch("enable-v2"),
         ui=settings.text("ui"),
-        max_request_bytes=_max_request_bytes(settings),
+        max_request_bytes=request_bytes,
         max_txn_operations=settings.number("max-txn-ops"),
         quota_bytes=settings.number("quota-backend-bytes") or DEFAULT_QUOTA_BYTES,
+        connection_quota_bytes=_connection_quota_bytes(settings, request_bytes),
         history_bytes=history_bytes,
         history_revisions=history_revisions,
         history_seconds=history_seconds,
@@ -375,6 +378,18 @@ def _max_request_bytes(settings: Settings) -> int:
             f" from 1 to {MAX_REQUEST_BYTES}"
         )
     return size
+
+
+def _connection_quota_bytes(settings: Settings, request_bytes: int) -> int:
+    """Return the budget of clients, in which the largest request always fits. 0 is the default."""
+    name = "quota-connection-bytes"
+    default, least = int(FLAGS[name].default), 16 * request_bytes
+    given = settings.number(name) or default
+    if given < least and given != default:
+        settings.warn(
+            f"--{name}={given} is too small for requests of {request_bytes} bytes; using {least}"
+        )
+    return max(given, least)
 
 
 def _seconds_or_default(settings: Settings, name: str) -> float:

@@ -9,6 +9,8 @@ from typing import Final, TypeAlias
 
 from mypy_extensions import i64
 
+from pyetcd.http.budget import HEADER_FIELD_BYTES
+
 Field: TypeAlias = tuple[bytes, bytes]
 
 # The size of the tables. A client can choose a smaller one for the fields that it receives.
@@ -145,6 +147,8 @@ class Decoder:
         # How many pseudo-headers the last block had, such as `:path`. -1 if one of them was
         # repeated, or came after other fields.
         self.pseudo_fields = 0
+        # The memory that the last headers need; 0 if they are those of the block before.
+        self.new_bytes = 0
         # The newest field is the last one.
         self._table: list[Field] = []
         self._table_bytes = 0
@@ -159,6 +163,7 @@ class Decoder:
         The caller must not change them. Of several fields with one name, the first one counts.
         """
         if block and block == self._last_block:
+            self.new_bytes = 0
             return self._last_headers
         headers: dict[bytes, bytes] = {}
         total: i64 = 0
@@ -203,6 +208,7 @@ class Decoder:
                     pseudo_fields = -1
         self.is_too_large = total > HEADER_BYTES
         self.pseudo_fields = pseudo_fields
+        self.new_bytes = total + (HEADER_FIELD_BYTES - _FIELD_OVERHEAD) * len(headers)
         if is_repeatable:
             self._last_block, self._last_headers = block, headers
         return headers

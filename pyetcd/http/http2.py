@@ -10,6 +10,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final, TypeAlias, cast
 
+from pyetcd.http.budget import REQUEST_BYTES, Account
 from pyetcd.http.frames import (
     ACK,
     COMPRESSION_ERROR,
@@ -50,9 +51,10 @@ from pyetcd.http.frames import (
 )
 from pyetcd.http.hpack import HEADER_BYTES, Decoder, Field, HeaderError
 from pyetcd.http.http2_request import RequestStream
+from pyetcd.http.outbox import DELIVERED, ENDING, OPEN, UNREAD_SECONDS
 from pyetcd.http.pipeline import Shared
 from pyetcd.http.protocol import Connections
-from pyetcd.http.streams import MAX_UNREAD_BYTES, Stream, Streams, do_nothing
+from pyetcd.http.streams import Stream, Streams, peer_address
 from pyetcd.step_size import StepSize
 
 # Creates the stream of a new request. Returns None for an ordinary one.
@@ -66,12 +68,6 @@ _MAX_STREAMS: Final = 100_000
 # Requests wait while so many cancelled ones are unfinished. Otherwise, a client could start any
 # number of them by cancelling each one at once.
 _MAX_ABANDONED: Final = 1000
-# If all clients together have not taken this size of answers, those with unread ones get no further
-# large answers, and later no answers at all.
-_MAX_UNREAD_OF_LARGE: Final = 64 << 20
-_MAX_UNREAD_OF_ALL: Final = 256 << 20
-# The incomplete requests that are refused together. A client can have many thousands.
-_REFUSED_AT_ONCE: Final[StepSize] = 500
 # DATA frames without data, in one turn of the event loop.
 _MAX_EMPTY_FRAMES: Final = 1000
 # Requests of one connection that start in one turn of the event loop.
@@ -117,6 +113,7 @@ class Http2Connection:
     """
 
     __slots__ = (
+        "_account",
         "_block",
         "_connections",
         "_continued",
@@ -126,9 +123,9 @@ class Http2Connection:
         "_has_pong_timer",
         "_has_preface",
         "_has_settings",
-        "_held_bytes",
         "_highest",
         "_ignores_input",
+        "_input_bytes",
         "_is_draining",
         "_is_shutting_down",
         "_open_stream",
@@ -141,14 +138,13 @@ class Http2Connection:
         "_started",
         "_streams",
         "_transport",
-        "_unread_bytes",
-        "_unsent_bytes",
         "_waiting",
         "_waiting_seconds",
     )
 
     # Set by `connection_made`.
     _transport: asyncio.Transport
+    _account: Account
     _streams: Streams
 
     def __init__(self, shared: Shared, connections: Connections, open_stream: OpenStream) -> None:
@@ -158,6 +154,8 @@ class Http2Connection:
         self._decoder = Decoder()
         self._partial = b""
         self._position = 0
+        # What the account is charged for `_partial` and `_block`
+        self._input_bytes = 0
         self._has_deferred = False
         self._has_preface = False
         self._has_settings = False
@@ -178,18 +176,12 @@ class Http2Connection:
         # because clients send a PING with most requests, and each write costs as much as the rest.
         self._pong = b""
         self._has_pong_timer = False
-        # The size of incomplete requests in `Connections.held_bytes`.
-        self._held_bytes = 0
-        # The size of its answers in `Connections.unread_bytes`.
-        self._unread_bytes = 0
         # The client knows that it should use another connection.
         self._is_shutting_down = False
         # No new requests are accepted.
         self._is_draining = False
-        # Seconds for which the client has kept the connection waiting, and the size of the unsent
-        # data in the last of them.
+        # Seconds for which the client has kept the connection waiting
         self._waiting_seconds = 0
-        self._unsent_bytes = 0
 
     # --- called by the transport ---
 
@@ -198,7 +190,9 @@ class Http2Connection:
         self._transport = cast(asyncio.Transport, transport)
         call_soon = self._shared.call_soon
         assert call_soon is not None, "HTTP/2 needs an event loop"
-        self._streams = Streams(self._transport, call_soon, self._on_turn)
+        is_secure = transport.get_extra_info("sslcontext") is not None
+        self._account = Account(self._connections.budget, self, is_secure=is_secure)
+        self._streams = Streams(self._transport, self._account, call_soon, self._on_turn)
         self._connections.open.add(self)
         self._transport.write(_GREETING)
         if self._connections.is_closed:
@@ -209,11 +203,11 @@ class Http2Connection:
         self._ignores_input = True
         self._waiting.clear()
         self._connections.open.discard(self)
+        self._account.close()
         try:
-            self._streams.cancel_all(self._count_memory)
+            self._streams.cancel_all()
         except Exception as error:
             self._shared.on_crash(error)
-            self._count_memory()
         if not self._connections.open and self._connections.on_empty is not None:
             self._connections.on_empty()
 
@@ -245,10 +239,18 @@ class Http2Connection:
                 self._partial, self._position = data, position
             elif position < len(data):
                 self._partial, self._position = data[position:], 0
+            self._count_input()
         except Http2Error as error:
             self._fail(error)
         except Exception as bug:
             self._crash(bug)
+
+    def _count_input(self) -> None:
+        """Charge for input that is kept for later: frames, and an incomplete header block."""
+        size = len(self._partial) + len(self._block)
+        if size != self._input_bytes:
+            change, self._input_bytes = size - self._input_bytes, size
+            self._account.charge(change)
 
     def eof_received(self) -> bool:
         """Close the connection; a client that closes its side has left."""
@@ -262,6 +264,7 @@ class Http2Connection:
     def resume_writing(self) -> None:
         """Continue, because the client has read the answers."""
         self._streams.is_paused = False
+        self._account.count_socket(0)
         self._update_reading()
         self._streams.schedule()
 
@@ -272,27 +275,28 @@ class Http2Connection:
         limits = self._shared.limits
         streams = self._streams
         streams.count_second()
-        if not streams.has_room:
-            # Other clients may have read.
-            self._count_memory()
+        if self._waiting:
+            # Other clients may have read their responses.
             streams.schedule()
-        unsent = streams.buffered_bytes + self._transport.get_write_buffer_size()
+        if streams.is_paused:
+            self._account.count_socket(self._transport.get_write_buffer_size())
         if self._ignores_input:
             limit = limits.linger_seconds
         elif not self._has_settings or self._continued:
             limit = limits.head_seconds
-        elif unsent >= self._unsent_bytes and (
-            self._reading_paused or streams.buffered_bytes > limits.stream_bytes
-        ):
-            limit = limits.stall_seconds
+        elif self._is_stalled():
+            limit = UNREAD_SECONDS
         else:
             self._waiting_seconds = 0
-            self._unsent_bytes = unsent
             return
-        self._unsent_bytes = unsent
         self._waiting_seconds += 1
         if self._waiting_seconds > limit:
             self.abort()
+
+    def _is_stalled(self) -> bool:
+        """Whether the socket is stuck, and no stream is left to decide how long to wait for it."""
+        streams = self._streams
+        return streams.is_paused and not streams.open and not self._account.has_socket_progress
 
     def shut_down(self) -> None:
         """Close the connection after the answers to the started requests."""
@@ -305,12 +309,10 @@ class Http2Connection:
         self._streams.send(frame(PING, 0, CONNECTION, _LAST_PING))
         self._end_streams()
 
-    def refuse_incomplete(self) -> None:
-        """Refuse the oldest incomplete requests, because all together use too much memory."""
-        incomplete = [stream for stream in self._streams.open.values() if stream.held_bytes]
-        for stream in incomplete[:_REFUSED_AT_ONCE]:
-            stream.reset(ENHANCE_YOUR_CALM)
-        self._count_memory()
+    @property
+    def remote_address(self) -> str:
+        """The client's `host:port`; empty for a unix socket or a lost connection."""
+        return peer_address(self._transport)
 
     def abort(self) -> None:
         """Drop the connection."""
@@ -350,8 +352,6 @@ class Http2Connection:
         if can_read or (self._waiting and self._may_start()):
             streams.schedule()
         self._update_reading()
-        if streams.held_bytes != self._held_bytes or streams.buffered_bytes != self._unread_bytes:
-            self._count_memory()
         if self._is_draining and not streams.open:
             self._transport.close()
 
@@ -381,23 +381,9 @@ class Http2Connection:
 
     @property
     def _reads_nothing(self) -> bool:
-        """Whether it has unread answers, and all clients together have too many."""
-        unread = self._streams.buffered_bytes
-        of_others = self._connections.unread_bytes - self._unread_bytes
-        return unread > 0 and of_others + unread >= _MAX_UNREAD_OF_ALL
-
-    def _count_memory(self) -> None:
-        """Count unread answers and incomplete requests for the limits of all connections."""
-        streams, connections = self._streams, self._connections
-        unread = streams.buffered_bytes
-        connections.unread_bytes += unread - self._unread_bytes
-        self._unread_bytes = unread
-        streams.has_room = not unread or (
-            unread < MAX_UNREAD_BYTES and connections.unread_bytes < _MAX_UNREAD_OF_LARGE
-        )
-        count = self._streams.held_bytes
-        change, self._held_bytes = count - self._held_bytes, count
-        self._connections.count_incomplete(self, count, change, self._shared.limits.held_bytes)
+        """Whether it has unread responses, and all clients together have too many."""
+        account = self._account
+        return account.unsent > 0 and account.budget.is_exhausted
 
     def _submit(self, stream: Stream) -> None:
         """Start a complete request in this turn, or in one of the next."""
@@ -407,7 +393,7 @@ class Http2Connection:
             self._start(stream)
 
     def _start(self, stream: Stream) -> None:
-        if not stream.is_closed:
+        if stream.state == OPEN:
             self._started += 1
             stream.on_end()
 
@@ -436,7 +422,7 @@ class Http2Connection:
         self._pong = b""
         self._send_goaway(self._highest, error.code, error.text)
         self._streams.write()
-        self._streams.cancel_all(do_nothing)
+        self._streams.cancel_all()
         if self._transport.can_write_eof():
             # The client could not read the error if the connection closed while it sends.
             self._transport.write_eof()
@@ -507,9 +493,11 @@ class Http2Connection:
             self._check_is_over(stream_id)
             return
         if stream.is_complete:
-            stream.reset(STREAM_CLOSED)
+            stream.reset_with(STREAM_CLOSED)
             return
         stream.is_complete = flags & END_STREAM != 0
+        if stream.state != OPEN:
+            return
         if payload:
             stream.on_data(payload)
         elif not stream.is_complete:
@@ -518,7 +506,7 @@ class Http2Connection:
                 raise Http2Error(ENHANCE_YOUR_CALM, "too many empty frames")
         if stream.is_complete:
             self._submit(stream)
-        elif not stream.is_closed:
+        else:
             # Not for each message of a stream, because that would double the writes.
             stream.received_bytes += size
             if stream.received_bytes >= _STREAM_WINDOW // 2:
@@ -557,41 +545,53 @@ class Http2Connection:
             headers = self._decoder.decode(block)
         except HeaderError as error:
             raise Http2Error(COMPRESSION_ERROR, str(error)) from None
-        streams = self._streams
-        stream = streams.open.get(stream_id)
+        is_last = flags & END_STREAM != 0
+        stream = self._streams.open.get(stream_id)
         if stream is None:
-            if stream_id <= self._highest:
-                if b":method" in headers:
-                    raise Http2Error(PROTOCOL_ERROR, "a new request on an old stream")
-                return  # trailers of a request that is over
-            if stream_id[3] & 1 == 0:
-                raise Http2Error(PROTOCOL_ERROR, "streams of clients have odd numbers")
-            self._highest = stream_id
-            if len(streams.open) >= _MAX_STREAMS or self._is_draining:
-                streams.send(frame(RST_STREAM, 0, stream_id, number(REFUSED_STREAM)))
-                return
-            if self._decoder.is_too_large:
-                refused = Stream(streams, stream_id, headers)
-                refused.is_complete = flags & END_STREAM != 0
-                refused.finish(_TOO_LARGE)
-                return
-            if not self._decoder.is_request(headers):
-                streams.send(frame(RST_STREAM, 0, stream_id, number(PROTOCOL_ERROR)))
-                return
-            stream = self._open_stream(streams, stream_id, headers)
-            if stream is None:
-                stream = RequestStream(streams, stream_id, headers, self._transport, self._shared)
-            if stream.is_closed:
-                return
-            streams.open[stream_id] = stream
-        elif stream.is_complete or not flags & END_STREAM or self._decoder.pseudo_fields:
-            stream.reset(PROTOCOL_ERROR)
+            stream = self._open(stream_id, headers, is_complete=is_last)
+        elif stream.is_complete or not is_last or self._decoder.pseudo_fields:
+            stream.reset_with(PROTOCOL_ERROR)
             return
-        if flags & END_STREAM:
+        if stream is not None and is_last:
             stream.is_complete = True
             self._submit(stream)
-        else:
-            stream.hold(len(block))
+
+    def _open(
+        self, stream_id: bytes, headers: dict[bytes, bytes], *, is_complete: bool
+    ) -> Stream | None:
+        """Return the stream of a new request, or None if it is refused. Raises Http2Error."""
+        streams, decoder = self._streams, self._decoder
+        if stream_id <= self._highest:
+            if b":method" in headers:
+                raise Http2Error(PROTOCOL_ERROR, "a new request on an old stream")
+            return None  # trailers of a request that is over
+        if stream_id[3] & 1 == 0:
+            raise Http2Error(PROTOCOL_ERROR, "streams of clients have odd numbers")
+        self._highest = stream_id
+        if len(streams.open) >= _MAX_STREAMS or self._is_draining:
+            streams.send(frame(RST_STREAM, 0, stream_id, number(REFUSED_STREAM)))
+            return None
+        if decoder.is_too_large:
+            refused = Stream(streams, stream_id, headers)
+            refused.is_complete = is_complete
+            refused.finish(_TOO_LARGE)
+            return None
+        if not decoder.is_request(headers):
+            streams.send(frame(RST_STREAM, 0, stream_id, number(PROTOCOL_ERROR)))
+            return None
+        stream = self._open_stream(streams, stream_id, headers)
+        if stream is None:
+            stream = RequestStream(streams, stream_id, headers, self._transport, self._shared)
+        if stream.state == DELIVERED:
+            return None
+        streams.open[stream_id] = stream
+        if stream.hold(REQUEST_BYTES + decoder.new_bytes):
+            return stream
+        stream.on_refused()
+        if stream.state == ENDING:
+            # Not even the refusal may wait for a window, because nothing is charged for it.
+            stream.reset_with(ENHANCE_YOUR_CALM)
+        return None
 
     def _on_other(self, kind: int, flags: int, stream_id: bytes, payload: bytes) -> None:
         if kind == WINDOW_UPDATE:
@@ -637,7 +637,7 @@ class Http2Connection:
         if stream is None:
             self._check_is_over(stream_id)
         elif size == 0:
-            stream.reset(PROTOCOL_ERROR)
+            stream.reset_with(PROTOCOL_ERROR)
         else:
             stream.enlarge_window(size)
 

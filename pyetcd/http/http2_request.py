@@ -4,10 +4,11 @@ import asyncio
 from collections.abc import Callable
 
 from pyetcd.http import request_head
-from pyetcd.http.frames import INTERNAL_ERROR, PROTOCOL_ERROR
+from pyetcd.http.frames import INTERNAL_ERROR, PROTOCOL_ERROR, RST_STREAM, frame, number
+from pyetcd.http.outbox import ABORTED
 from pyetcd.http.pipeline import Shared
 from pyetcd.http.request import Request
-from pyetcd.http.response import BODYLESS, TEXT_PLAIN, refusal_text, unframed
+from pyetcd.http.response import BODYLESS, TEXT_PLAIN, TOO_MANY_REQUESTS, refusal_text, unframed
 from pyetcd.http.response import Stream as Answer
 from pyetcd.http.streams import Stream, Streams
 
@@ -67,9 +68,14 @@ class RequestStream(Stream):
         """Keep a part of the body."""
         if self._incoming is not None:
             self._body += data
-            self.hold(len(self._body))
             if len(self._body) > self._shared.limits.body_bytes:
                 self._refuse(request_head.Refused(413))
+            elif not self.hold(len(data)):
+                self.on_refused()
+
+    def on_refused(self) -> None:
+        """Refuse a request that has not started, because it exceeds the budget."""
+        self._refuse(request_head.Refused(429, TOO_MANY_REQUESTS))
 
     def on_end(self) -> None:
         """Start the request."""
@@ -77,9 +83,8 @@ class RequestStream(Stream):
         if request is None:
             return
         if int(request.header(b"content-length") or len(self._body)) != len(self._body):
-            self.reset(PROTOCOL_ERROR)
+            self.reset_with(PROTOCOL_ERROR)
             return
-        self.hold(0)
         request.body, self._body = bytes(self._body), bytearray()
         self._started = request
         try:
@@ -93,6 +98,8 @@ class RequestStream(Stream):
         if request is None or not (request.stream or request.on_disconnect):
             return request is not None
         self._started = None
+        if request.stream is not None:
+            request.stream.abort()
         self._notify(request.stream or request)
         return False
 
@@ -103,7 +110,7 @@ class RequestStream(Stream):
             return
         if request.stream is None:
             if request.waits_for_event:
-                self.reset(INTERNAL_ERROR)
+                self.reset()
         elif not request.stream.is_finite:
             self._notify(request.stream)
             request.stream.finish()
@@ -133,11 +140,17 @@ class RequestStream(Stream):
 
     @property
     def has_left(self) -> bool:
-        return self.is_closed
+        return self.state == ABORTED
 
     def crash(self, exc: BaseException) -> None:
-        self.abort()
+        self.drop()
         self._shared.on_crash(exc)
+
+    def hold_for(self, request: Request, size: int) -> bool:
+        return self.hold(size)
+
+    def release_for(self, request: Request, size: int) -> None:
+        self.release(size)
 
     def respond(
         self, request: Request, status: int, head: bytes, body: bytes, *, is_chunked: bool
@@ -148,7 +161,7 @@ class RequestStream(Stream):
         length = b"Content-Length: %d\r\n" % len(body) if has_body else b""
         self._send_head(status, request.extra_head + head + length)
         if has_body and request.method != b"HEAD":
-            self.send_data(body)
+            self.write_data(body)
         self._end()
 
     def start_stream(
@@ -160,8 +173,11 @@ class RequestStream(Stream):
     ) -> Answer:
         self._send_head(status, request.extra_head + head)
         has_body = request.method != b"HEAD"
-        request.stream = Answer(self, b"", on_disconnect, chunked=False, body=has_body)
-        if not self.is_closed:
+        request.stream = Answer(self, self.account, on_disconnect, chunked=False, body=has_body)
+        if self.is_closed:
+            request.stream.abort()
+            self._end()
+        else:
             request.stream.open()
         return request.stream
 
@@ -178,7 +194,7 @@ class RequestStream(Stream):
         self._body = bytearray()
         text = refusal_text(refused.status, refused.detail)
         self._send_head(refused.status, TEXT_PLAIN + b"Content-Length: %d\r\n" % len(text))
-        self.send_data(text)
+        self.write_data(text)
         self.finish(())
 
     def _end(self) -> None:
@@ -188,34 +204,32 @@ class RequestStream(Stream):
     # --- StreamConnection: called by the stream of an answer ---
 
     @property
-    def transport(self) -> "RequestStream | None":
-        return None if self.is_closed else self
-
-    @property
     def write_paused(self) -> bool:
-        return False
-
-    @property
-    def stream_bytes(self) -> int:
-        return self._shared.limits.stream_bytes
+        return self.queued_bytes > 0
 
     def write(self, data: bytes) -> None:
-        self.send_data(data)
+        self.write_data(data)
+        if self.queued_bytes and self._started is not None and self._started.stream is not None:
+            self._started.stream.pause()
 
-    def get_write_buffer_size(self) -> int:
-        return self.buffered_bytes
+    def send_next(self) -> None:
+        """Send a frame, and fetch more from the response when all is sent."""
+        super().send_next()
+        if self._started is not None and self._started.stream is not None:
+            self._started.stream.resume()
 
     def end_stream(self, stream: Answer) -> None:
         self._end()
 
-    def abort(self) -> None:
+    def drop(self) -> None:
+        if self.abort():
+            self.streams.open.pop(self.id, None)
+            self.streams.send(frame(RST_STREAM, 0, self.id, number(INTERNAL_ERROR)))
         # Later, because the caller may be iterating over its streams.
         assert self._shared.call_soon is not None, "HTTP/2 needs an event loop"
-        self._shared.call_soon(self._reset)
+        self._shared.call_soon(self._on_dropped)
 
-    def _reset(self) -> None:
-        if self._started is not None:
-            if not self.is_closed:
-                self.reset(INTERNAL_ERROR)
-            # Nobody works on the request any more.
-            self._end()
+    def _on_dropped(self) -> None:
+        self.on_reset()
+        # Nobody works on the request any more.
+        self._end()

@@ -13,6 +13,7 @@ from contextlib import suppress
 from functools import partial
 from typing import TypeAlias, cast
 
+from pyetcd.http.budget import Budget
 from pyetcd.http.departures import Departures
 from pyetcd.http.http2 import Http2Connection, OpenStream
 from pyetcd.http.pipeline import Handler, Limits, Shared
@@ -33,15 +34,14 @@ HANDSHAKE_SECONDS = 10.0
 SHUTDOWN_SECONDS = 2.0
 # The data of an HTTP/2 connection that the kernel takes before it can send it.
 UNSENT_BYTES = 128 << 10
-# The kernel detects an unreachable client after about a minute. It does not probe a client that has
-# to acknowledge data, which has a time limit of its own, in milliseconds.
+# The kernel detects an unreachable client after about a minute. TCP_USER_TIMEOUT is not among these
+# options, because Linux also applies it to a client that is alive but reads nothing.
 KEEPALIVE_OPTIONS = {
     "SO_KEEPALIVE": 1,
     "TCP_KEEPIDLE": 30,
     "TCP_KEEPALIVE": 30,  # the name of TCP_KEEPIDLE on macOS
     "TCP_KEEPINTVL": 10,
     "TCP_KEEPCNT": 3,
-    "TCP_USER_TIMEOUT": 60_000,
 }
 
 log = logging.getLogger(__name__)
@@ -82,7 +82,9 @@ class Listener:
         """
         self._clock = clock
         self._shared = Shared(handler, on_crash or _report, limits or Limits(), date_line(clock()))
-        self._connections = Connections()
+        limits = self._shared.limits
+        self.budget = Budget(limits.budget_bytes, limits.body_bytes)
+        self._connections = Connections(budget=self.budget)
         self._shared.switch_to_http2 = take_http2 or partial(
             self._switch_to_http2, open_stream or _open_none
         )
@@ -94,11 +96,6 @@ class Listener:
     def connections(self) -> int:
         """The number of open connections."""
         return len(self._connections.open)
-
-    @property
-    def held_bytes(self) -> int:
-        """The size of all incomplete requests."""
-        return self._connections.held_bytes
 
     async def start(
         self,
@@ -168,6 +165,7 @@ class Listener:
             )
         for connection in list(self._connections.open):
             connection.check_timeout()
+        self.budget.tick()
 
     def disconnect(self) -> None:
         """End all streams, and close each connection after the answers to its requests."""

@@ -12,10 +12,11 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple, TypeAlias
 
 from pyetcd.certificates.tls import common_name
+from pyetcd.http.budget import DEFAULT_BUDGET_BYTES, Account, Budget
 from pyetcd.http.departures import Departures
 from pyetcd.http.request import Request
 from pyetcd.http.response import BODYLESS, CONTINUE, STATUS_LINES, Stream, status_line
-from raft.transport.addresses import address_text, host_of
+from pyetcd.http.streams import peer_address
 
 Handler: TypeAlias = Callable[[Request], None]
 
@@ -35,20 +36,16 @@ class Limits(NamedTuple):
     head_bytes: int = 128 << 10
     # Larger than any valid form, because the API itself refuses forms that are too long.
     body_bytes: int = 16 << 20
-    # Incomplete requests of all connections together. Beyond that, the oldest is refused.
-    held_bytes: int = 64 << 20
+    # The memory that all clients together can use; see `budget.py`.
+    budget_bytes: int = DEFAULT_BUDGET_BYTES
     # Unanswered requests of one connection.
     pipelined: int = 32
-    # Buffered data of a stream.
-    stream_bytes: int = 4 << 20
     # An idle connection is closed after this time.
     idle_seconds: int = 300
     # Time for a head, from its first byte, or from the start of the connection for the first
     # head. Then time for the body.
     head_seconds: int = 30
     body_seconds: int = 300
-    # A client is dropped if it reads nothing of an answer, or reading is paused, for this time.
-    stall_seconds: int = 300
     # A client that has closed its side may have left. The server waits so long for its answer.
     half_open_seconds: int = 30
     # After a refusal, the server still reads for this time, and discards the data.
@@ -86,7 +83,7 @@ class Pipeline:
       4. After `on_connection_lost`, both are empty and `transport` is None.
     """
 
-    def __init__(self, shared: Shared, transport: asyncio.Transport) -> None:
+    def __init__(self, shared: Shared, transport: asyncio.Transport, budget: Budget) -> None:
         self._shared = shared
         # None after the connection is lost.
         self.transport: asyncio.Transport | None = transport
@@ -110,21 +107,14 @@ class Pipeline:
         self._has_deferred = False
         # Seconds since an answer was sent, or the client received a part of one.
         self.stalled_seconds = 0
-        # The size of the transport's buffer at the last `check_progress`.
-        self._unread = 0
+        self.account = Account(budget, self, is_secure=self.is_secure)
 
     # --- RequestConnection: called by requests and streams ---
 
     @property
-    def stream_bytes(self) -> int:
-        """How many bytes a stream may buffer for a slow client."""
-        return self._shared.limits.stream_bytes
-
-    @property
     def remote_address(self) -> str:
         """The client's `host:port`; empty for a unix socket or a lost connection."""
-        name = None if self.transport is None else self.transport.get_extra_info("peername")
-        return address_text(host_of(name), name[1]) if isinstance(name, tuple) else ""
+        return "" if self.transport is None else peer_address(self.transport)
 
     @property
     def common_name(self) -> str:
@@ -141,6 +131,20 @@ class Pipeline:
     def has_left(self) -> bool:
         """Whether the client has closed the connection, or its side of it."""
         return self.transport is None or self.is_half_open
+
+    def hold_for(self, request: Request, size: int) -> bool:
+        """Charge for a request until its response is sent; return False if that is refused."""
+        if request.held_bytes:
+            if not self.account.admit(size):
+                return False
+            request.held_bytes += size
+        return True
+
+    def release_for(self, request: Request, size: int) -> None:
+        """Give back what `hold_for` has charged."""
+        if request.held_bytes:
+            request.held_bytes -= size
+            self.account.release(size)
 
     def respond(
         self, request: Request, status: int, head: bytes, body: bytes, *, is_chunked: bool
@@ -177,13 +181,16 @@ class Pipeline:
             request.keep_alive = False
         request.stream = stream = Stream(
             self,
-            self._head(request, status, head, b"" if request.http10 else _CHUNKED),
+            self.account,
             on_disconnect,
             chunked=not request.http10,
             body=request.method != b"HEAD",
         )
-        if self._pending and self._pending[0] is request:
+        if self.transport is None:
+            stream.abort()
+        elif self._pending and self._pending[0] is request:
             stream.open()
+        stream.write_data(self._head(request, status, head, b"" if request.http10 else _CHUNKED))
         return stream
 
     def _head(self, request: Request, status: int, head: bytes, last: bytes) -> bytes:
@@ -199,14 +206,26 @@ class Pipeline:
         pending = self._pending
         if not pending or pending[0] is not request:
             request.answer = data
+            request.held_bytes += len(data)
+            self.account.charge(len(data))
             return
-        self._write(data)
+        self.write(data)
         self._go_on_after(request)
+
+    def write(self, data: bytes) -> None:
+        """Pass data to the socket, and charge for what it cannot send yet."""
+        self._write(data)
+        if self.write_paused:
+            self.check_progress()
 
     def end_stream(self, stream: Stream) -> None:
         """Go on with the next request, because the answer of the first one is complete."""
         if self._pending and self._pending[0].stream is stream:
             self._go_on_after(self._pending[0])
+
+    def drop(self) -> None:
+        """Break off a response, for which HTTP/1.1 has to drop the connection."""
+        self.abort()
 
     def abort(self) -> None:
         """Drop the connection. The event loop calls `on_connection_lost` later."""
@@ -290,11 +309,11 @@ class Pipeline:
         if stream is not None:
             stream.pause()
         self.stalled_seconds = 0
-        self.check_progress()
 
     def resume_writing(self) -> None:
         """Start requests again, because the client has read the answers."""
         self.write_paused = False
+        self.account.count_socket(0)
         stream = self._stream
         if stream is not None:
             stream.resume()
@@ -302,11 +321,11 @@ class Pipeline:
         self.advance()
 
     def check_progress(self) -> None:
-        """Reset `stalled_seconds` if the client has received something since the last call."""
-        unread = 0 if self.transport is None else self.transport.get_write_buffer_size()
-        if unread < self._unread:
+        """Note what the socket has not sent, and reset `stalled_seconds` if it is less now."""
+        unsent = 0 if self.transport is None else self.transport.get_write_buffer_size()
+        if unsent < self.account.socket_bytes:
             self.stalled_seconds = 0
-        self._unread = unread
+        self.account.count_socket(unsent)
 
     def close_later(self) -> bool:
         """Close the connection soon, because the client has left.
@@ -365,11 +384,14 @@ class Pipeline:
         """Call `on_disconnect` of all unanswered requests and streams."""
         self.transport = None
         self._write = _drop
+        self.account.close()
         self._is_closing = True
         pending = list(self._pending)
         self._pending.clear()
         self._backlog.clear()
         for request in pending:
+            if request.stream is not None:
+                request.stream.abort()
             told = request if request.stream is None else request.stream
             notify, told.on_disconnect = told.on_disconnect, None
             if notify is not None:
@@ -411,6 +433,8 @@ class Pipeline:
         """Remove the first pending request, and go on with the next one."""
         pending = self._pending
         pending.popleft()
+        self.account.release(request.held_bytes)
+        request.held_bytes = 0
         self.stalled_seconds = 0
         if not request.keep_alive:
             self.end(linger=request.is_refusal)

@@ -12,9 +12,11 @@ from typing import Protocol, cast
 
 from pyetcd.http import request_head as head
 from pyetcd.http.body import Body, ChunkedBody
+from pyetcd.http.budget import HEADER_FIELD_BYTES, REQUEST_BYTES, Budget
+from pyetcd.http.outbox import UNREAD_SECONDS
 from pyetcd.http.pipeline import Pipeline, Shared
 from pyetcd.http.request import Request
-from pyetcd.http.response import refusal
+from pyetcd.http.response import TOO_MANY_REQUESTS, refusal
 from pyetcd.step_size import StepSize
 
 # Requests of one connection that start in one turn of the event loop. A read can have thousands
@@ -35,9 +37,6 @@ class AnyConnection(Protocol):
 
     def abort(self) -> None:
         """Drop the connection."""
-
-    def refuse_incomplete(self) -> None:
-        """Refuse the incomplete requests."""
 
 
 class Connection:
@@ -61,8 +60,9 @@ class Connection:
         self._request: Request | None = None
         self._body: Body | None = None
         self._ignores_input = False
-        # The size of `_head` or `_body` in `Connections.held_bytes`.
+        # What the account is charged for the incomplete request, and the part of that for its head
         self._held_bytes = 0
+        self._head_bytes = 0
         # Seconds since the start of the incomplete head or body.
         self._incomplete_seconds = 0
         # The client has sent a complete head.
@@ -81,10 +81,12 @@ class Connection:
             limit = limits.linger_seconds
         elif pipeline.write_paused:
             pipeline.check_progress()
-            seconds, limit = pipeline.stalled_seconds, limits.stall_seconds
+            if pipeline.has_stream:
+                return  # Its outbox decides how long to wait.
+            seconds, limit = pipeline.stalled_seconds, UNREAD_SECONDS
         elif pipeline.reading_paused:
             # The server does not notice a disconnected client while reading is paused.
-            limit = limits.stall_seconds
+            limit = UNREAD_SECONDS
         elif not pipeline.is_idle:
             # A pipelined request can begin to wait for events after the client has closed its side.
             if not pipeline.is_half_open or (pipeline.has_stream and not pipeline.waits_for_events):
@@ -109,17 +111,15 @@ class Connection:
         self._ignores_input = True
         self._pipeline.abort()
 
-    def refuse_incomplete(self) -> None:
-        """Refuse the incomplete request, because all of them together use too much memory."""
-        self._refuse(head.Refused(503))
-
     # --- called by the transport ---
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Create the pipeline."""
-        # A cast, because uvloop's transports do not derive from asyncio's.
-        self._pipeline = Pipeline(self._shared, cast(asyncio.Transport, transport))
         connections = self._connections
+        # A cast, because uvloop's transports do not derive from asyncio's.
+        self._pipeline = Pipeline(
+            self._shared, cast(asyncio.Transport, transport), connections.budget
+        )
         connections.open.add(self)
         if connections.is_closed:
             # The listener has accepted the connection just before it closed.
@@ -187,6 +187,7 @@ class Connection:
             if count == REQUESTS_PER_TURN and self._pipeline.defer(
                 partial(self._read_deferred, data, position)
             ):
+                self._pipeline.account.charge(len(data))
                 return False
             read = self._read_request if self._request is None else self._read_body
             position = read(data, position)
@@ -195,6 +196,7 @@ class Connection:
 
     def _read_deferred(self, data: bytes, position: int) -> None:
         """Start the deferred requests."""
+        self._pipeline.account.release(len(data))
         if self._ignores_input:
             return
         try:
@@ -223,6 +225,7 @@ class Connection:
         limits = self._shared.limits
         request, headers = head.read(data[position:end], limits.head_bytes, self._pipeline)
         self._has_sent_head = True
+        self._head_bytes = REQUEST_BYTES + end - position + HEADER_FIELD_BYTES * len(headers.items)
         length = headers.length
         if length > limits.body_bytes:
             raise head.Refused(413)
@@ -250,6 +253,7 @@ class Connection:
             return False
         self._ignores_input = True
         self._connections.open.discard(self)
+        self._pipeline.account.close()
         switch(transport, data[position:])
         return True
 
@@ -280,7 +284,7 @@ class Connection:
         assert request is not None, "a body without a request"
         position = body.feed(data, position)
         if not body.is_complete:
-            self._count_incomplete(len(body.received))
+            self._count_incomplete(self._head_bytes + len(body.received))
         else:
             request.body = bytes(body.received)
             self._discard_incomplete()
@@ -289,23 +293,28 @@ class Connection:
         return position
 
     def _submit(self, request: Request) -> None:
-        """Start a complete request now or after earlier ones."""
+        """Start a complete request now or after earlier ones. Raises Refused."""
+        request.held_bytes = self._head_bytes + len(request.body)
+        if not self._pipeline.account.admit(request.held_bytes):
+            raise head.Refused(429, TOO_MANY_REQUESTS)
         if self._connections.is_ending:
             request.keep_alive = False
         self._ignores_input = not request.keep_alive
         self._pipeline.submit(request)
 
     def _count_incomplete(self, count: int) -> None:
-        """Count an incomplete request; refuse the oldest ones if all use too much memory."""
-        change, self._held_bytes = count - self._held_bytes, count
-        self._connections.count_incomplete(self, count, change, self._shared.limits.held_bytes)
+        """Charge for an incomplete request of this size. Raises Refused."""
+        if not self._pipeline.account.admit(count - self._held_bytes):
+            raise head.Refused(429, TOO_MANY_REQUESTS)
+        self._held_bytes = count
 
     def _discard_incomplete(self) -> None:
         """Discard the incomplete request."""
         self._head = bytearray()
         self._request = None
         self._body = None
-        self._count_incomplete(0)
+        self._pipeline.account.release(self._held_bytes)
+        self._held_bytes = 0
 
     def _refuse(self, refused: head.Refused) -> None:
         """Answer a malformed request, and close the connection."""
@@ -322,11 +331,7 @@ class Connections:
     """All connections of a listener."""
 
     open: set[AnyConnection] = field(default_factory=set)
-    # Connections with an incomplete request, the oldest first, and the total size of the requests.
-    incomplete: dict[AnyConnection, None] = field(default_factory=dict)
-    held_bytes: int = 0
-    # The answers over HTTP/2 that clients have not taken yet
-    unread_bytes: int = 0
+    budget: Budget = field(default_factory=Budget)
     # Those that were closed at once since the last log line, because too many were open.
     dropped: int = 0
     # The next request of each connection is its last one.
@@ -335,18 +340,3 @@ class Connections:
     is_closed: bool = False
     # Called when the last connection has closed.
     on_empty: Callable[[], None] | None = None
-
-    def count_incomplete(
-        self, connection: AnyConnection, count: int, change: int, limit: int
-    ) -> None:
-        """Count a connection's incomplete requests.
-
-        If those of all connections are larger than `limit` together, the oldest ones are refused.
-        """
-        self.held_bytes += change
-        if count:
-            self.incomplete[connection] = None
-        else:
-            self.incomplete.pop(connection, None)
-        while change > 0 and self.held_bytes > limit:
-            next(iter(self.incomplete)).refuse_incomplete()

@@ -34,6 +34,12 @@ class RequestConnection(Protocol):
     def crash(self, exc: BaseException) -> None:
         """Report a bug and drop the connection."""
 
+    def hold_for(self, request: "Request", size: int) -> bool:
+        """Do what `Request.hold` says."""
+
+    def release_for(self, request: "Request", size: int) -> None:
+        """Do what `Request.release` says."""
+
     def respond(
         self, request: "Request", status: int, head: bytes, body: bytes, *, is_chunked: bool
     ) -> None:
@@ -96,6 +102,8 @@ class Request:
         self.stream: Stream | None = None
         # Takes the place of a malformed request.
         self.is_refusal = False
+        # What a connection of HTTP/1.1 is charged for it until its response is sent
+        self.held_bytes = 0
 
     @classmethod
     def refused(cls, connection: RequestConnection, answer: bytes) -> "Request":
@@ -146,6 +154,17 @@ class Request:
     def crash(self, error: BaseException) -> None:
         """Report a bug that prevents the answer, and drop the connection."""
         self._connection.crash(error)
+
+    def hold(self, size: int) -> bool:
+        """Charge the client for memory until `release` or the end of the response.
+
+        Returns False if that exceeds its budget; the handler then refuses the request.
+        """
+        return self._connection.hold_for(self, size)
+
+    def release(self, size: int) -> None:
+        """Give back what `hold` has charged."""
+        self._connection.release_for(self, size)
 
     def respond(self, status: int, head: bytes = b"", body: bytes = b"") -> None:
         """Answer with a complete body.

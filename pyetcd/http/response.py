@@ -4,7 +4,8 @@ from collections.abc import Callable, Mapping
 from time import gmtime, strftime
 from typing import Final, Protocol
 
-from pyetcd.scheduler import AHEAD_BYTES
+from pyetcd.http.budget import Account
+from pyetcd.http.outbox import OPEN, Outbox
 
 # The reason phrases of Go's net/http.
 REASONS: Mapping[int, bytes] = {
@@ -53,194 +54,126 @@ BODYLESS: Final = frozenset((204, 304))
 CONTINUE: Final = b"HTTP/1.1 100 Continue\r\n\r\n"
 LAST_CHUNK: Final = b"0\r\n\r\n"
 TEXT_PLAIN: Final = b"Content-Type: text/plain; charset=utf-8\r\n"
+# The reason for refusing a request that exceeds the budget of its client, in etcd's words
+TOO_MANY_REQUESTS: Final = b"etcdserver: too many requests"
 # The header lines of Go's http.Error.
 ERROR_HEAD = TEXT_PLAIN + b"X-Content-Type-Options: nosniff\r\n"
-
-
-class Writer(Protocol):
-    """The parts of a transport that streams use."""
-
-    def write(self, data: bytes) -> None:
-        """Send some bytes as soon as the client can take them."""
-
-    def get_write_buffer_size(self) -> int:
-        """Return the number of bytes that are not sent yet."""
+# The most that a stream passes to its connection at once, when the client has been slow
+_WRITE_BYTES: Final = 256 << 10
 
 
 class StreamConnection(Protocol):
     """The parts of a connection that its streams use."""
 
     @property
-    def transport(self) -> Writer | None:
-        """None after the connection is lost."""
-
-    @property
     def write_paused(self) -> bool:
-        """Whether the client reads too slowly."""
+        """Whether it takes no data until it calls `Stream.resume`."""
 
-    @property
-    def stream_bytes(self) -> int:
-        """How many bytes a stream may buffer for a slow client."""
+    def write(self, data: bytes) -> None:
+        """Send some bytes."""
 
     def end_stream(self, stream: "Stream") -> None:
-        """Go on with the next answer, because this one is complete."""
+        """Go on with the next response, because this one is complete."""
 
-    def abort(self) -> None:
-        """Drop the connection and all buffered data."""
+    def drop(self) -> None:
+        """Break off the response. `Stream.on_disconnect` is called later."""
 
 
-class Stream:
-    """An answer whose body is sent in pieces.
+class Stream(Outbox):
+    """A response of HTTP/1.1 whose body is sent in pieces.
 
-    Invariants:
-      1. Nothing is sent before `open`, because the answers to earlier requests come first.
-      2. At most `StreamConnection.stream_bytes` are buffered, plus one write.
-      3. Writes have no effect after `finish`, or after the client has disconnected.
+    Nothing is sent before `open`, because the responses to earlier requests come first.
     """
 
     def __init__(
         self,
         connection: StreamConnection,
-        head: bytes,
+        account: Account,
         on_disconnect: Callable[[], object] | None,
         *,
         chunked: bool,
         body: bool,
     ) -> None:
+        super().__init__(account)
         self._connection = connection
-        # Data that was written before `open`; None afterwards.
-        self._held: list[bytes] | None = [head]
-        # The transport's `write` while the stream is open and the client reads fast enough, so that
-        # chunks need no further checks.
-        self._direct: Callable[[bytes], None] | None = None
-        self._finished = False
         self._chunked = chunked
-        # False for HEAD, whose answer has no body.
+        # False for HEAD, whose response has no body.
         self._body = body
+        self.is_opened = False
+        # Opened, and the connection takes data
+        self._is_flowing = False
         # Called once if the client disconnects, or right before the server ends the stream, unless
         # the stream is finished. In the second case, the function can still write.
         self.on_disconnect = on_disconnect
-        # Set this if the answer needs no further events to end. Then a client that has closed only
-        # its side still receives the rest, and a server that stops waits for the end.
+        # Set this if the response needs no further events to end. Then a client that has closed
+        # only its side still receives the rest, and a server that stops waits for the end.
         self.is_finite = False
 
-    @property
-    def buffered(self) -> int:
-        """The number of bytes that are not sent yet."""
-        if self._held is not None:
-            return sum(map(len, self._held))
-        transport = self._connection.transport
-        return 0 if transport is None else transport.get_write_buffer_size()
-
-    @property
-    def is_open(self) -> bool:
-        """Whether the client can still receive data."""
-        return not self._finished and self._connection.transport is not None
-
-    @property
-    def is_closed(self) -> bool:
-        """Whether the answer is complete, or cannot reach the client any more."""
-        return not self.is_open
-
-    @property
-    def has_room(self) -> bool:
-        """Whether the client has taken most of what was written, or has left."""
-        return self.buffered <= AHEAD_BYTES or not self.is_open
-
-    def drop(self) -> None:
-        """Drop the connection, because the client reads too slowly. Calls `on_disconnect` later."""
-        if self.is_open:
-            self._finished = True
-            self._direct = None
-            self._connection.abort()
-
-    @property
-    def is_opened(self) -> bool:
-        """Whether `open` was called."""
-        return self._held is None
+    # --- called by handlers; there is no effect after the stream is closed ---
 
     def write(self, payload: bytes) -> None:
         """Send one chunk with this payload."""
-        self.write_chunk(chunk(payload))
+        if self._body:
+            self.write_data(chunk(payload) if self._chunked else payload)
 
     def write_chunk(self, framed: bytes) -> None:
         """Send one or more chunks that `chunk` has made. Many streams can share them."""
-        direct = self._direct
-        if direct is not None:
-            direct(framed)
-        else:
-            self._write_slowly(framed)
+        if self._body:
+            self.write_data(framed if self._chunked else unframed(framed))
+
+    def write_large(self, pieces: list[bytes]) -> None:
+        """Send one chunk that consists of these pieces. The caller has waited for `has_room`."""
+        if self._body:
+            head = b"%x\r\n" % sum(map(len, pieces))
+            self.write_pieces([head, *pieces, b"\r\n"] if self._chunked else pieces)
 
     def finish_with(self, framed: bytes) -> None:
         """Send the remaining chunks, of which the last one is LAST_CHUNK."""
-        direct = self._direct
-        if direct is not None:
-            self._finished = True
-            self._direct = None
+        self.write_chunk(framed)
+        if self.state == OPEN:
             self.on_disconnect = None
-            direct(framed)
-            self._connection.end_stream(self)
-        else:
-            self.write_chunk(framed.removesuffix(LAST_CHUNK))
-            self.finish()
+            self.end_output()
 
     def finish(self) -> None:
-        """End the answer."""
-        if self._finished:
-            return
-        self._finished = True
-        self._direct = None
-        self.on_disconnect = None
-        if self._chunked and self._body:
-            self._emit(LAST_CHUNK)
-        if self._held is None:
-            self._connection.end_stream(self)
+        """End the response."""
+        self.finish_with(LAST_CHUNK)
 
-    def abort(self) -> None:
-        """Drop the connection, so that the client does not take the answer for complete."""
-        self.on_disconnect = None
-        self.drop()
+    def reset(self) -> None:
+        """Break off the response, so that the client does not take it for complete."""
+        if self.abort():
+            self._connection.drop()
+
+    # --- called by the connection ---
 
     def open(self) -> None:
-        """Send the held data, because the answers to earlier requests are sent."""
-        assert self._held is not None, "stream opened twice"
-        held, self._held = self._held, None
-        transport = self._connection.transport
-        assert transport is not None, "stream opened on a lost connection"
-        transport.write(b"".join(held))
-        if self._finished:
-            self._connection.end_stream(self)
-        else:
-            self.resume()
+        """Start to send, because the responses to earlier requests are sent."""
+        self.is_opened = True
+        self.resume()
 
     def pause(self) -> None:
-        """Check the size of the buffer from now on, because the client reads too slowly."""
-        self._direct = None
+        """Queue the data from now on, because the client reads too slowly."""
+        self._is_flowing = False
 
     def resume(self) -> None:
-        """Stop checking, because the buffer is empty."""
-        connection, transport = self._connection, self._connection.transport
-        if self._finished or self._held is not None or transport is None or connection.write_paused:
-            return
-        if self._chunked and self._body:
-            self._direct = transport.write
+        """Send queued data for as long as the connection takes it."""
+        self._is_flowing = self.is_opened and not self._connection.write_paused
+        while self._is_flowing and self.queued_bytes:
+            self._connection.write(self.take(_WRITE_BYTES))
+        self.after_take()
 
-    def _write_slowly(self, framed: bytes) -> None:
-        if not self.is_open or not self._body or not framed:
-            return
-        # Without the new data, because a single value can be larger than the limit.
-        if self.buffered > self._connection.stream_bytes:
-            # The event loop calls `on_disconnect` later, because the caller may be iterating over
-            # its streams.
-            self._connection.abort()
-        else:
-            self._emit(framed if self._chunked else unframed(framed))
+    # --- called by the outbox ---
 
-    def _emit(self, data: bytes) -> None:
-        if self._held is not None:
-            self._held.append(data)
-        elif self._connection.transport is not None:
-            self._connection.transport.write(data)
+    def write_now(self, data: bytes) -> bool:
+        if self._is_flowing:
+            self._connection.write(data)
+            return True
+        return False
+
+    def on_queued(self) -> None:
+        """Do nothing, because the connection is going to call `open` or `resume`."""
+
+    def on_delivered(self) -> None:
+        self._connection.end_stream(self)
 
 
 def chunk(payload: bytes) -> bytes:

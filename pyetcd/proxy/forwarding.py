@@ -46,8 +46,6 @@ _NOT_SENT_BACK: Final = HOP_HEADERS | {b"content-length", b"date"}
 _NOT_ADDED: Final = ("Accept", "Accept-Encoding", "Content-Type", "User-Agent")
 # A request body is sent in pieces of this size. `write_seconds` is the limit for each piece.
 PIECE_BYTES: Final[StepSize] = 64 << 10
-# If a client has more unread bytes than this, the proxy stops reading from the server.
-MAX_BUFFERED_BYTES: Final = 1 << 20
 # Interval for checking whether the client has read enough.
 BUFFER_CHECK_SECONDS: Final = 0.02
 
@@ -261,7 +259,8 @@ async def _stream(request: Request, response: ClientResponse, head: bytes) -> No
             stream.write(piece)
             await _wait_for_client(stream)
     except (aiohttp.ClientError, OSError):
-        stream.abort()
+        stream.on_disconnect = None
+        stream.reset()
     else:
         stream.finish()
 
@@ -269,7 +268,7 @@ async def _stream(request: Request, response: ClientResponse, head: bytes) -> No
 async def _wait_for_client(stream: Stream) -> None:
     """Wait until the client has read most of the stream."""
     # A stream has no event for this.
-    while stream.is_open and stream.buffered > MAX_BUFFERED_BYTES:  # noqa: ASYNC110
+    while stream.is_backlogged:  # noqa: ASYNC110
         await asyncio.sleep(BUFFER_CHECK_SECONDS)
 
 

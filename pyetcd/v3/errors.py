@@ -18,6 +18,7 @@ RESOURCE_EXHAUSTED: Final = 8
 FAILED_PRECONDITION: Final = 9
 OUT_OF_RANGE: Final = 11
 UNIMPLEMENTED: Final = 12
+INTERNAL: Final = 13
 UNAVAILABLE: Final = 14
 DATA_LOSS: Final = 15
 UNAUTHENTICATED: Final = 16
@@ -40,6 +41,7 @@ TOO_MANY_OPERATIONS: Final = (
     INVALID_ARGUMENT,
     "etcdserver: too many operations in txn request",
 )
+TOO_MANY_REQUESTS: Final = (RESOURCE_EXHAUSTED, "etcdserver: too many requests")
 # etcd has no such limit.
 TOO_LARGE_RANGES: Final = (
     INVALID_ARGUMENT,

@@ -10,14 +10,14 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pyetcd.scheduler import (
-    LOOK_SECONDS,
-    PATIENCE,
     TURN_SECONDS,
     Reader,
     Scheduler,
+    Timer,
     Work,
     in_pieces,
 )
+from tests.pyetcd.v3.fake_services import Timers
 
 
 class Client:
@@ -27,7 +27,6 @@ class Client:
         self.remote_address = address
         self.has_left = self.is_closed = False
         self.has_room = True
-        self.was_dropped = False
         self.crashes: list[Exception] = []
 
     def crash(self, error: Exception) -> None:
@@ -35,10 +34,6 @@ class Client:
 
     def leave(self) -> None:
         self.is_closed = self.has_left = self.has_room = True
-
-    def drop(self) -> None:
-        self.was_dropped = True
-        self.leave()
 
 
 class Loop:
@@ -205,16 +200,14 @@ def test_client_learns_of_a_bug_in_its_work() -> None:
     assert client.crashes == [bug, bug]
 
 
-def test_client_that_cannot_be_dropped_keeps_no_other_from_continuing() -> None:
+def test_reader_with_a_bug_keeps_no_other_from_continuing() -> None:
     loop, broken, slow = Loop(), Client("broken:1"), Client("slow:1")
-    broken.drop = lambda: 1 / 0  # type: ignore[method-assign]
     for client in (broken, slow):
         client.has_room = False
         loop.scheduler.add(loop.steps(client.remote_address, [0.001] * 2, client), client)
     loop.run()
-    for _ in range(PATIENCE):
-        loop.look()
-    with pytest.raises(ZeroDivisionError):
+    del broken.has_room
+    with pytest.raises(AttributeError):
         loop.look()
     slow.has_room = True
     loop.look()
@@ -251,19 +244,13 @@ def test_scheduler_looks_at_a_thousand_slow_clients_at_once() -> None:
         assert [item for turn in loop.turns for item in turn].count(("slow", 1)) == expected
 
 
-def test_client_that_takes_nothing_is_dropped_after_thirty_seconds() -> None:
-    loop, client = Loop(), Client("slow:1")
-    client.has_room = False
-    loop.scheduler.add(in_pieces(iter([b"1", b"2"]), client, lambda _: None, lambda: None), client)
-    loop.run()
-    assert PATIENCE * LOOK_SECONDS == 30
-    for _ in range(PATIENCE):
-        assert not client.was_dropped
-        loop.look()
-    loop.look()
-    assert client.was_dropped
-    loop.run()
-    assert not loop.later
+@pytest.mark.parametrize("is_cancelled", [False, True])
+def test_cancelled_timer_leaves_the_event_loop_long_before_it_is_due(is_cancelled: bool) -> None:
+    timers, fired = Timers(), []
+    timer = Timer(Scheduler(timers.call_later, float), 3600, lambda: fired.append(True))
+    if is_cancelled:
+        timer.cancel()
+    assert (sum(timers.run()), fired) == ((30, []) if is_cancelled else (3600, [True]))
 
 
 class Versions:

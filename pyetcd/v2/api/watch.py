@@ -16,7 +16,9 @@ from itertools import tee
 from typing import Final
 
 from pyetcd.errors import EtcdError
-from pyetcd.http import LAST_CHUNK, Request, Stream, chunk
+from pyetcd.http import LAST_CHUNK, Request, Stream, chunk, error
+from pyetcd.http.outbox import FOREVER, MAX_BACKLOG_BYTES
+from pyetcd.http.response import TOO_MANY_REQUESTS
 from pyetcd.scheduler import Scheduler, Work
 from pyetcd.step_size import StepSize
 from pyetcd.v2.api.long_answer import send_pieces
@@ -31,9 +33,8 @@ WATCHERS_PER_STEP: Final[StepSize] = 64
 BYTES_PER_STEP: Final[StepSize] = 1 << 20
 # A stream with more waiting events is written to at once.
 WAITING_BYTES: Final = 1 << 20
-# A stream is dropped if the values of its waiting events have more characters, and its client reads
-# too slowly. A single event can have more.
-MAX_LONG_CHARACTERS: Final = 32 << 20
+# What a watch counts towards its client's budget, in addition to its path
+WATCH_BYTES: Final = 1000
 
 
 class Watches:
@@ -64,7 +65,10 @@ class Watches:
         self, request: Request, path: str, *, recursive: bool, stream: bool, since_index: int
     ) -> None:
         """Answer with the first event from since_index on, or with all; 0 is the next index."""
-        watch = _Stream(self) if stream else _Poll(self)
+        if not request.hold(WATCH_BYTES + len(path)):
+            error(request, 429, TOO_MANY_REQUESTS)
+            return
+        watch = _Stream(self, request) if stream else _Poll(self, request)
         try:
             watcher = self._store.watch(
                 path,
@@ -74,15 +78,15 @@ class Watches:
                 since_index=since_index,
                 on_lost=watch.on_events_lost,
             )
-        except EtcdError as error:
-            self._refuse(request, error)
+        except EtcdError as refusal:
+            self._refuse(request, refusal)
             return
         head = self._format_head(watcher.start_index)
         event = watcher.history_event
         if event is not None and not stream:
             self.answer(request, None, head, event)
             return
-        watch.begin(request, head, watcher)
+        watch.begin(head, watcher)
         if event is not None:
             # The stream has no further events, as in etcd, which does not register this watcher.
             watch.on_event(event)
@@ -129,21 +133,21 @@ class _Poll:
       4. `_event` is the event that waits for the turn of this poll.
     """
 
-    def __init__(self, watches: Watches) -> None:
+    def __init__(self, watches: Watches, request: Request) -> None:
         self._watches = watches
         self._watcher: PathWatcher | None = None
         self._head = b""
-        self._request: Request | None = None
+        self._request: Request | None = request
         self._stream: Stream | None = None
         self._event: Event | None = None
         self.is_due = False
 
-    def begin(self, request: Request, head: bytes, watcher: PathWatcher) -> None:
-        """Answer this request, with these header lines, when there is an event."""
+    def begin(self, head: bytes, watcher: PathWatcher) -> None:
+        """Respond with these header lines when there is an event."""
+        assert self._request is not None, "a poll began after its end"
         self._watcher = watcher
         self._head = head
-        self._request = request
-        request.on_disconnect = self.leave
+        self._request.on_disconnect = self.leave
         watches = self._watches
         watches.scheduler.call_later(HEAD_SECONDS, partial(watches.turns.add, self))
 
@@ -169,12 +173,16 @@ class _Poll:
         request, event = self._request, self._event
         if request is None:
             return
-        if event is not None:
-            self._request = None
-            self._event = None
-            self._watches.answer(request, self._stream, self._head, event)
-        elif self._stream is None:
-            self._stream = request.start_stream(200, self._head, self.leave)
+        try:
+            if event is not None:
+                self._request = None
+                self._event = None
+                self._watches.answer(request, self._stream, self._head, event)
+            elif self._stream is None:
+                self._stream = request.start_stream(200, self._head, self.leave)
+        except Exception as bug:
+            # The store may be applying a write, where an exception would stop the member.
+            request.crash(bug)
 
     def leave(self) -> None:
         """Remove the watcher, because the client has disconnected or the server stops."""
@@ -205,11 +213,11 @@ class _Stream:
     """
 
     # Set by `begin`.
-    _request: Request
     _stream: Stream
 
-    def __init__(self, watches: Watches) -> None:
+    def __init__(self, watches: Watches, request: Request) -> None:
         self._watches = watches
+        self._request = request
         self._watcher: PathWatcher | None = None
         self.is_due = False
         self._waiting: list[bytes] = []
@@ -218,13 +226,24 @@ class _Stream:
         self._long: deque[tuple[int, Iterator[bytes]]] = deque()
         self._long_size = 0
 
-    def begin(self, request: Request, head: bytes, watcher: PathWatcher) -> None:
+    def begin(self, head: bytes, watcher: PathWatcher) -> None:
         self._watcher = watcher
-        self._request = request
-        self._stream = request.start_stream(200, head, self.leave)
+        self._stream = self._request.start_stream(200, head, self.leave)
+        self._stream.patience_seconds = FOREVER
 
     def on_event(self, event: Event) -> None:
-        """Send an event in the next turn of this stream."""
+        """Send an event when this stream is next in the queue."""
+        try:
+            self._add(event)
+        except Exception as bug:
+            self._crash(bug)
+
+    def _crash(self, bug: Exception) -> None:
+        """End only this stream. The store may be applying a write, which must not fail."""
+        self._stream.reset()
+        self._request.crash(bug)
+
+    def _add(self, event: Event) -> None:
         framed = self._watches.frame(event)
         if self._long or not framed:
             self._add_long(event)
@@ -238,15 +257,15 @@ class _Stream:
     def _add_long(self, event: Event) -> None:
         if not self._long:
             self._watches.scheduler.add(self._send_long(), self._request)
-        if len(self._long) >= CAPACITY or self._long_size > MAX_LONG_CHARACTERS:
-            self._stream.drop()
+        if len(self._long) >= CAPACITY or self._long_size > 2 * MAX_BACKLOG_BYTES:
+            self._stream.give_up("has fallen too far behind")
         self._long.append((event.size, self._watches.pieces(event)))
         self._long_size += event.size
 
     def _send_long(self) -> Work:
         """Send long events in pieces, and all that come meanwhile."""
         self.send()
-        while self._long and self._stream.is_open:
+        while self._long and not self._stream.is_closed:
             size, pieces = self._long[0]
             for piece in pieces:
                 self._stream.write(piece)
@@ -262,7 +281,7 @@ class _Stream:
         self.send()
         while self._long:
             _, pieces = self._long.popleft()
-            if self._stream.is_open:
+            if not self._stream.is_closed:
                 self._stream.write(b"".join(pieces))
         self._long_size = 0
 
@@ -272,8 +291,10 @@ class _Stream:
         if waiting:
             self._waiting = []
             self.waiting_bytes = 0
-            if self._stream.is_open:
+            try:
                 self._stream.write_chunk(b"".join(waiting))
+            except Exception as bug:
+                self._crash(bug)
 
     def leave(self) -> None:
         if self._watcher is not None:
@@ -306,22 +327,13 @@ class WatcherQueue:
             return
         watch.is_due = True
         self._due.append(watch)
-        self._schedule()
-
-    def _schedule(self) -> None:
-        if self._due and not self._is_sending:
+        if not self._is_sending:
             self._is_sending = True
             self._scheduler.add(self._send_all())
 
     def _send_all(self) -> Work:
         while self._due:
-            try:
-                self._send_some()
-            except Exception:
-                # A watch that fails must not keep the others from their events.
-                self._is_sending = False
-                self._schedule()
-                raise
+            self._send_some()
             yield None
         self._is_sending = False
 

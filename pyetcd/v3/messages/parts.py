@@ -1,6 +1,6 @@
 """Large messages, which are encoded in steps so that other clients need not wait."""
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Final
 
 from pyetcd.v3.messages.message import Encoded, Message
@@ -44,17 +44,23 @@ class Outer(Message):
         return b"".join([piece for pieces in binary_steps(self) for piece in pieces])
 
 
-def binary_steps(message: Message) -> Iterator[list[bytes]]:
-    """Encode a message in steps. Each one yields some pieces, or none yet."""
+def _ignore(size: int) -> None: ...
+
+
+def binary_steps(message: Message, count: Callable[[int], None] = _ignore) -> Iterator[list[bytes]]:
+    """Encode a message in steps. Each one yields some pieces, or none yet.
+
+    `count` receives the size of each piece when it is encoded, which can be long before it is due.
+    """
     if isinstance(message, Parts):
         for part in message.parts:
             if part is None:
                 yield []
             else:
-                yield from binary_steps(part)
+                yield from binary_steps(part, count)
     elif isinstance(message, Outer):
         pieces: list[bytes] = []
-        for step in binary_steps(message.content):
+        for step in binary_steps(message.content, count):
             pieces += step
             yield []
         # The size comes first, so the pieces have to wait for the last one.
@@ -64,7 +70,9 @@ def binary_steps(message: Message) -> Iterator[list[bytes]]:
             head = varint(number << 3 | _BYTES) + varint(size + len(head)) + head
         yield [head, *pieces]
     else:
-        yield [message.encode()]
+        data = message.encode()
+        count(len(data))
+        yield [data]
 
 
 def json_steps(message: Message) -> Iterator[bytes]:

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from hashlib import sha256
 
 from pyetcd.errors import EtcdError
+from pyetcd.http.outbox import SNAPSHOT_SECONDS
 from pyetcd.scheduler import Work, in_pieces
 from pyetcd.server.server import MemberServer
 from pyetcd.v3.errors import V3Error
@@ -32,6 +33,7 @@ class SnapshotStream:
         self._guard = guard
         self._call = call
         self._frozen: FrozenStore | None = None
+        call.patience_seconds = SNAPSHOT_SECONDS
         call.on_cancel(self._release)
         server.read_index(self._on_confirmed)
 

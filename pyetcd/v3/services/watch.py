@@ -1,29 +1,33 @@
 """The service Watch. One stream has any number of watches.
 
 The store notifies a watch of each change while it is applied, so events are in order and complete.
-A watch that cannot receive them now is behind. It reads the changes in the history later, some in
-each turn of the event loop, and not before its client has read enough. So a slow client costs a
-bounded amount of memory. Watches of past revisions begin like this.
+A watch that cannot receive them now is behind. It reads the changes from the history later, a few
+per time slice, and only when its client has read enough. So a stalled client costs little, and is
+kept until its revision is compacted. Watches of past revisions start in the same way.
 """
 
 from collections import deque
+from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Final
 
 from pyetcd.config import Config
 from pyetcd.errors import EtcdError
-from pyetcd.scheduler import Work, in_pieces
+from pyetcd.http.outbox import FOREVER
+from pyetcd.scheduler import Timer, Work
 from pyetcd.server.server import MemberServer
 from pyetcd.step_size import StepSize
 from pyetcd.v3.errors import (
     COMPACTED,
     INVALID_ARGUMENT,
     PERMISSION_DENIED,
+    RESOURCE_EXHAUSTED,
+    TOO_MANY_REQUESTS,
     UNAUTHENTICATED,
     UNAVAILABLE,
     V3Error,
 )
-from pyetcd.v3.messages import Encoded
+from pyetcd.v3.messages import Encoded, Message
 from pyetcd.v3.messages.rpc import (
     ResponseHeader,
     WatchCancelRequest,
@@ -41,9 +45,8 @@ from pyetcd.v3.transport.call import Call
 
 # The past changes that a watch examines in one turn of the event loop
 HISTORY_LIMIT: Final[StepSize] = 1000
-# A watch waits while its client has not received so many bytes. The JSON gateway disconnects a
-# client at twice this size.
-MAX_BUFFERED_BYTES: Final = 2 * 1024**2
+# What a watch counts towards its client's budget, in addition to its keys
+WATCH_BYTES: Final = 1100
 # The time between two notifications of progress if none is set, and the shortest time, as in etcd
 DEFAULT_PROGRESS_SECONDS: Final = 600.0
 MIN_PROGRESS_SECONDS: Final = 0.1
@@ -64,10 +67,11 @@ STOPPED_PER_STEP: Final[StepSize] = 100
 NO_WATCH: Final = -1
 EMPTY_RANGE: Final = "mvcc: watcher range is empty"
 DUPLICATE_ID: Final = "mvcc: duplicate watch ID provided on the WatchStream"
-# The codes of missing permissions, as Go writes them
+# The codes of refusals, as Go writes them
 _CODES: Final = {
     INVALID_ARGUMENT: "InvalidArgument",
     PERMISSION_DENIED: "PermissionDenied",
+    RESOURCE_EXHAUSTED: "ResourceExhausted",
     UNAUTHENTICATED: "Unauthenticated",
 }
 
@@ -131,15 +135,20 @@ class WatchStream:
         # Those that catch up
         self._late: deque[OneWatch] = deque()
         self._is_catching_up = False
+        # Keeps the changes that they need from being discarded, for so many more steps
+        self._history: Reader | None = None
         self._kept_steps = 0
         self._sent_bytes = 0
-        self._has_timer = False
+        # Whether a large response is being encoded. All events of the stream wait for it.
+        self._is_sending = False
+        self._progress_timer: Timer | None = None
         # The last revision of which all watches have received all events; 0 after a new watch.
         # Otherwise, each of a thousand requests for progress would examine all watches.
         self._progress = 0
         # A watch that was behind
         self._behind: OneWatch | None = None
         self._is_open = True
+        call.patience_seconds = FOREVER
         service.leader_check.add(call, self._fail)
         service.guard.add_stream(call)
 
@@ -157,6 +166,8 @@ class WatchStream:
         self._is_open = False
         self.service.leader_check.remove(self.call)
         self._late.clear()
+        if self._progress_timer is not None:
+            self._progress_timer.cancel()
         self.service.guard.remove_stream(self.call)
         stopping = self._stop_all()
         for _ in stopping:
@@ -176,15 +187,24 @@ class WatchStream:
         self.on_cancel()
         self.call.fail(error)
 
+    def crash(self, error: Exception) -> None:
+        """End the stream because of a bug in sending an event, while the store applies a write."""
+        self.on_cancel()
+        self.service.scheduler.call_later(0.0, partial(self.call.crash, error))
+
     def _admit(self, request: WatchCreateRequest) -> None:
-        """Create a watch if the client has permission."""
+        """Create a watch if the client has the budget and the permission for it."""
+        if not self.call.hold(_size_of(request)):
+            self._send_refusal(_reason(V3Error(*TOO_MANY_REQUESTS)))
+            return
         service, guard = self.service, self.service.guard
+        refuse = partial(self._refuse_user, request)
         if guard.auth.enabled or not self.call.metadata("token"):
-            guard.admit(request, self.call, self._create, self._refuse_user)
+            guard.admit(request, self.call, self._create, refuse)
             return
         # The client has a token, so this member may not know yet that auth is enabled. Later, it
         # would end the watch, which would have no user.
-        admit = partial(guard.admit_now, request, self.call, self._create, self._refuse_user)
+        admit = partial(guard.admit_now, request, self.call, self._create, refuse)
         service.server.read_index(admit)
 
     def _create(self, request: WatchCreateRequest, call: Call) -> None:
@@ -192,11 +212,11 @@ class WatchStream:
         if not self._is_open:
             return  # The client has left during the check of its permission.
         if range_end and range_end != b"\0" and range_end <= key:
-            self._refuse(EMPTY_RANGE)
+            self._refuse(request, EMPTY_RANGE)
         elif request.start_revision < 0:
-            self._refuse(COMPACTED[1])
+            self._refuse(request, COMPACTED[1])
         elif request.watch_id in self._watches and request.watch_id:
-            self._refuse(DUPLICATE_ID)
+            self._refuse(request, DUPLICATE_ID)
         else:
             watch_id = request.watch_id or self._free_id()
             self._progress = 0
@@ -207,17 +227,21 @@ class WatchStream:
             if request.progress_notify:
                 self._start_timer()
 
-    def _refuse(self, reason: str) -> None:
+    def _refuse(self, request: WatchCreateRequest, reason: str) -> None:
+        self.call.release(_size_of(request))
+        self._send_refusal(reason)
+
+    def _send_refusal(self, reason: str) -> None:
         header = self.service.header()
         self.call.send(
             WatchResponse(header, NO_WATCH, created=True, canceled=True, cancel_reason=reason)
         )
 
-    def _refuse_user(self, error: V3Error) -> None:
+    def _refuse_user(self, request: WatchCreateRequest, error: V3Error) -> None:
         if error.code == UNAVAILABLE:
             self._fail(error)  # The client tries again, also on other members.
         else:
-            self._refuse(_reason(error))
+            self._refuse(request, _reason(error))
 
     def _free_id(self) -> int:
         while self._next_id in self._watches:
@@ -226,21 +250,28 @@ class WatchStream:
         return self._next_id - 1
 
     def _cancel(self, request: WatchCancelRequest) -> None:
-        watch = self._watches.pop(request.watch_id, None)
-        if watch is not None:
-            watch.stop()
+        if request.watch_id in self._watches:
+            self._remove(request.watch_id)
             header = self.service.header()
             self.call.send(WatchResponse(header, request.watch_id, canceled=True))
 
+    def _remove(self, watch_id: int) -> None:
+        watch = self._watches.pop(watch_id)
+        watch.stop()
+        self.call.release(_size_of(watch.request))
+        if len(self._late) > 2 * len(self._watches) + WATCHES_PER_STEP:
+            # A stalled client could otherwise pile up cancelled watches here.
+            self._late = deque([it for it in self._late if not it.is_stopped])
+
     def end_revoked(self, watch_id: int, error: V3Error) -> None:
         """Cancel a watch whose user has lost the permission."""
-        self._watches.pop(watch_id).stop()
+        self._remove(watch_id)
         header = self.service.header()
         self.call.send(WatchResponse(header, watch_id, canceled=True, cancel_reason=_reason(error)))
 
     def end_compacted(self, watch_id: int) -> None:
         """Cancel a watch that needs a compacted revision."""
-        del self._watches[watch_id]
+        self._remove(watch_id)
         header = self.service.header()
         # As in etcd, so that no client takes this response for progress
         header.revision = 0
@@ -252,22 +283,31 @@ class WatchStream:
     # ------------------------------------------------------------------------------ late watches
 
     @property
-    def is_closed(self) -> bool:
-        """Whether the client has left, or the call has ended."""
-        return not self._is_open
-
-    @property
     def has_room(self) -> bool:
-        """Whether the client can receive more events. Otherwise, it has to take earlier ones."""
-        return self.call.buffered_bytes <= MAX_BUFFERED_BYTES or not self._is_open
-
-    def drop(self) -> None:
-        """Do nothing, because a watch that waits for its client needs no memory."""
+        """Whether the stream can take more events."""
+        if not self._is_open:
+            return True
+        if self.call.is_backlogged:
+            # A client can stall for ever, so it must not hold up a compaction.
+            self._release_history()
+            return False
+        return not self._is_sending
 
     def send_events(self, response: Encoded) -> None:
         """Send a response with some events."""
-        self._sent_bytes += len(response.prefixed)
-        self.call.send(response)
+        if self._is_open:
+            self._sent_bytes += len(response.prefixed)
+            self.call.send(response)
+
+    def send_large(self, responses: Iterator[Message | None], done: Callable[[], None]) -> None:
+        """Send one large response or its fragments, and call `done`."""
+        if self._is_open:
+            self._is_sending = True
+            self.call.send_in_steps(responses, partial(self._on_sent, done))
+
+    def _on_sent(self, done: Callable[[], None]) -> None:
+        self._is_sending = False
+        done()
 
     def continue_later(self, watch: "OneWatch") -> None:
         """Let a watch catch up in later turns of the event loop."""
@@ -279,27 +319,30 @@ class WatchStream:
             self._kept_steps = KEPT_STEPS
             # Now, because the next command can be a compaction. But not while the store frees the
             # changes before an earlier one, which could wait for ever.
-            history = self.service.store.keep_history()
-            if self.service.store.is_discarding:
-                history.release()
-            self.service.scheduler.add(self._catch_up(history), self.call)
+            if not self.service.store.is_discarding:
+                self._history = self.service.store.keep_history()
+            self.service.scheduler.add(self._catch_up(), self.call)
 
-    def _catch_up(self, history: Reader) -> Work:
-        """Let the watches take turns until none is behind, as fast as the client reads."""
+    def _catch_up(self) -> Work:
+        """Serve the late watches round-robin until none is left, as fast as the client reads."""
         while self._late:
-            if self.has_room:
-                self._continue_some()
+            self._continue_some()
             self._kept_steps -= 1
-            if not self._kept_steps or not self.has_room:
-                history.release()
+            if not self._kept_steps:
+                self._release_history()
             yield self
         self._is_catching_up = False
-        history.release()
+        self._release_history()
+
+    def _release_history(self) -> None:
+        if self._history is not None:
+            self._history.release()
+            self._history = None
 
     def _continue_some(self) -> None:
         self._sent_bytes = 0
         for _ in range(WATCHES_PER_STEP):
-            if not self._late or self._sent_bytes > _BYTES_PER_STEP:
+            if not self._late or self._sent_bytes > _BYTES_PER_STEP or not self.has_room:
                 return
             watch = self._late.popleft()
             if watch.catch_up():
@@ -325,24 +368,27 @@ class WatchStream:
             if self._behind is not None:
                 return
             self._progress = self.service.store.revision
-        if self._watches and self.has_room:
+        if self._watches and self._is_open and self.has_room:
             self.call.send(WatchResponse(self.service.header(), NO_WATCH))
 
     def _start_timer(self) -> None:
-        if not self._has_timer:
-            self._has_timer = True
+        if self._progress_timer is None and self._is_open:
             seconds = self.service.config.watch_progress_seconds or DEFAULT_PROGRESS_SECONDS
-            self.service.server.call_later(
-                max(seconds, MIN_PROGRESS_SECONDS), self._notify_idle_watches
+            self._progress_timer = Timer(
+                self.service.scheduler,
+                max(seconds, MIN_PROGRESS_SECONDS),
+                self._notify_idle_watches,
             )
 
     def _notify_idle_watches(self) -> None:
         """Send the progress of each watch that wants it, and that had no events since last time."""
-        self._has_timer = False
+        self._progress_timer = None
         self.service.scheduler.add(self._notify([*self._watches]), self.call)
 
     def _notify(self, ids: list[int]) -> Work:
         for count, watch_id in enumerate(ids, start=1):
+            if not self._is_open:
+                return
             watch = self._watches.get(watch_id)
             if watch is not None and watch.wants_progress:
                 if watch.is_idle and not watch.is_behind and self.has_room:
@@ -365,7 +411,7 @@ class OneWatch:
         self._stream = stream
         self._store = stream.service.store
         self._id = watch_id
-        self._request = request
+        self.request = request
         self._guard = stream.service.guard
         self._login = self._guard.login_of(stream.call)
         # The revision of users and roles at which the user had permission
@@ -380,16 +426,19 @@ class OneWatch:
             self._on_changes,
             self.continue_later,
             self._is_ready,
+            stream.crash,
         )
-        # Whether it sends a large response, which other events must not overtake
+        # Whether it sends a large response, after which it catches up again
         self._is_sending = False
-        self._is_stopped = False
+        # Whether its events come from the history right now
+        self._is_late = False
+        self.is_stopped = False
 
     @property
     def is_behind(self) -> bool:
         """Whether it has to receive events up to the current revision, or begins after that."""
         return self._store.is_behind(self._watcher) or (
-            self._start_revision > self._store.revision and not self._is_stopped
+            self._start_revision > self._store.revision and not self.is_stopped
         )
 
     @property
@@ -406,14 +455,14 @@ class OneWatch:
 
     def stop(self) -> None:
         """Send no more events."""
-        self._is_stopped = True
+        self.is_stopped = True
         self._store.unwatch(self._watcher)
         # Otherwise, a cycle of references would keep both in memory.
         self._watcher.forget_callbacks()
 
     def continue_later(self) -> None:
         """Send the events since `next_revision`."""
-        if not self._is_stopped:
+        if not self.is_stopped:
             self._store.suspend(self._watcher)
             self._stream.continue_later(self)
 
@@ -422,18 +471,19 @@ class OneWatch:
 
         If there are none, the store notifies the watch of each change from now on.
         """
-        if self._is_stopped:
+        if self.is_stopped:
             return False
         if not self._is_permitted():
             # Look again when this member knows the newest users and roles.
             self._stream.service.server.read_index(self._on_caught_up)
             return False
+        self._is_late = True
         try:
             is_complete = self._store.watch(self._watcher, HISTORY_LIMIT)
         except V3Error:
-            self.stop()
             self._stream.end_compacted(self._id)
             return False
+        self._is_late = False
         return not is_complete and not self._is_sending
 
     def _is_ready(self) -> bool:
@@ -453,14 +503,14 @@ class OneWatch:
     def _check_permission(self) -> V3Error | None:
         """Return the reason why the user may not receive more events, or None."""
         try:
-            self._guard.check_login(self._request, self._login)
+            self._guard.check_login(self.request, self._login)
         except V3Error as error:
             return error
         return None
 
     def _on_caught_up(self, unconfirmed: EtcdError | None) -> None:
         refusal = self._check_permission() if unconfirmed is None else None
-        if self._is_stopped:
+        if self.is_stopped:
             return
         if refusal is None:
             self.continue_later()
@@ -476,26 +526,18 @@ class OneWatch:
                 return
         self.is_idle = False
         self._store.event_count += len(changes)
-        if len(changes) > 1 and events.are_large(changes):
-            self._send_in_steps(revision, changes)
+        stream = self._stream
+        # Watchers that are up to date share the encoded form of a single change, however large.
+        if (len(changes) > 1 or self._is_late) and events.are_large(changes):
+            self._is_sending = True
+            self._store.suspend(self._watcher)
+            header = stream.service.header_at(revision)
+            stream.send_large(events.large_responses(header, changes), self._on_sent)
         else:
-            service = self._stream.service
-            response = service.response(
-                self._id, revision, changes, with_prev_kv=events.with_prev_kv
-            )
-            self._stream.send_events(response)
-
-    def _send_in_steps(self, revision: int, changes: list[Change]) -> None:
-        """Send many changes, and continue with those that come meanwhile."""
-        self._is_sending = True
-        self._store.suspend(self._watcher)
-        service, call = self._stream.service, self._stream.call
-        if self._events.fragment_bytes:
-            fragments = self._events.fragments(service.header_at(revision), changes)
-            service.scheduler.add(in_pieces(fragments, call, call.send, self._on_sent), call)
-        else:
-            call.send_in_steps(
-                self._events.parts(service.header_at(revision), changes), self._on_sent
+            stream.send_events(
+                stream.service.response(
+                    self._id, revision, changes, with_prev_kv=events.with_prev_kv
+                )
             )
 
     def _on_sent(self) -> None:
@@ -503,6 +545,11 @@ class OneWatch:
         self.continue_later()
 
 
+def _size_of(request: WatchCreateRequest) -> int:
+    """Return what a watch counts. The store keeps another copy of the prefix of a range."""
+    return WATCH_BYTES + 2 * len(request.key) + len(request.range_end) + 8 * len(request.filters)
+
+
 def _reason(error: V3Error) -> str:
-    """Return the text from which clients learn why a watch is not permitted."""
+    """Return the text from which clients learn why a watch is refused."""
     return f"rpc error: code = {_CODES[error.code]} desc = {error.message}"

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from itertools import chain
 from typing import Final
 
-from pyetcd.v3.messages import Encoded, Parts
+from pyetcd.v3.messages import Encoded, Message, Parts
 from pyetcd.v3.messages.rpc import (
     FilterType,
     ResponseHeader,
@@ -30,9 +30,9 @@ class Events:
         self._have_deletions = FilterType.NODELETE not in request.filters
         self.are_filtered = not (self._have_puts and self._have_deletions)
         # The size at which a response is split; 0 for never
-        self.fragment_bytes = 0
+        self._fragment_bytes = 0
         if request.fragment:
-            self.fragment_bytes = max_request_bytes + _FRAGMENT_OVERHEAD_BYTES
+            self._fragment_bytes = max_request_bytes + _FRAGMENT_OVERHEAD_BYTES
 
     def select(self, changes: list[Change]) -> list[Change]:
         """Return the changes that pass the filters. Other watches can share the list."""
@@ -48,15 +48,19 @@ class Events:
             self.with_prev_kv and is_large([it.prev_kv for it in changes if it.prev_kv])
         )
 
-    def parts(self, header: ResponseHeader, changes: list[Change]) -> Parts:
-        """Return one response with the changes, in parts."""
+    def large_responses(
+        self, header: ResponseHeader, changes: list[Change]
+    ) -> Iterator[Message | None]:
+        """Return one response with the changes, or its fragments if the watch asks for them."""
+        if self._fragment_bytes:
+            return self._fragments(header, changes)
         parts = map(self._encode, in_pages(changes, _size_of))
-        return Parts("events", chain([WatchResponse(header, self._id)], parts))
+        return iter([Parts("events", chain([WatchResponse(header, self._id)], parts))])
 
     def _encode(self, changes: list[Change]) -> Encoded:
         return Encoded(b"".join([it.encode(with_prev_kv=self.with_prev_kv) for it in changes]))
 
-    def fragments(self, header: ResponseHeader, changes: list[Change]) -> Iterator[Encoded | None]:
+    def _fragments(self, header: ResponseHeader, changes: list[Change]) -> Iterator[Encoded | None]:
         """Yield several responses with the changes; the last one is without `fragment`.
 
         Yields None after each page of changes without a response.
@@ -67,7 +71,7 @@ class Events:
         for number, change in enumerate(changes, 1):
             event = change.encode(with_prev_kv=self.with_prev_kv)
             size += len(event)
-            if size >= self.fragment_bytes and events:
+            if size >= self._fragment_bytes and events:
                 yield Encoded(b"".join([head, *events]))
                 events, size = [], len(event)
             events.append(event)

@@ -15,6 +15,10 @@ def _always() -> bool:
 def _do_nothing(*_: object) -> None: ...
 
 
+def _raise(error: Exception) -> None:
+    raise error
+
+
 class Change:
     """One change of a key. All watchers share its encoded form."""
 
@@ -71,6 +75,7 @@ class RangeWatcher:
         "key",
         "next_revision",
         "on_changes",
+        "on_error",
         "on_outdated",
         "range_end",
         "received",
@@ -84,6 +89,7 @@ class RangeWatcher:
         on_changes: Callable[[int, list[Change]], None],
         on_outdated: Callable[[], None],
         is_ready: Callable[[], bool] = _always,
+        on_error: Callable[[Exception], None] = _raise,
     ) -> None:
         """Create a watcher; `Store.watch` registers it."""
         self.key = key
@@ -104,10 +110,13 @@ class RangeWatcher:
         self.on_outdated = on_outdated
         # Called before the watcher is notified of a new change
         self.is_ready = is_ready
+        # Receives an exception of the other callbacks during a write, so that a bug in sending
+        # events does not stop the member. The watcher is no longer registered then.
+        self.on_error = on_error
 
     def forget_callbacks(self) -> None:
         """Free what the callbacks refer to, which can be the owner of this object."""
-        self.on_changes = self.on_outdated = _do_nothing
+        self.on_changes = self.on_outdated = self.on_error = _do_nothing
         self.is_ready = _always
 
     def matches(self, key: bytes) -> bool:

@@ -132,11 +132,16 @@ class Watchers:
         """Notify a watcher, or let it catch up later if there is no time or it is not ready."""
         if watcher.next_revision > revision:
             return
-        if changes is not None and watcher.is_ready():
-            watcher.on_changes(revision, changes)
-        else:
+        on_error = watcher.on_error
+        try:
+            if changes is not None and watcher.is_ready():
+                watcher.on_changes(revision, changes)
+            else:
+                self.remove(watcher, revision - 1)
+                watcher.on_outdated()
+        except Exception as bug:
             self.remove(watcher, revision - 1)
-            watcher.on_outdated()
+            on_error(bug)
 
     def _group_of(self, watcher: RangeWatcher) -> tuple[dict[bytes, Group], bytes]:
         """Return where the group of a watcher is, and its key there."""

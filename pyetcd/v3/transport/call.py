@@ -7,7 +7,7 @@ A method is a plain function. It answers during its call or later, so there is n
 It can also raise `V3Error`.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any, Protocol, TypeAlias
 
 from pyetcd.v3.errors import V3Error
@@ -15,7 +15,10 @@ from pyetcd.v3.messages import Message
 
 
 class Call(Protocol):
-    """One request of a client. After the client has left, answers are ignored."""
+    """One request of a client. After the call has ended, responses and errors are ignored."""
+
+    # How long the client may read nothing of a large response. Set it before the first message.
+    patience_seconds: int
 
     @property
     def remote_address(self) -> str:
@@ -37,15 +40,21 @@ class Call(Protocol):
         """Whether the call has ended, or its answer cannot reach the client any more."""
 
     @property
-    def buffered_bytes(self) -> int:
-        """The size of the messages that the client has not taken yet."""
+    def is_backlogged(self) -> bool:
+        """Whether the client should read the messages that it was sent before it gets more."""
 
     @property
     def has_room(self) -> bool:
-        """Whether the client has taken most of the messages."""
+        """Whether the next message of a large response may follow. If not, its timeout runs."""
 
-    def drop(self) -> None:
-        """End the call, because the client reads too slowly."""
+    def hold(self, size: int) -> bool:
+        """Charge the client for memory until `release` or the end of the call.
+
+        Returns False if that exceeds its budget; the method then fails with TOO_MANY_REQUESTS.
+        """
+
+    def release(self, size: int) -> None:
+        """Give back what `hold` has charged."""
 
     def metadata(self, name: str) -> str:
         """Return a header of the request, such as "token"; "" if it is missing."""
@@ -60,11 +69,11 @@ class Call(Protocol):
     def send(self, message: Message) -> None:
         """Send one message of a stream."""
 
-    def send_in_steps(self, message: Message, done: Callable[[], None]) -> None:
-        """Send one large message of a stream, and then call `done`.
+    def send_in_steps(self, messages: Iterator[Message | None], done: Callable[[], None]) -> None:
+        """Encode large messages of a stream in steps, send them together, and call `done`.
 
-        Other messages can overtake it. `done` is not called if the call ends because its client
-        reads too slowly.
+        None stands for a step without a message. Other messages can overtake these, but cannot
+        come between them. `done` is also called if the call has ended meanwhile.
         """
 
     def answer(self, message: Message) -> None:

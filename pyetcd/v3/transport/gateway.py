@@ -11,14 +11,14 @@ receives a stream, the body contains all messages of the client, one after the o
 
 import json
 import re
-from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from itertools import islice
 from types import MappingProxyType
 from typing import Final, cast
 
-from pyetcd.http import Handler, Request, Route, Stream, chunk
-from pyetcd.scheduler import AHEAD_BYTES, Scheduler, Work, in_pieces
+from pyetcd.http import Handler, Request, Route, Stream
+from pyetcd.http.outbox import RESPONSE_SECONDS
+from pyetcd.scheduler import Scheduler, Timer, Work, in_pieces
 from pyetcd.step_size import StepSize
 from pyetcd.v3.errors import (
     CANCELED,
@@ -30,19 +30,20 @@ from pyetcd.v3.errors import (
     OUT_OF_RANGE,
     PERMISSION_DENIED,
     RESOURCE_EXHAUSTED,
+    TOO_MANY_REQUESTS,
     UNAUTHENTICATED,
     UNAVAILABLE,
     UNIMPLEMENTED,
     V3Error,
 )
-from pyetcd.v3.messages import Encoded, Message, Method, Parts
-from pyetcd.v3.messages.message import PREFIX_BYTES
+from pyetcd.v3.messages import Message, Method, Parts
 from pyetcd.v3.messages.parts import json_steps
 from pyetcd.v3.methods import METHODS
 from pyetcd.v3.row import Json, JsonOrGet, Lifetime, Row
 from pyetcd.v3.transport.call import Methods, Receiver, StreamMethod, UnaryMethod
 from pyetcd.v3.transport.counts import CallCounts
-from pyetcd.v3.transport.deadline import Deadline
+from pyetcd.v3.transport.deadline import timeout_seconds
+from pyetcd.v3.transport.json_lines import JsonLines
 
 _JSON_HEAD: Final = b"Content-Type: application/json\r\n"
 # HTTP statuses by gRPC code. All other codes have the status 500.
@@ -60,6 +61,8 @@ _STATUSES: Final = {
 }
 # The messages of one request that are handled in one step
 _MESSAGES_PER_STEP: Final[StepSize] = 20
+# A larger response is sent in pieces, as fast as its client reads.
+_WHOLE_BYTES: Final = 256 << 10
 # Larger requests are read in their client's turn, because many can come at once.
 _SMALL_BYTES: Final[StepSize] = 4 << 10
 _BLANKS: Final = re.compile(r"[ \t\r\n]*")
@@ -115,7 +118,9 @@ class Gateway:
                 if method.client_streams:
                     call.receive(cast(StreamMethod, function)(call), messages)
                 elif len(request.body) > _SMALL_BYTES:
-                    work = _read_and_begin(cast(UnaryMethod, function), messages, call)
+                    work = _read_and_begin(
+                        cast(UnaryMethod, function), messages, call, len(request.body)
+                    )
                     self._scheduler.add(work, call)
                 else:
                     cast(UnaryMethod, function)(call.read(messages), call)
@@ -162,17 +167,13 @@ class HttpCall:
         self._request = request
         self._method = method
         self._scheduler = scheduler
-        # Set by the first message of a stream
+        self.patience_seconds = RESPONSE_SECONDS
+        # A response in pieces, and the messages of a method that sends a stream of them
         self._stream: Stream | None = None
-        # Messages that wait for the next step, and whether there is one
-        self._held: deque[Message] = deque()
-        self._held_bytes = 0
-        self._is_sending = False
-        # Whether the stream ends after these messages
-        self._is_ending = False
+        self._lines: JsonLines | None = None
         self._receiver: Receiver | None = None
         self._cancel: Callable[[], None] | None = None
-        self._deadline: Deadline | None = None
+        self._deadline: Timer | None = None
 
     @property
     def remote_address(self) -> str:
@@ -184,11 +185,27 @@ class HttpCall:
 
     @property
     def has_left(self) -> bool:
-        return not self._is_open or self._request.has_left
+        return self.is_closed or self._request.has_left
 
     @property
-    def buffered_bytes(self) -> int:
-        return self._held_bytes + (0 if self._stream is None else self._stream.buffered)
+    def is_closed(self) -> bool:
+        return self._has_ended or (self._stream is not None and self._stream.is_closed)
+
+    @property
+    def is_backlogged(self) -> bool:
+        return self._lines is not None and self._lines.is_backlogged
+
+    @property
+    def has_room(self) -> bool:
+        if self._stream is None or self._has_ended:
+            return True
+        return self._stream.has_room and not self.is_backlogged
+
+    def hold(self, size: int) -> bool:
+        return self._request.hold(size)
+
+    def release(self, size: int) -> None:
+        self._request.release(size)
 
     def metadata(self, name: str) -> str:
         """Return the header `Grpc-Metadata-NAME`; only `Authorization` has no prefix."""
@@ -201,8 +218,8 @@ class HttpCall:
         """End the call when the time that its client has set has passed. Raises V3Error."""
         header = self._request.header(b"grpc-timeout")
         if header is not None:
-            text = header.decode("utf-8", "replace")
-            self._deadline = Deadline(text, self._scheduler, self._time_out)
+            seconds = timeout_seconds(header.decode("utf-8", "replace"))
+            self._deadline = Timer(self._scheduler, seconds, self._time_out)
 
     def read(self, messages: Iterator[Message]) -> Message:
         """Return the message of the client. Raises V3Error.
@@ -228,7 +245,7 @@ class HttpCall:
         count = 0
         try:
             for message in messages:
-                if self._receiver is None or not self._is_open:
+                if self._receiver is None or self.is_closed:
                     return
                 self._counts.received += 1
                 self._receiver.on_message(message)
@@ -238,90 +255,77 @@ class HttpCall:
         except V3Error as error:
             self._stop(error)
             return
-        if self._receiver is not None and self._is_open:
+        if self._receiver is not None and not self.is_closed:
             self._receiver.on_end()
 
     def remind(self, name: str, seconds: int, callback: Callable[[str], None]) -> None: ...
 
     def send(self, message: Message) -> None:
-        """Send one message of a stream.
+        if not self._has_ended:
+            self._start_lines(200).send(message)
 
-        One request can have thousands of watches. So only the first message of a turn of the event
-        loop is sent at once, and the others in steps.
-        """
-        if self._is_sending:
-            self._held.append(message)
-            self._held_bytes += _size_of(message)
+    def send_in_steps(self, messages: Iterator[Message | None], done: Callable[[], None]) -> None:
+        """Encode large messages in steps, send them together, and call `done`."""
+        if self._has_ended:
+            done()
         else:
-            self._is_sending = True
-            self._scheduler.add(self._send_held(), self)
-            self._write_lines([self._line(message)])
-
-    def send_in_steps(self, message: Message, done: Callable[[], None]) -> None:
-        """Send one large message of a stream, and then call `done`."""
-        self._scheduler.add(self._encode_and_send(message, done), self)
-
-    def _encode_and_send(self, message: Message, done: Callable[[], None]) -> Work:
-        """Send a message in one write, because other messages can come in between."""
-        yield self  # Until then, only the small request waits.
-        pieces = [b'{"result":']
-        for piece in json_steps(message):
-            if self.is_closed:
-                break
-            pieces.append(piece)
-            yield None
-        pieces.append(b"}\n")
-        self._write_lines([b"".join(pieces)])
-        done()
-
-    @property
-    def is_closed(self) -> bool:
-        return not self._is_open
-
-    def crash(self, error: Exception) -> None:
-        """Report a bug that prevents the answer, and disconnect the client."""
-        self._request.crash(error)
-
-    def drop(self) -> None:
-        """Disconnect the client, because it reads too slowly."""
-        if self._stream is not None:
-            self._stream.drop()
+            self._start_lines(200).send_in_steps(messages, done)
 
     def answer(self, message: Message) -> None:
-        if isinstance(message, Parts):
-            if not self._request.answered:
-                self._stream = self._request.start_stream(200, _JSON_HEAD)
-                self._stream.is_finite = True
+        if self._has_ended:
+            return
+        pieces = json_steps(message)
+        first: list[bytes] = []
+        if not isinstance(message, Parts):
+            size = 0
+            for piece in pieces:
+                first.append(piece)
+                size += len(piece)
+                if size > _WHOLE_BYTES:
+                    break
+            else:
                 self._counts.sent += 1
-                work = in_pieces(json_steps(message), self, self._send_piece, self.end)
-                self._scheduler.add(work, self)
-        else:
-            self._respond(OK, self._to_json(message))
+                self._counts.sent_bytes += size
+                self._end(OK)
+                self._request.respond(200, _JSON_HEAD, b"".join(first))
+                return
+        self._counts.sent += 1
+        self._request.is_finite = True
+        stream = self._start_stream(200)
+        self._send_piece(b"".join(first))
+        self._scheduler.add(in_pieces(pieces, stream, self._send_piece, self._end_pieces), self)
+
+    def _send_piece(self, piece: bytes) -> None:
+        self._counts.sent_bytes += len(piece)
+        self._start_stream(200).write(piece)
+
+    def _end_pieces(self) -> None:
+        stream = self._start_stream(200)
+        self._end(CANCELED if stream.is_closed else OK)
+        stream.finish()
 
     def end(self) -> None:
-        """End a stream without an error, after the messages that wait."""
-        if self._held:
-            self._is_ending = True
-        else:
-            self._start_stream(200).finish()
-            self._on_end(OK)
+        """End a stream without an error."""
+        if self._end(OK):
+            self._start_lines(200).end(b"")
 
     def fail(self, error: V3Error) -> None:
-        if self._is_ending:
-            # The method has given all its answers.
-            self._is_ending = False
-            self._send_rest()
-            self.end()
-        elif self._method.server_streams:
-            self._send_rest()
-            stream = self._start_stream(_status_of(error.code))
+        if not self._end(error.code):
+            return
+        status = _status_of(error.code)
+        if self._method.server_streams:
             # Clients for etcd 3.5 and older read these codes.
-            codes = {"grpc_code": error.code, "http_code": _status_of(error.code)}
-            stream.write(b'{"error":%b}\n' % _error_json(error, codes))
-            stream.finish()
-            self._on_end(error.code)
+            codes = {"grpc_code": error.code, "http_code": status}
+            self._start_lines(status).end(b'{"error":%b}\n' % _error_json(error, codes))
+        elif self._stream is None:
+            self._request.respond(status, _JSON_HEAD, _error_json(error))
         else:
-            self._respond(error.code, _error_json(error))
+            # The status has been sent, and an error cannot follow half of a JSON object.
+            self._stream.reset()
+
+    def crash(self, error: Exception) -> None:
+        """Report a bug that prevents the response, and disconnect the client."""
+        self._request.crash(error)
 
     def on_cancel(self, callback: Callable[[], None]) -> None:
         """Let `callback` be called if the client disconnects before the end of the call."""
@@ -333,95 +337,31 @@ class HttpCall:
         if self._cancel is not None and self._request.has_left and not self._request.is_finite:
             self._on_disconnect()
 
-    @property
-    def _is_open(self) -> bool:
-        return not self._request.answered or (self._stream is not None and self._stream.is_open)
-
     def _time_out(self) -> None:
-        if self._is_open:
-            self._stop(V3Error(DEADLINE_EXCEEDED, "context deadline exceeded"))
+        self._stop(V3Error(DEADLINE_EXCEEDED, "context deadline exceeded"))
 
-    @property
-    def has_room(self) -> bool:
-        """Whether the client has taken most of the messages, or has left."""
-        return self.buffered_bytes <= AHEAD_BYTES or self.is_closed
-
-    def _send_held(self) -> Work:
-        """Send the messages that wait."""
-        while self._held:
-            self._send_some()
-            yield None
-        self._is_sending = False
-
-    def _send_some(self) -> None:
-        held = self._held
-        count = min(len(held), _MESSAGES_PER_STEP)
-        # In one write, because each one costs more than a message
-        messages = [held.popleft() for _ in range(count)]
-        self._held_bytes -= sum(map(_size_of, messages))
-        self._write_lines([self._line(message) for message in messages])
-        if self._is_ending and not held:
-            self._is_ending = False
-            self.end()
-
-    def _send_rest(self) -> None:
-        """Send all messages that wait, unless the client has left."""
-        if not self._is_open:
-            self._held.clear()
-            self._held_bytes = 0
-        while self._held:
-            self._send_some()
-
-    def _line(self, message: Message) -> bytes:
-        return b'{"result":%b}\n' % self._to_json(message)
-
-    def _write_lines(self, lines: list[bytes]) -> None:
-        """Send each line in a chunk of its own, because some clients take a chunk for a message."""
-        for line in lines:
-            self._count_sent(len(line))
-        if lines and self._is_open:
-            self._start_stream(200).write_chunk(b"".join(map(chunk, lines)))
-
-    def _count_sent(self, size: int) -> None:
-        self._counts.sent += 1
-        self._counts.sent_bytes += size
-
-    def _on_end(self, code: int) -> None:
+    def _end(self, code: int) -> bool:
+        """Fix the status of the call; return False if it has one already."""
+        if self._has_ended:
+            return False
+        self._has_ended = True
         if self._deadline is not None:
-            self._deadline.end()
-        if not self._has_ended:
-            self._has_ended = True
-            self._counts.end(code, self._begun_at)
-
-    def _respond(self, code: int, body: bytes) -> None:
-        """End the call with a gRPC status code."""
-        # The call can have timed out.
-        if not self._request.answered:
-            if code == OK:
-                self._count_sent(len(body))
-            self._request.respond(_status_of(code), _JSON_HEAD, body)
-        self._on_end(code)
-
-    def _send_piece(self, piece: bytes) -> None:
-        # An empty chunk would end the answer.
-        if piece:
-            self._counts.sent_bytes += len(piece)
-            self._start_stream(200).write(piece)
-
-    def _to_json(self, message: Message) -> bytes:
-        if not isinstance(message, Encoded):
-            return b"".join(message.json_pieces())
-        if not message.json:
-            # Many watches share the message.
-            response = self._method.response.decode(message.encode())
-            message.json = b"".join(response.json_pieces())
-        return message.json
+            self._deadline.cancel()
+        self._counts.end(code, self._begun_at)
+        return True
 
     def _start_stream(self, status: int) -> Stream:
         if self._stream is None:
             self._stream = self._request.start_stream(status, _JSON_HEAD, self._on_disconnect)
             self._stream.is_finite = self._request.is_finite
+            self._stream.patience_seconds = self.patience_seconds
         return self._stream
+
+    def _start_lines(self, status: int) -> JsonLines:
+        if self._lines is None:
+            stream, response = self._start_stream(status), self._method.response
+            self._lines = JsonLines(self._request, stream, response, self._scheduler, self._counts)
+        return self._lines
 
     def _notify_disconnect(self) -> None:
         # A stream already does so. Other calls do it only on demand, because a server that shuts
@@ -436,6 +376,8 @@ class HttpCall:
             self._stop(V3Error(CANCELED, "context canceled"))
         else:
             self._stop(V3Error(UNAVAILABLE, "etcdserver: server stopped"))
+        if self._lines is not None:
+            self._lines.flush()
 
     def _stop(self, error: V3Error) -> None:
         receiver, self._receiver = self._receiver, None
@@ -447,10 +389,14 @@ class HttpCall:
         self.fail(error)
 
 
-def _read_and_begin(method: UnaryMethod, messages: Iterator[Message], call: HttpCall) -> Work:
-    """Read a large request, and call its method in a step of its own."""
+def _read_and_begin(
+    method: UnaryMethod, messages: Iterator[Message], call: HttpCall, size: int
+) -> Work:
+    """Decode a large request, which takes another `size` bytes, and then call its method."""
     try:
         message = call.read(messages)
+        if not call.hold(size):
+            raise V3Error(*TOO_MANY_REQUESTS)
         yield None
         if call.is_closed:
             return  # The call has timed out.
@@ -458,11 +404,6 @@ def _read_and_begin(method: UnaryMethod, messages: Iterator[Message], call: Http
     except V3Error as error:
         call.fail(error)
     call.end_if_left()
-
-
-def _size_of(message: Message) -> int:
-    """Return about how many bytes a message needs. Only events can be large."""
-    return len(message.prefixed) if isinstance(message, Encoded) else PREFIX_BYTES
 
 
 def _status_of(code: int) -> int:

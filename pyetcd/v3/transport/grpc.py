@@ -7,19 +7,22 @@ Each message has a prefix of five bytes: whether it is compressed, and its size.
 """
 
 import zlib
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Final, cast
 from urllib.parse import quote
 
 from pyetcd.http.frames import PROTOCOL_ERROR
 from pyetcd.http.hpack import Field
+from pyetcd.http.outbox import ABORTED, OPEN, Assembly
 from pyetcd.http.streams import Stream, Streams
-from pyetcd.scheduler import AHEAD_BYTES, Scheduler, Work, in_pieces
+from pyetcd.scheduler import Scheduler, Timer, Work, in_pieces
 from pyetcd.v3.errors import (
     CANCELED,
     DEADLINE_EXCEEDED,
+    INTERNAL,
     OK,
     RESOURCE_EXHAUSTED,
+    TOO_MANY_REQUESTS,
     UNAVAILABLE,
     UNIMPLEMENTED,
     V3Error,
@@ -30,16 +33,14 @@ from pyetcd.v3.messages.message import PREFIX_BYTES, prefixed
 from pyetcd.v3.messages.parts import binary_steps
 from pyetcd.v3.transport.call import Methods, Receiver, StreamMethod, UnaryMethod
 from pyetcd.v3.transport.counts import CallCounts
-from pyetcd.v3.transport.deadline import Deadline
+from pyetcd.v3.transport.deadline import timeout_seconds
 
-_INTERNAL: Final = 13
-# A stream ends if its client has not taken this size of earlier messages. Watches wait for slow
-# clients much earlier.
-_MAX_BUFFERED_BYTES: Final = 16 << 20
 # Of a connection. Most use one token.
 _MAX_REMINDERS: Final = 16
-# Only the first parts of large answers are smaller.
-_HEADER_BYTES: Final = 1 << 10
+# The charge for each request covers a message of this size.
+_SMALL_BYTES: Final = 256
+# What each piece of a request counts in addition to its size
+_PIECE_BYTES: Final = 50
 # What a message counts in addition to its size: the smallest one takes as long as so many bytes.
 _MESSAGE_BYTES: Final = 250
 # What each field of a large message counts
@@ -144,7 +145,7 @@ class GrpcCall(Stream):
         self._has_ended = False
         self._has_sent_headers = False
         self._cancel: Callable[[], None] | None = None
-        self._deadline: Deadline | None = None
+        self._deadline: Timer | None = None
 
     @property
     def remote_address(self) -> str:
@@ -156,13 +157,7 @@ class GrpcCall(Stream):
 
     @property
     def has_left(self) -> bool:
-        return self.is_closed
-
-    @property
-    def has_room(self) -> bool:
-        """Whether the client has taken most of the messages, or has left."""
-        has_room = self.buffered_bytes <= AHEAD_BYTES and self.streams.has_room
-        return has_room or self.is_closed or self._has_ended
+        return self.state == ABORTED
 
     def metadata(self, name: str) -> str:
         """Return a header of the request; "" if it is missing."""
@@ -177,9 +172,6 @@ class GrpcCall(Stream):
             self.streams.reminder_seconds = seconds
 
     def send(self, message: Message) -> None:
-        if self.buffered_bytes > _MAX_BUFFERED_BYTES:
-            self.drop()
-            return
         data = message.prefixed if isinstance(message, Encoded) else prefixed(message.encode())
         if not self._has_sent_headers:
             self._has_sent_headers = True
@@ -188,43 +180,41 @@ class GrpcCall(Stream):
         self._counts.sent_bytes += len(data) - PREFIX_BYTES
         # One connection can ask for hundreds of lists that this member answers at once.
         self.streams.read_bytes += len(data)
-        self.send_data(data)
+        self.write_data(data)
 
-    def send_in_steps(self, message: Message, done: Callable[[], None]) -> None:
-        """Send one large message of a stream, and then call `done`."""
-        self._scheduler.add(self._encode_and_send(message, done), self)
+    def send_in_steps(self, messages: Iterator[Message | None], done: Callable[[], None]) -> None:
+        """Encode large messages in steps, send them together, and call `done`."""
+        self._scheduler.add(self._assemble_and_send(messages, done), self)
 
-    def _encode_and_send(self, message: Message, done: Callable[[], None]) -> Work:
-        """Send one message, whose size comes first. So it is encoded before any of it is sent."""
-        yield self
+    def _assemble_and_send(
+        self, messages: Iterator[Message | None], done: Callable[[], None]
+    ) -> Work:
+        assembly = Assembly(self)
         pieces: list[bytes] = []
-        size = prepared = 0
-        for step in binary_steps(message):
-            if self.is_closed:
-                break
-            pieces += step
-            size += sum(map(len, step))
-            if size < _HEADER_BYTES:
-                # Little more than a header, so only the small request waits in memory.
-                yield self
-            else:
-                self.prepare(size - prepared)
-                prepared = size
-                yield None
-        self.prepare(-prepared)
-        self._send_pieces(pieces)
-        done()
-
-    def _send_pieces(self, pieces: list[bytes]) -> None:
-        """Send one message that consists of these pieces."""
-        size = sum(map(len, pieces))
-        self._counts.sent += 1
-        self._counts.sent_bytes += size
+        yield from assembly.run(self._encode(messages, assembly, pieces))
         if not self._has_sent_headers:
             self._has_sent_headers = True
             self.send_headers(_HEADERS)
-        for data in (size.to_bytes(PREFIX_BYTES, "big"), *pieces):
-            self.send_data(data)
+        self.write_pieces(pieces)
+        done()
+
+    def _encode(
+        self, messages: Iterator[Message | None], assembly: Assembly, pieces: list[bytes]
+    ) -> Iterator[None]:
+        """Add each message with its prefix to `pieces`."""
+        for message in messages:
+            if message is None:
+                yield None
+                continue
+            body: list[bytes] = []
+            for step in binary_steps(message, assembly.add):
+                body += step
+                yield None
+            size = sum(map(len, body))
+            self._counts.sent += 1
+            self._counts.sent_bytes += size
+            pieces.append(size.to_bytes(PREFIX_BYTES, "big"))
+            pieces += body
 
     def answer(self, message: Message) -> None:
         self.send(message)
@@ -247,14 +237,16 @@ class GrpcCall(Stream):
             status += (_ENCODINGS,)
         self.finish(status if self._has_sent_headers else _HEADERS + status)
 
-    def drop(self) -> None:
+    def on_too_slow(self) -> None:
         # The client can continue with a new call, for example a watch at the next revision.
-        self.on_reset()
-        self.fail(V3Error(UNAVAILABLE, "the client reads too slowly"))
+        _stop(self, V3Error(UNAVAILABLE, "the client reads too slowly"))
+
+    def on_refused(self) -> None:
+        _stop(self, V3Error(*TOO_MANY_REQUESTS))
 
     def crash(self, error: Exception) -> None:
         """End the call because of a bug, and raise that for the log."""
-        _stop(self, V3Error(_INTERNAL, "etcdserver: internal error"))
+        _stop(self, V3Error(INTERNAL, "etcdserver: internal error"))
         raise error
 
     def on_cancel(self, callback: Callable[[], None]) -> None:
@@ -268,7 +260,7 @@ class GrpcCall(Stream):
         """
         header = self.metadata("grpc-timeout")
         if header and not self._has_ended:
-            self._deadline = Deadline(header, self._scheduler, self._time_out)
+            self._deadline = Timer(self._scheduler, timeout_seconds(header), self._time_out)
 
     def _time_out(self) -> None:
         _stop(self, V3Error(DEADLINE_EXCEEDED, "context deadline exceeded"))
@@ -283,14 +275,18 @@ class GrpcCall(Stream):
         try:
             fields = check_fields(request, body, route.max_fields)
             self.streams.read_bytes += _FIELD_BYTES * fields
+            if len(body) > _SMALL_BYTES and not route.method.client_streams:
+                # The decoded request stays in memory until it is answered.
+                if not self.hold(len(body) + _FIELD_BYTES * fields):
+                    raise V3Error(*TOO_MANY_REQUESTS)
             return request.decode(body)
         except DecodeError as error:
-            raise V3Error(_INTERNAL, f"grpc: error unmarshalling request: {error}") from None
+            raise V3Error(INTERNAL, f"grpc: error unmarshalling request: {error}") from None
 
     def _decompress(self, data: bytes, limit: int) -> bytes:
         encoding = self.metadata("grpc-encoding")
         if encoding in ("", "identity"):
-            raise V3Error(_INTERNAL, "grpc: compressed flag set with identity or empty encoding")
+            raise V3Error(INTERNAL, "grpc: compressed flag set with identity or empty encoding")
         if encoding != "gzip":
             text = f'grpc: Decompressor is not installed for grpc-encoding "{encoding}"'
             raise V3Error(UNIMPLEMENTED, text)
@@ -302,18 +298,18 @@ class GrpcCall(Stream):
             # A small message can have gigabytes of content.
             body = unpacker.decompress(data, limit + 1)
         except zlib.error as error:
-            raise V3Error(_INTERNAL, f"grpc: failed to decompress the message: {error}") from None
+            raise V3Error(INTERNAL, f"grpc: failed to decompress the message: {error}") from None
         self.streams.read_bytes += len(body)
         if len(body) > limit:
             text = f"grpc: received message after decompression larger than max {limit}"
             raise V3Error(RESOURCE_EXHAUSTED, text)
         if not unpacker.eof:
-            raise V3Error(_INTERNAL, "grpc: the compressed message is incomplete")
+            raise V3Error(INTERNAL, "grpc: the compressed message is incomplete")
         return body
 
     def on_reset(self) -> bool:
         """Tell the method that the client has left."""
-        if self.is_closed:
+        if self.state == ABORTED:
             self._count_end(CANCELED)
         cancel, self._cancel = self._cancel, None
         if cancel is not None:
@@ -327,7 +323,7 @@ class GrpcCall(Stream):
         if not self._has_ended:
             self._has_ended = True
             if self._deadline is not None:
-                self._deadline.end()
+                self._deadline.cancel()
             self._counts.end(code, self._begun_at)
 
 
@@ -342,6 +338,8 @@ class UnaryCall(GrpcCall):
         # The message with its prefix. Most messages arrive in one piece.
         self._received: list[bytes] = []
         self._received_bytes = 0
+        # What the client is charged for these pieces
+        self._pieces_bytes = 0
         # The method was called.
         self._is_running = False
 
@@ -349,21 +347,29 @@ class UnaryCall(GrpcCall):
         """Keep a part of the message."""
         self._received.append(data)
         self._received_bytes += len(data)
-        if not self.is_complete:
-            self.hold(self._received_bytes)
         limit = self._route.max_message_bytes
         if self._received_bytes > limit + PREFIX_BYTES:
             size = _message_size(b"".join(self._received)[:PREFIX_BYTES])
-            self.fail(_too_large(size, limit))
+            self._refuse(_too_large(size, limit))
+        elif len(data) > _SMALL_BYTES or len(self._received) > 1:
+            if self.hold(len(data) + _PIECE_BYTES):
+                self._pieces_bytes += len(data) + _PIECE_BYTES
+            else:
+                self._refuse(V3Error(*TOO_MANY_REQUESTS))
+
+    def _refuse(self, error: V3Error) -> None:
+        self._received = []
+        self.fail(error)
 
     def on_end(self) -> None:
         """Call the method."""
         self._is_running = True
-        self.hold(0)
+        if self._pieces_bytes:
+            self.release(self._pieces_bytes)
         route, received = self._route, self._received
         length = self.headers.get(b"content-length")
         if length is not None and length != b"%d" % self._received_bytes:
-            self.reset(PROTOCOL_ERROR)
+            self.reset_with(PROTOCOL_ERROR)
             return
         data = received[0] if len(received) == 1 else b"".join(received)
         self._received = []
@@ -371,7 +377,7 @@ class UnaryCall(GrpcCall):
         route.counts.received_bytes += len(data)
         try:
             if len(data) != PREFIX_BYTES + _message_size(data[:PREFIX_BYTES]):
-                raise V3Error(_INTERNAL, "the request must be one complete message")
+                raise V3Error(INTERNAL, "the request must be one complete message")
             request = self.read_message(route, data)
             cast(UnaryMethod, route.function)(request, self)
             if route.method.server_streams or self._cancel is not None:
@@ -385,7 +391,7 @@ class UnaryCall(GrpcCall):
         elif self._route.method.server_streams:
             self._scheduler.add(in_pieces(message.parts, self, self.send, self.end), self)
         else:
-            self.send_in_steps(message, self.end)
+            self.send_in_steps(iter([message]), self.end)
 
     def on_reset(self) -> bool:
         """Tell the method that the client has left. Most methods continue until they answer."""
@@ -426,27 +432,26 @@ class StreamCall(GrpcCall):
         """Give all complete messages to the receiver."""
         self._counts.received_bytes += len(data)
         received = self._received
-        if received:
-            received += data
-            self._missing_bytes -= len(data)
-            if self._missing_bytes > 0:
-                self.hold(len(received))
-                return
-            data = bytes(received)
-            received.clear()
         try:
-            rest = self._read_messages(data)
+            if received and len(data) < self._missing_bytes:
+                self._missing_bytes -= len(data)
+            else:
+                if received:
+                    self.release(len(received))
+                    data = bytes(received + data)
+                    received.clear()
+                data = self._read_messages(data)
+            if data:
+                if not self.hold(len(data)):
+                    raise V3Error(*TOO_MANY_REQUESTS)
+                received += data
         except V3Error as error:
-            self.on_reset()
-            self.fail(error)
-            rest = b""
-        received += rest
-        self.hold(len(received))
+            _stop(self, error)
 
     def _read_messages(self, data: bytes) -> bytes:
         """Give complete messages to the receiver; return the incomplete one. Raises V3Error."""
         limit, start = self._route.max_message_bytes, 0
-        while start < len(data) and not self.is_closed:
+        while start < len(data) and self.state == OPEN:
             size = _message_size(data[start : start + PREFIX_BYTES])
             if size > limit:
                 raise _too_large(size, limit)

@@ -74,6 +74,7 @@ def test_config_without_flags_has_etcds_defaults() -> None:
         max_request_bytes=1_572_864,
         max_txn_operations=128,
         quota_bytes=2 << 30,
+        connection_quota_bytes=512 << 20,
         history_bytes=512 << 20,
         history_revisions=0,
         history_seconds=0,
@@ -131,6 +132,7 @@ def test_each_flag_reaches_its_field() -> None:
         " -initial-cluster-state existing -initial-cluster-token t -strict-reconfig-check=false"
         " -max-learners 2 --leader-priority 3"
         " -force-new-cluster -enable-v2=false -ui off -max-request-bytes 8 -max-txn-ops 9"
+        " --quota-connection-bytes 70000000"
         " -quota-backend-bytes 10 -auto-compaction-retention 0 -watch-progress-notify-interval 3s"
         " -auth-token jwt,sign-method=HS256,priv-key=k -auth-token-ttl 11"
         " -bcrypt-cost 12"
@@ -182,6 +184,7 @@ def test_each_flag_reaches_its_field() -> None:
         "max_request_bytes": 8,
         "max_txn_operations": 9,
         "quota_bytes": 10,
+        "connection_quota_bytes": 70_000_000,
         "history_bytes": 0,
         "history_revisions": 0,
         "history_seconds": 0,
@@ -991,3 +994,9 @@ def test_limits_of_log_files_reach_their_fields() -> None:
     assert parse(argv, {}).log_rotation == Rotation()
     config = parse([*argv, '-log-rotation-config-json={"maxsize":1,"compress":true}'], {})
     assert config.log_rotation == Rotation(maxsize=1, compress=True)
+
+
+def test_connection_quota_always_fits_the_largest_request() -> None:
+    assert parse(["--quota-connection-bytes=1000"], {}).connection_quota_bytes == 24 << 20
+    assert parse(["--quota-connection-bytes=0"], {}).connection_quota_bytes == 512 << 20
+    assert parse([f"--max-request-bytes={60 << 20}"], {}).connection_quota_bytes == 960 << 20

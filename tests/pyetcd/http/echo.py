@@ -38,7 +38,8 @@ class Echo(Stream):
 
     def on_data(self, data: bytes) -> None:
         self.body += data
-        self.hold(len(self.body))
+        if not self.hold(len(data)):
+            self.on_refused()
 
     def on_end(self) -> None:
         self.is_started = True
@@ -49,8 +50,11 @@ class Echo(Stream):
     def respond(self) -> None:
         """Send the answer."""
         self.send_headers(HEAD)
-        self.send_data(self.body * int(self.headers.get(b"repeat", b"1")))
+        self.write_data(self.body * int(self.headers.get(b"repeat", b"1")))
         self.finish(TRAILERS)
+
+    def on_refused(self) -> None:
+        self.finish(((b":status", b"429"),))
 
     def on_reset(self) -> bool:
         self.is_reset = True

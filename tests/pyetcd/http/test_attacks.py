@@ -8,6 +8,7 @@ import pytest
 from pyetcd.http import Limits
 from pyetcd.http import frames as f
 from pyetcd.http.http2 import Http2Connection
+from pyetcd.http.outbox import UNREAD_SECONDS
 from tests.http2 import REQUEST, WAIT_SECONDS, RawClient, ServerThread, field, head
 from tests.pyetcd.http.echo import Application
 
@@ -187,12 +188,12 @@ def test_rapid_resets_start_a_limited_number_of_requests(
 
 @pytest.mark.parametrize("data", [PING, EMPTY_SETTINGS], ids=["PING", "SETTINGS"])
 def test_client_that_reads_no_answers_is_disconnected(data: bytes) -> None:
-    with Server(Limits(stall_seconds=5)) as server, RawClient(server.port) as client:
+    with Server() as server, RawClient(server.port) as client:
         client.receive_until(f.SETTINGS)
         connection = server.connection()
         client.flood(data * 1000, lambda: server.run(lambda: connection._streams.is_paused))
         assert server.run(connection._transport.get_write_buffer_size) < 10_000_000
-        server.pass_seconds(7)
+        server.pass_seconds(UNREAD_SECONDS + 10)
         server.wait_until(lambda: server.listener.connections == 0)
 
 
@@ -206,12 +207,12 @@ def test_settings_for_many_streams_take_effect_once_per_read(server: Server) -> 
 
 
 def test_incomplete_requests_are_refused_if_they_use_too_much_memory() -> None:
-    with Server(Limits(held_bytes=1_000_000)) as server, RawClient(server.port) as client:
+    with Server(Limits(budget_bytes=1_000_000)) as server, RawClient(server.port) as client:
         client.send(b"".join(head(id, end=False) for id in range(1, 4001, 2)))
-        reset = client.receive_until(f.RST_STREAM, 1)[-1]
-        assert reset.payload == f.number(f.ENHANCE_YOUR_CALM)
-        assert ask(client, 4001, b"body") == b"body"
-        assert server.listener.held_bytes < 1_000_000
+        client.receive_until(f.RST_STREAM, 3999)
+        assert 400_000 < server.listener.budget.used <= 500_000
+        with RawClient(server.port) as other:
+            assert ask(other, 1, b"body") == b"body"
 
 
 @pytest.mark.slow

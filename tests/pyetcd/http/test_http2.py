@@ -13,6 +13,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from pyetcd.http import frames as f
+from pyetcd.http.budget import CONNECTION_BYTES
 from tests.http2 import REQUEST, Frame, OneConnection, field, head
 from tests.pyetcd.http.echo import TRAILERS, Application
 
@@ -117,7 +118,7 @@ def test_answers_do_not_depend_on_pieces_and_windows(rng: random.Random) -> None
     assert client.trailers == {stream: {b"result": b"0"} for stream in sizes}
     assert not server.crashes
     assert not server.connection._streams.open
-    assert not server.connections.held_bytes
+    assert server.connections.budget.used <= CONNECTION_BYTES
 
 
 @settings(max_examples=200, deadline=None)
@@ -169,9 +170,9 @@ def test_data_of_one_stream_shares_frames_within_a_turn() -> None:
     server.take()
     first, second = server.app.started
     for _ in range(3):
-        first.send_data(b"a" * 6000)
+        first.write_data(b"a" * 6000)
     for stream in (first, second, first, first):
-        stream.send_data(b"b")
+        stream.write_data(b"b")
     first.finish(TRAILERS)
     server.turn()
     sent = [(frame.stream, frame.kind, len(frame.payload)) for frame in server.frames()]
@@ -187,7 +188,7 @@ def test_data_that_had_to_wait_shares_frames() -> None:
     server.take()
     (stream,) = server.app.started
     for number in range(1000):
-        stream.send_data(b"%04d" % number)
+        stream.write_data(b"%04d" % number)
     server.turn()
     assert not server.frames()
     server.connection.resume_writing()
@@ -217,13 +218,12 @@ def test_heads_of_one_read_are_decoded_in_several_turns() -> None:
 def test_streams_of_a_lost_connection_are_cancelled_in_several_turns() -> None:
     server = connected()
     server.receive(b"".join(head(i, end=False) for i in range(1, 4001, 2)))
-    assert server.connections.held_bytes > 0
+    assert server.connections.budget.used > 0
     server.connection.connection_lost(None)
     assert len(server.connection._streams.open) == 1800
     server.turn()
     assert not server.connection._streams.open
-    assert server.connections.held_bytes == 0
-    assert not server.connections.incomplete
+    assert server.connections.budget.used == 0
 
 
 def test_cancellations_of_one_read_are_handled_in_several_turns() -> None:
@@ -235,13 +235,6 @@ def test_cancellations_of_one_read_are_handled_in_several_turns() -> None:
     assert len(server.connection._streams.open) > 1700
     server.turn()
     assert not server.connection._streams.open
-
-
-def test_incomplete_requests_are_refused_some_at_a_time() -> None:
-    server = connected()
-    server.receive(b"".join(head(i, end=False) for i in range(1, 4001, 2)))
-    server.connection.refuse_incomplete()
-    assert [*server.connection._streams.open] == [f.number(i) for i in range(1001, 4001, 2)]
 
 
 def test_requests_of_one_read_start_in_several_turns() -> None:

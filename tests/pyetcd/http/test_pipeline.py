@@ -6,6 +6,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from pyetcd.http.outbox import UNREAD_SECONDS
 from pyetcd.http.pipeline import Limits
 from pyetcd.http.protocol import REQUESTS_PER_TURN
 from tests.http import Wire, answer_with, request
@@ -74,9 +75,9 @@ def test_reading_pauses_while_too_many_requests_wait(waiting: bytes) -> None:
 def test_client_is_dropped_if_reading_pauses_too_long() -> None:
     """The server does not notice a disconnected client while reading is paused."""
     later = Later()
-    limits = Limits(pipelined=1, stall_seconds=10)
+    limits = Limits(pipelined=1)
     wire = Wire(later, limits).send(request("PUT", "/0"), request("PUT", "/1"))
-    wire.pass_seconds(10)
+    wire.pass_seconds(UNREAD_SECONDS)
     assert not wire.lost
     wire.pass_seconds(1)
     assert wire.lost
@@ -98,11 +99,11 @@ def test_requests_of_client_that_does_not_read_wait() -> None:
 
 
 def test_client_that_does_not_read_is_dropped() -> None:
-    wire = Wire(answer_with(200, b"x" * 100_000), Limits(stall_seconds=10))
+    wire = Wire(answer_with(200, b"x" * 100_000))
     wire.transport.blocked = True
     wire.send(request()).pass_seconds(9)
     wire.transport.take(1)
-    wire.pass_seconds(10)
+    wire.pass_seconds(UNREAD_SECONDS)
     assert not wire.lost
     wire.pass_seconds(2)
     assert wire.lost

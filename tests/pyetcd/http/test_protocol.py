@@ -321,35 +321,6 @@ def test_endless_trailers_are_refused() -> None:
     assert refused(head + b"1\r\na\r\n0\r\n", None, *trailers)[0] == 413
 
 
-def test_oldest_incomplete_request_is_refused_to_free_memory() -> None:
-    first = Wire(echo, Limits(held_bytes=1000))
-    others = [Wire(echo, listener=first.listener) for _ in range(3)]
-    data = request("PUT", "/", b"x" * 400)
-    first.send(data[:-1])
-    others[0].send(data[:-1])
-    assert first.sent == b""
-    others[1].send(b"GET / HTTP/1.1\r\nA: " + b"x" * 300)
-    assert first.response().status == 503
-    others[0].send(data[-1:])
-    assert others[0].response().status == 200
-    others[1].disconnect()
-    others[2].send(data[:-1], data[-1:])
-    assert others[2].response().status == 200
-    assert first.listener.held_bytes == 0
-
-
-def test_requests_without_data_are_not_refused_in_vain() -> None:
-    """They are the oldest, but refusing them frees no memory."""
-    head = request("PUT", headers=["Content-Length: 900"])
-    wires = [Wire(echo, Limits(held_bytes=1000))]
-    wires += [Wire(echo, listener=wires[0].listener) for _ in range(5)]
-    for wire in wires[:3]:
-        wire.send(head)
-    for wire in wires[3:]:
-        wire.send(head + b"x" * 800)
-        assert wire.listener.held_bytes <= 1000
-
-
 def test_expect_is_answered_before_body() -> None:
     wire = Wire(echo)
     data = request("PUT", "/", b"body", ["Expect: 100-Continue"])

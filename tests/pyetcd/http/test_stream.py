@@ -2,7 +2,7 @@
 
 import pytest
 
-from pyetcd.http.pipeline import Limits
+from pyetcd.http.outbox import AHEAD_BYTES, MAX_BACKLOG_BYTES
 from pyetcd.http.request import Request
 from pyetcd.http.response import LAST_CHUNK, chunk
 from tests.http import Wire, request
@@ -34,7 +34,7 @@ def test_stream_sends_each_write_as_one_chunk() -> None:
     assert (response.framing, response.chunks) == ("chunked", [b"abc", b"defg"])
     assert len(wire.transport.writes) == 4
     assert streaming.gone == []
-    assert not stream.is_open
+    assert stream.is_closed
 
 
 def test_stream_ends_with_last_chunks_in_one_write() -> None:
@@ -43,7 +43,7 @@ def test_stream_ends_with_last_chunks_in_one_write() -> None:
     (stream,) = streaming.streams
     stream.finish_with(chunk(b"abc") + LAST_CHUNK)
     stream.finish_with(chunk(b"late") + LAST_CHUNK)
-    assert not stream.is_open
+    assert stream.is_closed
     assert len(wire.transport.writes) == 2
     wire.send(request())
     streaming.streams[1].finish_with(LAST_CHUNK)
@@ -149,7 +149,7 @@ def test_stream_waits_for_earlier_answers() -> None:
     second.write(b"2")
     second.finish()
     assert wire.sent == b""
-    assert first.buffered == len(b"".join(wire.transport.writes)) + first.buffered > 0
+    assert first.queued_bytes > 0
     later.respond(0)
     first.write(b"def")
     first.finish()
@@ -158,18 +158,18 @@ def test_stream_waits_for_earlier_answers() -> None:
 
 def test_stream_to_client_that_does_not_read_is_aborted() -> None:
     streaming = Streaming()
-    wire = Wire(streaming, Limits(stream_bytes=200_000))
+    wire = Wire(streaming)
     wire.transport.blocked = True
     wire.send(request())
     (stream,) = streaming.streams
-    for _ in range(300):
-        stream.write(b"x" * 1000)
-        assert stream.buffered <= 200_000 + len(chunk(b"x" * 1000))
+    for _ in range(200):
+        stream.write(b"x" * 100_000)
+        assert stream.queued_bytes <= AHEAD_BYTES + MAX_BACKLOG_BYTES + 200_100
     assert wire.transport.aborted
     assert streaming.gone == []
     wire.settle()
     assert streaming.gone == [0]
-    assert stream.buffered == 0
+    assert stream.queued_bytes == 0
     stream.write(b"x")
     stream.finish()
 
@@ -177,28 +177,14 @@ def test_stream_to_client_that_does_not_read_is_aborted() -> None:
 def test_waiting_stream_with_too_much_data_is_aborted() -> None:
     streaming = Streaming()
     later = Later()
-    wire = Wire(
-        lambda got: (later if got.path == b"/0" else streaming)(got), Limits(stream_bytes=1000)
-    )
+    wire = Wire(lambda got: (later if got.path == b"/0" else streaming)(got))
     wire.send(request("GET", "/0") + request("GET", "/1"))
-    streaming.streams[0].write(b"x" * 1000)
+    streaming.streams[0].write(b"x" * AHEAD_BYTES)
+    streaming.streams[0].write(b"x" * MAX_BACKLOG_BYTES)
     assert not wire.transport.aborted
     streaming.streams[0].write(b"x")
     wire.settle()
     assert streaming.gone == [0]
-
-
-def test_slow_client_receives_write_larger_than_limit() -> None:
-    streaming = Streaming()
-    wire = Wire(streaming, Limits(stream_bytes=1000))
-    wire.transport.blocked = True
-    wire.send(request())
-    streaming.streams[0].write(b"x" * 100_000)  # The socket is full now.
-    wire.transport.take(99_500)
-    streaming.streams[0].write(b"y" * 5000)
-    wire.transport.blocked = False
-    wire.transport.take(200_000)
-    assert wire.response().body == b"x" * 100_000 + b"y" * 5000
 
 
 def test_stream_continues_after_back_pressure() -> None:
@@ -219,6 +205,6 @@ def test_stream_after_disconnect_is_closed() -> None:
     wire = Wire(later).send(request())
     wire.disconnect()
     stream = later.requests[0].start_stream(200)
-    assert not stream.is_open
+    assert stream.is_closed
     stream.write(b"x")
     stream.finish()

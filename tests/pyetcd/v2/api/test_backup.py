@@ -9,8 +9,9 @@ import pytest
 
 from pyetcd.errors import RaftInternal
 from pyetcd.http import Route, Router
+from pyetcd.http.outbox import AHEAD_BYTES
 from pyetcd.maintenance.backup import NoObserver
-from pyetcd.scheduler import AHEAD_BYTES, LOOK_SECONDS, TURN_SECONDS, Scheduler
+from pyetcd.scheduler import POLL_SECONDS, TURN_SECONDS, Scheduler
 from pyetcd.server.apply import Applier
 from pyetcd.server.membership import Membership
 from pyetcd.server.proposals import ReadDone
@@ -116,9 +117,9 @@ def test_backup_for_slow_client_pauses(world: World) -> None:
     wire.transport.blocked = True
     for _ in range(100):
         world.turn()
-    ahead = len(wire.transport.buffer)
+    ahead = wire.listener.budget.unsent
     assert AHEAD_BYTES < ahead < 3 * AHEAD_BYTES
-    assert world.turn() == LOOK_SECONDS
+    assert world.turn() == POLL_SECONDS
     wire.transport.blocked = False
     wire.transport.take(ahead)
     world.run()

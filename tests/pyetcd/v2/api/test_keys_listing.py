@@ -6,7 +6,8 @@ from itertools import count, pairwise
 
 import pytest
 
-from pyetcd.scheduler import AHEAD_BYTES, LOOK_SECONDS, TURN_SECONDS
+from pyetcd.http.outbox import AHEAD_BYTES
+from pyetcd.scheduler import POLL_SECONDS, TURN_SECONDS
 from tests.cpu_time import assert_below, seconds_of
 from tests.pyetcd.v2.api.direct import NOW, Client
 
@@ -58,9 +59,9 @@ def test_large_listing_for_slow_client_pauses():
     wire.transport.blocked = True
     for _ in range(100):
         client.run_timers()
-    buffered = wire.transport.get_write_buffer_size()
+    buffered = wire.listener.budget.unsent
     assert AHEAD_BYTES < buffered < AHEAD_BYTES + 70_000
-    assert client.run_timers() == [LOOK_SECONDS]
+    assert client.run_timers() == [POLL_SECONDS]
     wire.transport.blocked = False
     wire.transport.take(buffered)
     while client.server.timers:

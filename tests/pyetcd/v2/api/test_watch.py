@@ -8,7 +8,7 @@ from itertools import count
 import pytest
 
 from pyetcd.scheduler import TURN_SECONDS
-from pyetcd.v2.api.watch import HEAD_SECONDS, WATCHERS_PER_STEP
+from pyetcd.v2.api.watch import HEAD_SECONDS, WATCHERS_PER_STEP, Watches
 from pyetcd.v2.store import PathWatcher, Store
 from tests.http import Response, Wire
 from tests.pyetcd.v2.api.direct import NOW, Client
@@ -453,7 +453,7 @@ def test_stream_whose_server_stops_gets_the_long_event():
 def test_stream_that_does_not_read_a_long_event_is_dropped():
     client = Client()
     wire = client.begin("GET", "/?wait=true&recursive=true&stream=true")
-    wire.transport.get_write_buffer_size = lambda: 1 << 20
+    wire.transport.blocked = True
     client.begin("PUT", "/a", b"value=" + b"<" * 1_000_000)
     for _ in range(1000):
         assert not wire.transport.aborted
@@ -467,15 +467,31 @@ def test_stream_that_does_not_read_a_long_event_is_dropped():
 def test_stream_that_does_not_read_keeps_few_long_events():
     client = Client()
     wire = client.begin("GET", "/?wait=true&recursive=true&stream=true")
-    wire.transport.get_write_buffer_size = lambda: 1 << 20
+    wire.transport.blocked = True
     count = 0
-    while not wire.transport.aborted:
+    while not wire.transport.aborted and count < 50:
         client.begin("PUT", f"/{count}", b"value=" + b"x" * 1_000_000)
         client.run_timers()
         count += 1
     assert count == 35
     wire.settle()
     assert client.store.watcher_count == 0
+
+
+@pytest.mark.parametrize("options", ["", "&stream=true"])
+def test_bug_in_sending_an_event_ends_only_that_watch(options: str, monkeypatch):
+    client = Client()
+    broken, other = (client.begin("GET", f"/{key}?wait=true{options}") for key in "ab")
+    send_all(client)
+    with monkeypatch.context() as patch:
+        patch.setattr(Watches, "pieces", lambda *_: 1 / 0)
+        # A long event is passed on while the store applies the write.
+        client.store.set("/a", "<" * 1_000_000, 0)
+    assert [type(it) for it in broken.crashes] == [ZeroDivisionError]
+    assert broken.transport.aborted
+    client.put("/b")
+    send_all(client)
+    assert read_events(other) == [("/b", 1)]
 
 
 def test_poll_whose_server_stops_gets_the_event():

@@ -1,11 +1,11 @@
 """Clients that call the services of a simulated cluster directly."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 from typing import Any
 
 from pyetcd.config import parse
-from pyetcd.scheduler import AHEAD_BYTES
+from pyetcd.http.outbox import AHEAD_BYTES, RESPONSE_SECONDS
 from pyetcd.server.budget import UNLIMITED
 from pyetcd.sim.member import SimulatedMember, SlowPasswords
 from pyetcd.v3.errors import UNAVAILABLE, V3Error
@@ -31,6 +31,7 @@ class RecordedCall:
 
     remote_address = "127.0.0.1:1"
     has_left = False
+    patience_seconds = RESPONSE_SECONDS
 
     def __init__(
         self, response: type[Message], metadata: dict[str, str], common_name: str = ""
@@ -40,6 +41,9 @@ class RecordedCall:
         # None while the call is open
         self.ended: str | tuple[int, str] | None = None
         self.buffered_bytes = 0
+        # What the methods hold, and the most that they may
+        self.held_bytes = 0
+        self.budget_bytes = 1 << 40
         self._was_dropped = False
         self._response = response
         self._metadata = metadata
@@ -50,10 +54,23 @@ class RecordedCall:
         return self.ended is not None or self.has_left
 
     @property
-    def has_room(self) -> bool:
-        return self.buffered_bytes <= AHEAD_BYTES or self.is_closed
+    def is_backlogged(self) -> bool:
+        return self.buffered_bytes > AHEAD_BYTES and not self.is_closed
 
-    def drop(self) -> None:
+    @property
+    def has_room(self) -> bool:
+        return not self.is_backlogged
+
+    def hold(self, size: int) -> bool:
+        if self.held_bytes + size > self.budget_bytes:
+            return False
+        self.held_bytes += size
+        return True
+
+    def release(self, size: int) -> None:
+        self.held_bytes -= size
+
+    def give_up(self) -> None:
         self.fail(V3Error(UNAVAILABLE, "the client reads too slowly"))
         self._was_dropped = True
         self.cancel()
@@ -67,8 +84,9 @@ class RecordedCall:
         assert self.ended is None, "a message after the end"
         self.messages.append(self._response.decode(message.encode()))
 
-    def send_in_steps(self, message: Message, done: Callable[[], None]) -> None:
-        self.send(message)
+    def send_in_steps(self, messages: Iterator[Message | None], done: Callable[[], None]) -> None:
+        for message in filter(None, messages):
+            self.send(message)
         done()
 
     def answer(self, message: Message) -> None:

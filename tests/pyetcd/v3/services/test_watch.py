@@ -4,6 +4,7 @@ from typing import Any
 
 import pytest
 
+from pyetcd.http.outbox import AHEAD_BYTES
 from pyetcd.v3.errors import NO_LEADER
 from pyetcd.v3.messages.rpc import (
     CompactionRequest,
@@ -18,8 +19,8 @@ from pyetcd.v3.messages.rpc import (
 )
 from pyetcd.v3.services.watch import (
     HISTORY_LIMIT,
-    MAX_BUFFERED_BYTES,
     STOPPED_PER_STEP,
+    WATCH_BYTES,
     WATCHES_PER_STEP,
     OneWatch,
 )
@@ -162,11 +163,11 @@ def test_compaction_does_not_wait_for_ever():
     assert requests._kept_steps == 2000
     assert client.store.reader_count == 1
     requests._kept_steps = 3
-    work = requests._catch_up(client.store.keep_history())
+    work = requests._catch_up()
     for _ in range(3):
-        assert client.store.reader_count == 2
+        assert client.store.reader_count == 1
         next(work)
-    assert client.store.reader_count == 1
+    assert client.store.reader_count == 0
     assert client.store.behind_count > WATCHES_AT_ONCE / 2
 
 
@@ -175,7 +176,7 @@ def test_slow_client_receives_all_events_later():
     client = Client(cluster, cluster.leader)
     call, requests = client.open("Watch.Watch")
     create(requests)
-    call.buffered_bytes = MAX_BUFFERED_BYTES + 1
+    call.buffered_bytes = AHEAD_BYTES + 1
     put(cluster, 10)
     requests.on_message(WatchRequest(progress_request=WatchProgressRequest()))
     assert revisions(call) == []
@@ -189,11 +190,11 @@ def test_slow_client_receives_all_events_later():
     assert revisions(call) == [12]
 
 
-def test_watch_waits_while_its_client_has_more_than_two_megabytes_to_read():
+def test_watch_waits_while_its_client_has_more_than_half_a_megabyte_to_read():
     cluster = SimulatedCluster(1)
     call, requests = Client(cluster, cluster.leader).open("Watch.Watch")
     create(requests)
-    call.buffered_bytes = 2 * 1024**2
+    call.buffered_bytes = 512 * 1024
     put(cluster)
     assert revisions(call) == [2]
     call.buffered_bytes += 1
@@ -206,7 +207,7 @@ def test_slow_client_that_leaves_is_forgotten():
     client = Client(cluster, cluster.leader)
     call, requests = client.open("Watch.Watch")
     create(requests)
-    call.buffered_bytes = MAX_BUFFERED_BYTES + 1
+    call.buffered_bytes = AHEAD_BYTES + 1
     put(cluster)
     requests.on_cancel()
     # The stream refers to its call, and compiled classes have no weak references.
@@ -223,7 +224,7 @@ def test_slow_client_that_leaves_with_thousands_of_watches_is_forgotten():
     call, requests = client.open("Watch.Watch")
     for _ in range(STOPPED_PER_STEP + WATCHES_PER_STEP):
         create(requests)
-    call.buffered_bytes = MAX_BUFFERED_BYTES + 1
+    call.buffered_bytes = AHEAD_BYTES + 1
     # It leaves in the turn of the change, so that its watches are still going to catch up.
     client.store.put(PutRequest(b"a"))
     requests.on_cancel()
@@ -253,7 +254,7 @@ def test_slow_client_learns_that_its_revision_is_compacted():
     client = Client(cluster, cluster.leader)
     call, requests = client.open("Watch.Watch")
     create(requests)
-    call.buffered_bytes = MAX_BUFFERED_BYTES + 1
+    call.buffered_bytes = AHEAD_BYTES + 1
     put(cluster, 10)
     client.ask("KV.Compact", CompactionRequest(9))
     call.take()
@@ -373,7 +374,7 @@ def test_stream_that_needs_leader_ends_without_one():
     assert not call.messages
 
 
-@pytest.mark.parametrize("buffered_bytes", [0, MAX_BUFFERED_BYTES + 1])
+@pytest.mark.parametrize("buffered_bytes", [0, AHEAD_BYTES + 1])
 def test_watch_receives_each_change_after_a_very_large_deletion(buffered_bytes):
     """Also if its client is slow, or if the history is compacted meanwhile."""
     cluster = SimulatedCluster(1)
@@ -412,8 +413,8 @@ def test_large_earlier_values_are_sent_in_steps():
     create(requests, range_end=b"b", prev_kv=True)
     sizes = []
 
-    def send_in_steps(message, done):
-        sizes.extend([len(part.encode()) for part in message.parts])
+    def send_in_steps(messages, done):
+        sizes.extend([len(part.encode()) for part in next(messages).parts])
         done()
 
     call.send_in_steps = send_in_steps
@@ -422,3 +423,64 @@ def test_large_earlier_values_are_sent_in_steps():
     cluster.run(0.1)
     assert sum(sizes) > len(keys) * PAGE_BYTES
     assert max(sizes) < 2 * PAGE_BYTES
+
+
+def test_bug_in_sending_an_event_ends_only_that_stream():
+    cluster = SimulatedCluster(1)
+    client = Client(cluster, cluster.leader)
+    (broken, first), (other, second) = client.open("Watch.Watch"), client.open("Watch.Watch")
+    for requests in (first, second):
+        create(requests)
+    crashes = []
+    broken.send, broken.crash = lambda _: 1 / 0, crashes.append
+    put(cluster, 2)
+    assert [type(it) for it in crashes] == [ZeroDivisionError]
+    assert revisions(other) == [2, 3]
+    assert (client.store.watcher_count, client.store.behind_count) == (1, 0)
+
+
+def test_watch_above_the_budget_is_refused_until_another_is_cancelled():
+    cluster = SimulatedCluster(1)
+    call, requests = Client(cluster, cluster.leader).open("Watch.Watch")
+    call.budget_bytes = 2 * WATCH_BYTES + 100
+    create(requests, b"b", range_end=b"a")  # invalid, so it keeps nothing
+    for _ in range(3):
+        create(requests)
+    requests.on_message(WatchRequest(cancel_request=WatchCancelRequest(0)))
+    create(requests)
+    _, *responses = call.take()
+    assert [it.watch_id for it in responses] == [0, 1, -1, 0, 2]
+    assert responses[2].cancel_reason == (
+        "rpc error: code = ResourceExhausted desc = etcdserver: too many requests"
+    )
+
+
+def test_stalled_client_piles_up_no_cancelled_watches_and_holds_no_history():
+    cluster = SimulatedCluster(1)
+    client = Client(cluster, cluster.leader)
+    put(cluster)
+    call, requests = client.open("Watch.Watch")
+    call.buffered_bytes = AHEAD_BYTES + 1
+    for number in range(500):
+        create(requests, start_revision=1)
+        requests.on_message(WatchRequest(cancel_request=WatchCancelRequest(number)))
+    cluster.run(0.1)
+    assert len(requests._late) <= WATCHES_PER_STEP
+    assert (call.held_bytes, client.store.reader_count) == (0, 0)
+
+
+def test_client_that_stalls_within_a_large_response_holds_no_history():
+    cluster = SimulatedCluster(1)
+    client = Client(cluster, cluster.leader)
+    client.store.put(PutRequest(b"a", bytes(2 * PAGE_BYTES)))
+    call, requests = client.open("Watch.Watch")
+    waiting = []
+    call.send_in_steps = lambda _, done: waiting.append(done)
+    for _ in range(2):
+        create(requests, start_revision=1)
+    cluster.run(0.1)
+    assert (len(waiting), client.store.reader_count) == (1, 1)
+    call.buffered_bytes = AHEAD_BYTES + 1
+    waiting[0]()
+    cluster.run(0.1)
+    assert (len(waiting), client.store.reader_count) == (1, 0)

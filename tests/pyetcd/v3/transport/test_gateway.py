@@ -137,7 +137,7 @@ def test_stopping_server_completes_an_answer(wire, timers):
 def test_slow_client_that_is_dropped_keeps_no_watch(wire, service, counts):
     wire.send(request("POST", "/v3/watch"))
     service.call.send(WatchResponse())
-    service.call.drop()
+    service.call._stream.give_up("is slow")
     wire.settle()
     assert service.log == ["end", "cancel"]
     assert counts["Watch.Watch"].ended == {OK: 0, CANCELED: 1}
@@ -284,7 +284,7 @@ def test_gateway_joins_the_parts_of_a_large_answer(wire, timers):
 )
 def test_call_ends_after_the_timeout_of_the_client(wire, service, timers, header, seconds):
     wire.send(request("POST", "/v3/kv/range", headers=[f"Grpc-Timeout: {header}"]))
-    assert timers.run()[0] == seconds
+    assert sum(timers.run()) == seconds
     response = wire.response()
     assert response.status == 504
     assert json.loads(response.body)["message"] == "context deadline exceeded"
@@ -420,3 +420,43 @@ def test_answers_that_wait_are_sent_before_a_shutdown(wire, service):
     service.call.end()
     wire.protocol.shut_down()
     assert len(wire.response().chunks) == 50
+
+
+def test_large_message_does_not_overtake_those_that_wait(wire, service, timers):
+    wire.send(request("POST", "/v3/watch"))
+    for number in range(1, 500):
+        service.call.send(WatchResponse(watch_id=number))
+    service.call.send_in_steps(iter([WatchResponse(watch_id=500)]), service.call.end)
+    timers.run()
+    ids = [int(json.loads(it)["result"]["watch_id"]) for it in wire.response().chunks]
+    assert ids == list(range(1, 501))
+
+
+def test_nothing_follows_the_error_of_a_stream(wire, service, timers):
+    wire.send(request("POST", "/v3/watch"))
+    for _ in range(3):
+        service.call.send(WatchResponse())
+    service.call.fail(V3Error(*LEASE_NOT_FOUND))
+    service.call.send(WatchResponse())
+    service.call.end()
+    timers.run()
+    assert [[*json.loads(it)] for it in wire.response().chunks] == [["result"]] * 3 + [["error"]]
+
+
+def test_large_response_is_encoded_as_fast_as_its_client_reads(wire, service, timers):
+    wire.transport.blocked = True
+    wire.send(request("POST", "/v3/kv/range"))
+    service.call.answer(RangeResponse(kvs=[KeyValue(value=bytes(3_000_000))]))
+    for _ in range(20):
+        timers.callbacks.pop(0)[1]()
+    assert wire.listener.budget.unsent < 1_000_000
+    wire.transport.blocked = False
+    wire.transport.take(1 << 30)
+    timers.run()
+    assert len(json.loads(wire.response().body)["kvs"][0]["value"]) == 4_000_000
+
+
+def test_error_within_a_large_response_breaks_the_connection(wire, service):
+    wire.send(request("POST", "/v3/kv/range", b'{"key": "YQ=="}'))
+    service.call.fail(V3Error(*LEASE_NOT_FOUND))
+    assert wire.transport.aborted

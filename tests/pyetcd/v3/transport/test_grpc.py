@@ -19,10 +19,12 @@ from hypothesis import strategies as st
 from pyetcd.certificates.files import TlsFiles
 from pyetcd.certificates.tls import Certificates
 from pyetcd.http import frames as f
+from pyetcd.http.budget import CONNECTION_BYTES
+from pyetcd.http.outbox import FOREVER, MAX_BACKLOG_BYTES, RESPONSE_SECONDS, UNREAD_SECONDS
 from pyetcd.scheduler import TURN_SECONDS, Scheduler
 from pyetcd.testing.certificates import Authority
 from pyetcd.v3.errors import CANCELED, OK, OUT_OF_RANGE
-from pyetcd.v3.messages import SERVICES, Message, Parts
+from pyetcd.v3.messages import SERVICES, Message, Outer, Parts
 from pyetcd.v3.messages.health import HealthCheckRequest
 from pyetcd.v3.messages.kv import Event, KeyValue
 from pyetcd.v3.messages.rpc import (
@@ -449,7 +451,7 @@ def test_stream_of_parts_waits_for_a_slow_client() -> None:
     connection.receive(f.frame(f.DATA, f.END_STREAM, f.number(1), prefixed(RangeRequest(b"a"))))
     for _ in range(20):
         timers.callbacks.pop(0)[1]()
-    assert 500_000 < connection.connection._streams.buffered_bytes < 700_000
+    assert 500_000 < connection.connection._account.unsent < 700_000
     size = f.number(1 << 20)
     connection.receive(b"".join(f.frame(f.WINDOW_UPDATE, 0, f.number(n), size) for n in (0, 1)))
     timers.run()
@@ -486,7 +488,7 @@ def test_answer_that_a_client_does_not_take_delays_no_other_requests() -> None:
     connection = open_stream("KV.Range", services=services)
     request = prefixed(RangeRequest(b"key"))
     connection.receive(f.frame(f.DATA, f.END_STREAM, f.number(1), request))
-    assert connection.connection._streams.buffered_bytes > 0
+    assert connection.connection._account.unsent > 0
     connection.receive(f.frame(f.RST_STREAM, 0, f.number(1), f.number(8)))
     assert connection.connection._streams.abandoned == 0
 
@@ -542,12 +544,117 @@ def test_nothing_follows_the_error_for_a_slow_client() -> None:
     for message in sent:
         watch.call.send(message)
     connection.turn()
-    watch.call.drop()
+    watch.call.give_up("is slow")
     watch.call.send(event(4, 10))
     watch.call.end()
     messages, trailers = read_everything(connection)
     assert messages[1:] == [message.encode() for message in sent]
     assert trailers.endswith(b"the client reads too slowly")
+
+
+def open_watch(timers: Timers | None = None) -> tuple[OneConnection, Any]:
+    """Return a connection with a watch whose client reads nothing, and the call of the watch."""
+    services = FakeServices()
+    connection = open_stream("Watch.Watch", timers, services)
+    connection.receive(f.frame(f.DATA, 0, f.number(1), prefixed(WatchRequest())))
+    return connection, services.watches[0].call
+
+
+def pass_seconds(connection: OneConnection, seconds: int) -> None:
+    for _ in range(seconds):
+        connection.connection.check_timeout()
+        connection.connections.budget.tick()
+        connection.turn()
+
+
+@pytest.mark.parametrize("patience", [RESPONSE_SECONDS, FOREVER])
+def test_stalled_client_gets_whole_messages_and_then_the_status(patience: int) -> None:
+    connection, call = open_watch()
+    call.patience_seconds = patience
+    sent = [event(1, 1_000_000), event(2, 10)]
+    call.send(sent[0])
+    assert not call.has_room
+    pass_seconds(connection, UNREAD_SECONDS)
+    call.send(sent[1])
+    call.end()
+    messages, trailers = read_everything(connection)
+    if patience == FOREVER:
+        assert messages[1:] == [it.encode() for it in sent]
+        assert trailers.endswith(b"grpc-status\x010")
+    else:
+        assert messages[1:] == [sent[0].encode()]
+        assert trailers.endswith(b"the client reads too slowly")
+
+
+def test_complete_response_that_is_never_read_is_reset() -> None:
+    connection, call = open_watch()
+    call.send(event(1, 1_000_000))
+    call.end()
+    pass_seconds(connection, UNREAD_SECONDS + 2)
+    *earlier, last = connection.frames()
+    assert (last.kind, last.payload) == (f.RST_STREAM, f.number(f.INTERNAL_ERROR))
+    assert not any(it.flags & f.END_STREAM for it in earlier if it.stream == 1)
+    assert connection.connections.budget.unsent == 0
+
+
+@pytest.mark.parametrize("in_steps", [False, True])
+def test_small_message_can_follow_a_very_large_one(in_steps: bool) -> None:
+    timers = Timers()
+    connection, call = open_watch(timers)
+    large = event(1, MAX_BACKLOG_BYTES + 1_000_000)
+    if in_steps:
+        call.send_in_steps(iter([large]), lambda: None)
+        timers.run()
+    else:
+        call.send(large)
+    call.send(WatchResponse(created=True))
+    messages, trailers = read_everything(connection)
+    assert (len(messages), trailers) == (3, b"")
+
+
+def test_no_message_comes_between_fragments() -> None:
+    """Go's client drops events if one does."""
+    timers = Timers()
+    connection, call = open_watch(timers)
+    fragments = [event(1, 10), None, event(2, 10)]
+    call.send_in_steps(iter(fragments), lambda: None)
+    while timers.callbacks:
+        timers.callbacks.pop(0)[1]()
+        call.send(WatchResponse(created=True))
+    messages, _ = read_everything(connection)
+    assert messages[messages.index(fragments[0].encode()) + 1] == fragments[2].encode()
+
+
+@pytest.mark.parametrize("name", ["KV.Put", "Watch.Watch"])
+@pytest.mark.parametrize("part", ["metadata", "message"])
+def test_streams_above_the_budget_get_the_error_of_etcd(name: str, part: str) -> None:
+    connection = open_stream(name)
+    budget = connection.connections.budget
+    budget.limit, budget.guaranteed = 1_000_000, 0
+    for stream in range(3, 203, 2):
+        notes = [field(b"n%d" % n, b"%0100d" % stream) for n in range(50 * (part == "metadata"))]
+        connection.receive(head(stream, call_of(name) + b"".join(notes), end=False))
+        if part == "message":
+            data = (20_000).to_bytes(5, "big") + bytes(10_000)
+            connection.receive(f.frame(f.DATA, 0, f.number(stream), data))
+    assert b"etcdserver: too many requests" in connection.take()
+    assert 30 < len(connection.connection._streams.open) < 50
+    for stream in range(1, 203, 2):
+        connection.receive(f.frame(f.RST_STREAM, 0, f.number(stream), f.number(8)))
+    assert budget.used == CONNECTION_BYTES
+
+
+def test_response_larger_than_the_budget_is_refused() -> None:
+    timers = Timers()
+    connection, call = open_watch(timers)
+    budget = connection.connections.budget
+    budget.limit = 1_000_000
+    parts = Parts("events", (event(revision, 100_000) for revision in range(20)))
+    call.send_in_steps(iter([Outer((("responses", 3),), parts)]), lambda: None)
+    timers.run()
+    messages, trailers = read_everything(connection)
+    assert (len(messages), trailers.endswith(b"too many requests")) == (1, True)
+    assert budget.used == CONNECTION_BYTES
 
 
 @pytest.mark.parametrize(

@@ -1,7 +1,7 @@
 """Calls every method in the table as every kind of caller, so a new row needs no test of its own.
 
 Most checks do not trust the row. They look at what a caller learns and changes, in a cluster whose
-only key and only ordinary user have "secret" in their names.
+keys and one of whose users have "secret" in their names.
 """
 
 from base64 import b64encode
@@ -36,7 +36,7 @@ LEASE = 7
 # It is also a candidate for the lock and the election "secret".
 KEY = b"secret/%x" % LEASE
 # Fields by name, so that a request gets past validation and aims at the secrets
-BYTES = {"key": KEY, "name": b"secret", "text": b"sec"}
+BYTES = {"key": KEY, "range_end": b"t", "name": b"secret", "text": b"sec"}
 NUMBERS = {"ID": LEASE, "lease": LEASE, "TTL": 1000, "revision": 2, "start_revision": 2}
 
 every_row = pytest.mark.parametrize("row", METHODS.values(), ids=METHODS)
@@ -95,6 +95,7 @@ class World:
         added = self.ask("Cluster.MemberAdd", MemberAddRequest(["http://m9:2380"], isLearner=True))
         self.ask("Lease.LeaseGrant", LeaseGrantRequest(100_000, LEASE))
         self.ask("KV.Put", PutRequest(KEY, b"secret", LEASE))
+        self.ask("KV.Put", PutRequest(b"secret/later"))
         for user in ("root", "nobody", "secret-user"):
             self.ask("Auth.UserAdd", auth.AuthUserAddRequest(user, "pw"))
         self.ask("Auth.UserGrantRole", auth.AuthUserGrantRoleRequest("root", "root"))

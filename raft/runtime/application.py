@@ -49,8 +49,8 @@ class Application(Protocol[R_co]):
     It can also have a method `check_command(command)`, which raises ValueError to refuse a command.
     `Server.propose` calls it first, and raises InvalidRequest with the same text.
 
-    The servers compare the results of `apply`, to notice that their states differ. If these say too
-    little, a method `state_digest()` can return more, for example a checksum.
+    The servers periodically compare what `capture` returns, and log an error if it differs. A
+    server stops if the results of `apply`, or of an optional method `state_digest()`, differ too.
     """
 
     def apply(self, command: bytes) -> R_co:
@@ -200,7 +200,7 @@ class Runner(Generic[R_co]):
     def restore(self, chunks: Iterable[bytes]) -> None:
         """Replace the state by the chunks of a snapshot."""
         try:
-            self.application.restore(_join(iter(chunks)))
+            self.application.restore(join_chunks(iter(chunks)))
         except (RaftError, OSError):
             raise  # The file cannot be read.
         except Exception as error:
@@ -284,7 +284,8 @@ def _divide(chunks: Iterator[bytes]) -> Iterator[bytes]:
                 yield chunk[start : start + MAX_CHUNK_BYTES]
 
 
-def _join(chunks: Iterator[bytes]) -> Iterator[bytes]:
+def join_chunks(chunks: Iterator[bytes]) -> Iterator[bytes]:
+    """Return the chunks of `Runner.capture` as the application has returned them."""
     for chunk in chunks:
         if chunk.startswith(_PARTS):
             count = unpack(chunk[len(_PARTS) :])

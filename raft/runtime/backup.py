@@ -68,10 +68,12 @@ def write_backup(disk: DiskStorage, backup: Path, founders: Mapping[int, str]) -
     meta, chunks = read_snapshot(backup)
     urls, _, *more = cast("tuple[Any, ...]", unpack(next(chunks)))
     _, version = decode_urls(urls)
+    parts = more[0] if more else 0
+    digests = more[1] if len(more) > 1 else (None, 0)
     configuration = Configuration(voters=tuple(sorted(founders)))
     writer = disk.begin_snapshot(meta._replace(configuration=configuration))
     try:
-        writer.write(pack((encode_urls(founders, version), (), *more)))
+        writer.write(pack((encode_urls(founders, version), (), parts, digests, meta.index)))
         for chunk in chunks:
             writer.write(chunk)
         writer.commit()

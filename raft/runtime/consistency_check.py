@@ -1,4 +1,4 @@
-"""Notices that the states of the servers differ.
+"""Compares the results of `apply`, which is cheap enough to do often.
 
 `apply` can break its rule: it uses a clock, or the program was changed on some servers only. Then
 the same commands usually have other results, too. So each server keeps a digest of all results.
@@ -6,24 +6,27 @@ the same commands usually have other results, too. So each server keeps a digest
 1. A server that has started proposes a question. So does the leader after a thousand commands, or
    with the first one after ten seconds.
 2. All servers answer it with their digest at this entry. The answers are entries, too.
-3. If two answers differ, the servers compare digests of their whole states at a later entry. Only
-   these count, because a program may return something of its own on each server.
+3. If two answers differ, the servers compare their whole states right away. Only these count,
+   because a program may return something of its own on each server.
 
-A server whose state differs from that of the majority ends. Members of pyetcd do the same.
+Step 3 is the job of `state_check`. While a server of release 1.1 is in the cluster, this module
+also takes part in the comparison of that release, in which a server that differs from the majority
+stops.
 """
 
 import asyncio
 import logging
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Any, Final, NamedTuple, TypeAlias, cast
-from zlib import adler32, crc32
+from zlib import crc32
 
 import msgpack
 
 from raft.codec import pack, unpack
 from raft.errors import CaptureFailed, RaftError
 from raft.runtime.application import Runner
+from raft.runtime.state_digest import ByteSum
 from raft.types import Entry
 
 # Each entry begins with a key of 16 bytes. The end of this one changes with the digests.
@@ -36,20 +39,19 @@ _CONTAINERS: Final = (dict, list, tuple)
 # The cluster time between two questions, and between two comparisons of states, in nanoseconds. A
 # large state takes long.
 _PAUSE: Final = 10_000_000_000
-_ADVICE: Final = (
+ADVICE: Final = (
     "If you have changed the program, pass a higher `version` to raft.Server, and see 'Change your "
     "program' in docs/raft-library.md. Otherwise, `apply` uses a clock, random numbers, files or "
     "the order of a set, or a computer is damaged. Keep all directories until you know which state "
     "is right"
 )
+STATES_DIFFER: Final = f"the states of the servers differ. {ADVICE}"
+INCOMPLETE_CAPTURE: Final = (
+    "`apply` returns different results on the servers, although `capture` returns the same. If "
+    "that is not intended, `capture` lacks a part of the state"
+)
 
 log = logging.getLogger(__name__)
-
-# Replace each byte by another one, so that the sums of the results tell different states apart.
-_TABLES: Final = [bytes(crc32(bytes([it]), key) & 0xFF for it in range(256)) for key in range(2)]
-
-# The prime number of `adler32`
-_ADLER: Final = 65521
 
 # Two checksums. For results: those of all commands, or None after a snapshot of an earlier release,
 # and those since the cluster has a version. For a state: with and without the order of its bytes.
@@ -85,8 +87,14 @@ class ConsistencyCheck:
         application: Runner[Any],
         propose: Callable[[bytes], None],
         on_block: Callable[[], None],
+        *,
+        is_current: Callable[[], bool],
+        compare_states: Callable[[], object],
     ) -> None:
-        """`propose` may lose an entry. `on_block` is called when the leader should ask."""
+        """`propose` may lose an entry. `on_block` is called when the leader should ask.
+
+        `is_current` returns whether all servers take part in `compare_states`.
+        """
         self.digests: Digests = (0, 0)
         # Whether the entries from before the start are applied.
         self.is_live = False
@@ -95,6 +103,10 @@ class ConsistencyCheck:
         self._application = application
         self._propose = propose
         self._on_block = on_block
+        self._is_current = is_current
+        self._ask_for_states = compare_states
+        # Digests of results never converge again, so they trigger only one extra comparison.
+        self._has_asked_for_states = False
         self._pack = msgpack.Packer(default=lambda _: None, unicode_errors="surrogatepass").pack
         self._count = 0
         # The cluster time at which the leader asks again.
@@ -132,19 +144,22 @@ class ConsistencyCheck:
         """Let all servers compare their digests."""
         self._propose(CHECK_KEY)
 
+    def summarize(self) -> Digests:
+        """Return the digests of the results so far, and of the application's `state_digest`."""
+        first, second = self.digests
+        try:
+            summary = self._application.state_digest()
+        except Exception as error:
+            # Otherwise, a mistake in this method would end all servers, at each start again.
+            self._warn(f"state_digest raised {error!r}, so the servers compare less")
+            summary = None
+        return first, crc32(self._encode(summary), second)
+
     def take(self, entry: Entry, voters: tuple[int, ...]) -> None:
         """Handle a question or an answer. Raises StatesDiffer."""
         data = entry.data[len(CHECK_KEY) :]
         if not data:
-            first, second = self.digests
-            try:
-                summary = self._application.state_digest()
-            except Exception as error:
-                # Otherwise, a mistake in this method would end all servers, at each start again.
-                self._warn(f"state_digest raised {error!r}, so the servers compare less")
-                summary = None
-            second = crc32(self._encode(summary), second)
-            self._answer(entry.index, is_state=False, digests=(first, second))
+            self._answer(entry.index, is_state=False, digests=self.summarize())
             return
         answer = _Answer(*cast("tuple[int, bool, int, int, Digests]", unpack(data)))
         answers = self._answers.setdefault(answer.question, {})
@@ -155,15 +170,19 @@ class ConsistencyCheck:
             self._own.pop(oldest, None)
         known = [it for it in answers.values() if it.server_id in voters]
         same = [it.digests for it in known if it.version == answer.version]
-        differs = any(len({*column} - {None}) > 1 for column in zip(*same, strict=True))
+        differs = digests_differ(same)
         is_new = differs and answer.question > self._doubtful
         if is_new:
             self._doubtful = answer.question
         if answer.is_state:
             if is_new:
-                self._warn(f"the states of the servers differ. {_ADVICE}")
+                self._warn(STATES_DIFFER)
             if answer.version == self._version:
                 self._compare_states(answer.question, Counter(it for _, it in same), len(voters))
+        elif is_new and self._is_current():
+            if self.is_live and not self._has_asked_for_states:
+                self._has_asked_for_states = True
+                self._ask_for_states()
         elif is_new and not self._were_equal() and entry.time >= self._next_comparison:
             self._compared = entry.index
             self._next_comparison = entry.time + _PAUSE
@@ -182,7 +201,7 @@ class ConsistencyCheck:
         if 2 * count > voters and self._own.get(question, most) != most:
             raise StatesDiffer(
                 f"the state of this server after entry {question} is not that of most servers. "
-                f"{_ADVICE}"
+                f"{ADVICE}"
             )
 
     def _were_equal(self) -> bool:
@@ -190,10 +209,7 @@ class ConsistencyCheck:
         answers = self._answers.get(self._compared, {}).values()
         were_equal = len({it.digests for it in answers}) == 1
         if were_equal:
-            self._warn(
-                "`apply` returns different results on the servers, although `capture` returns the "
-                "same. If that is not intended, `capture` lacks a part of the state"
-            )
+            self._warn(INCOMPLETE_CAPTURE)
         return were_equal
 
     def _warn(self, text: str) -> None:
@@ -223,17 +239,19 @@ class ConsistencyCheck:
 
         Each server can capture an equal set in another order. So only the second one ends a server.
         """
-        digest, sums = 0, [0] * len(_TABLES)
+        digest, byte_sum = 0, ByteSum()
         try:
             for chunk in self._application.capture()[0]:
                 digest = crc32(chunk, digest)
-                for at, table in enumerate(_TABLES):
-                    # The lower half is the remainder of the sum of all bytes.
-                    sums[at] += adler32(chunk.translate(table), 0) & 0xFFFF
+                byte_sum.add(chunk)
         except CaptureFailed:
             return 0, 0
-        first, second = (it % _ADLER for it in sums)
-        return digest, first << 16 | second
+        return digest, byte_sum.value
+
+
+def digests_differ(digests: Iterable[Digests]) -> bool:
+    """Return whether any of the digests that are known differ."""
+    return any(len({*column} - {None}) > 1 for column in zip(*digests, strict=True))
 
 
 def _shorten(result: object) -> object:

@@ -27,6 +27,10 @@ class KnownDirectories:
         names = [_NAME.fullmatch(path.name) for path in files.list_directory(directory)]
         self._known = {int(name[1]): name[2] for name in names if name is not None}
 
+    def knows(self, server_id: int) -> bool:
+        """Return whether a server has ever connected with a directory ID."""
+        return server_id in self._known
+
     def find_objection(self, server_id: int, directory_id: str) -> str:
         """Return why a server with this directory must be refused, or "". Remember a new server."""
         if not directory_id or self._known.get(server_id) == directory_id:

@@ -16,8 +16,7 @@ from raft.membership import (
     decode_change,
     encode_change,
 )
-from raft.runtime.parts import KEY_BYTES
-from raft.runtime.replicated_state import encode_urls
+from raft.runtime.replicated_state import FORCED_KEY, encode_urls
 from raft.storage.disk import DiskStorage, StorageConfig
 from raft.storage.filesystem import Files
 from raft.types import CONFIG, Configuration, Entry, HardState
@@ -39,7 +38,7 @@ def force_new_cluster(directory: str | os.PathLike[str], files: Files | None = N
     disk, recovered = DiskStorage.open(config, files)
     try:
         server_id = int(recovered.metadata.split()[1])
-        context = bytes(KEY_BYTES) + encode_urls({})
+        context = FORCED_KEY + encode_urls({})
         others, write = remove_others(recovered, server_id, lambda change: context)
         if write is not None:
             disk.write_blocking(write)

@@ -34,6 +34,7 @@ from raft.runtime.directories import KnownDirectories
 from raft.runtime.node import Node
 from raft.runtime.parts import KEY_BYTES
 from raft.runtime.proposals import Proposals
+from raft.runtime.releases import Release
 from raft.runtime.replicated_state import (
     ReplicatedState,
     decode_urls,
@@ -49,6 +50,7 @@ from raft.transport.handshake import Hello
 # wants to add the other server.
 # Release 1.0 shows the first 32 characters as the version of this server if it refuses it.
 _RELEASE: Final = "later than 1.0, with raft.Server"
+_CURRENT: Final = f"release {Release.CURRENT.value}"
 _DIRECTORY: Final = "directory "
 _FOUNDERS: Final = "founders "
 _INVITATION: Final = "add_server"
@@ -64,7 +66,7 @@ def introduce(recovered: Recovered) -> str:
     """Return what this server says about itself and its cluster in each handshake."""
     # Directories of earlier versions have no ID, and most clusters did not begin with a backup.
     _, _, directory_id, backup, *_ = [*recovered.metadata.decode().split(), "", ""]
-    parts = [_RELEASE, *([_DIRECTORY + directory_id] if directory_id else [])]
+    parts = [_RELEASE, _CURRENT, *([_DIRECTORY + directory_id] if directory_id else [])]
     if backup:
         parts.append(f"{_FOUNDERS}of backup {backup}")
     elif recovered.entries and recovered.entries[0].index == 1:
@@ -73,6 +75,16 @@ def introduce(recovered: Recovered) -> str:
         _, version = decode_urls(founding.context[KEY_BYTES:])
         parts.append(_FOUNDERS + founders + (f" and version {version}" if version else ""))
     return "; ".join(parts)
+
+
+def find_release(hello: Hello) -> Release | None:
+    """Return the release of a server that connects, or None if it does not introduce itself."""
+    if hello.text == _INVITATION:
+        return None
+    parts = hello.text.split("; ")
+    if _RELEASE in parts:
+        return Release.CURRENT if _CURRENT in parts else Release.VERSIONS
+    return Release.REPORTS if any(_split(hello.text)) else Release.FIRST
 
 
 def _split(introduction: str) -> tuple[str, str]:

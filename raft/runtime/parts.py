@@ -16,6 +16,8 @@ from raft.types import Entry
 KEY_BYTES: Final = 16
 # The entry of a part has this before its key. All keys are random.
 PART_KEY: Final = b"raft.Server:part"
+# Begins the entry after which all servers need `Release.CURRENT`; earlier releases stop at it.
+RELEASE_KEY: Final = b"raft.Server:rel3"
 PART_BYTES: Final = 2 * 1024 * 1024
 # The cluster time after which the parts of a crashed server are forgotten, in nanoseconds.
 _PATIENCE: Final = 60_000_000_000
@@ -32,7 +34,7 @@ def divide(command: bytes, command_id: bytes) -> Iterator[tuple[bytes, bool]]:
 
 def find_key(data: bytes) -> bytes:
     """Return the key in the data of an entry."""
-    if data.startswith(PART_KEY):
+    if data.startswith((PART_KEY, RELEASE_KEY)):
         return data[len(PART_KEY) : len(PART_KEY) + KEY_BYTES]
     return data[:KEY_BYTES]
 

@@ -27,16 +27,21 @@ from raft.errors import (
 )
 from raft.interfaces import Rejected
 from raft.membership import REMOVE, ConfigChange, decode_change
-from raft.runtime.application import MAX_COMMAND_BYTES, Runner
+from raft.runtime.application import MAX_COMMAND_BYTES, Runner, join_chunks
 from raft.runtime.capture import Capture
-from raft.runtime.consistency_check import CHECK_KEY, ConsistencyCheck
+from raft.runtime.consistency_check import CHECK_KEY, ConsistencyCheck, Digests
 from raft.runtime.outcomes import Outcomes
-from raft.runtime.parts import KEY_BYTES, PART_KEY, Parts, find_key
+from raft.runtime.parts import KEY_BYTES, PART_KEY, RELEASE_KEY, Parts, find_key
+from raft.runtime.state_check import STATE_KEY, StateCheck
 from raft.types import CONFIG, NORMAL, Configuration, Entry, SnapshotMeta
 
 # Follows the version of the commands in the place of a URL. Earlier releases cannot decode it, and
 # end with an error that shows this text. Otherwise they would misunderstand later entries.
 _LATER_RELEASE: Final = b"install the release of pyetcd that the other servers run \xff"
+# The same for release 1.1, in snapshots that follow an entry with `RELEASE_KEY`.
+_CURRENT_RELEASE: Final = b"install the release of pyetcd that the other servers run \xfe"
+# In the place of the key in the configuration changes of `force_new_cluster`.
+FORCED_KEY: Final = b"raft.Server:lost"
 # Entries that are no commands begin with this, and the keys of all others are random.
 _OWN_KEYS: Final = b"raft.Server:"
 
@@ -69,6 +74,7 @@ class ReplicatedState:
         understood: int,
         outcomes: Outcomes,
         check: ConsistencyCheck,
+        states: StateCheck,
         repaired: set[int],
         on_applied: Callable[[], None],
         on_members: Callable[[], None],
@@ -86,6 +92,13 @@ class ReplicatedState:
         self.repaired = repaired
         # The version of the next commands; 0 while a server may run an earlier release.
         self.version = 0
+        # The entry with which the version began; 0 if that was before the snapshot of this run.
+        self.version_index = 0
+        # Whether the log may contain commands that only `Release.CURRENT` understands.
+        self.needs_current_release = False
+        # The last entry at which the cluster was restored or forced, so that the entries of another
+        # history may have had the following indexes; 0 if that has never happened.
+        self.recovery_index = 0
         # The version of the commands that are applied now.
         self._applied_version = 0
         self._understood = understood
@@ -93,6 +106,7 @@ class ReplicatedState:
         self._parts = Parts()
         self._outcomes = outcomes
         self._check = check
+        self._states = states
         self._on_applied = on_applied
         self._on_members = on_members
         self._on_failure = on_failure
@@ -125,6 +139,7 @@ class ReplicatedState:
         for entry in entries:
             if self._outcomes.is_report(entry):
                 self._outcomes.count(entry)
+        self._states.look_ahead(entries)
         self._queue.extend(entries)
         self._advance()
         self._on_applied()
@@ -140,8 +155,10 @@ class ReplicatedState:
                 self.removed.add(server_id)
         urls, version = decode_urls(change.context[KEY_BYTES:])
         self.urls |= urls
+        if change.context.startswith(FORCED_KEY):
+            self.recovery_index = entry.index
         if version > self.version:
-            self.version = version
+            self.version, self.version_index = version, entry.index
             log.info("all servers understand version %d of the commands", version)
             self.check_version()
             self._outcomes.send_all()
@@ -161,7 +178,7 @@ class ReplicatedState:
 
     def configured(self, configuration: Configuration) -> None:
         # `urls` already has the same servers.
-        self._outcomes.voters = configuration.voters
+        self._outcomes.voters = self._states.voters = configuration.voters
         self._advance()
 
     @property
@@ -173,17 +190,28 @@ class ReplicatedState:
         """Return the state in chunks for a snapshot. The iterator raises CaptureFailed, too."""
         self.capture_problem = ""
         try:
-            chunks, can_change = self._application.capture()
+            chunks = self._capture_application()
         except CaptureFailed as error:
             self.capture_problem = str(error)
             raise
+        parts = self._parts.capture()
+        more: list[object] = [len(parts), self._check.digests, self.recovery_index]
+        if not self.version and not self.recovery_index:
+            # Release 1.0 can read a snapshot without a version.
+            more = [len(parts)] if parts else []
+        urls = encode_urls(self.urls, self.version, is_current=self.needs_current_release)
+        members = urls, sorted(self.removed), *more
+        return itertools.chain((pack(members),), parts, self._watch(chunks))
+
+    def _capture_application(self) -> Iterator[bytes]:
+        """Return the chunks of the application. Entries wait until they cannot change any more."""
+        chunks, can_change = self._application.capture()
         if can_change:
             chunks = self._capture = Capture(chunks, self._end_capture)
-        parts = self._parts.capture()
-        # Earlier releases can read a snapshot without a version.
-        more = [len(parts), self._check.digests] if self.version else [len(parts)] if parts else []
-        members = encode_urls(self.urls, self.version), sorted(self.removed), *more
-        return itertools.chain((pack(members),), parts, self._watch(chunks))
+        return chunks
+
+    def _capture_for_check(self) -> tuple[Digests, Iterator[bytes]]:
+        return self._check.summarize(), join_chunks(self._capture_application())
 
     def _watch(self, chunks: Iterator[bytes]) -> Iterator[bytes]:
         try:
@@ -199,7 +227,9 @@ class ReplicatedState:
         urls, removed, *more = cast("tuple[Any, ...]", unpack(next(rest)))
         parts = more[0] if more else 0
         self._check.digests = more[1] if len(more) > 1 else (None, 0)
+        self.recovery_index = more[2] if len(more) > 2 else 0
         self.urls, self.version = decode_urls(urls)
+        self.needs_current_release = _CURRENT_RELEASE in urls
         self.check_version()
         self._applied_version = self.version
         self.removed = set(removed)
@@ -216,6 +246,7 @@ class ReplicatedState:
         """Leave the application alone, because another server can use it."""
         self._queue.clear()
         self._outcomes.close()
+        self._states.stop()
         if self._capture is not None:
             self._capture.cancel()
 
@@ -238,11 +269,11 @@ class ReplicatedState:
 
     def _advance(self) -> None:
         """Apply the entries in the queue, up to a command that has failed only here so far."""
-        if self._capture is not None:
-            self.has_advanced.clear()
-            return
         queue = self._queue
         while queue:
+            if self._capture is not None:
+                self.has_advanced.clear()
+                return
             entry = queue[0]
             if self._failure is not None:
                 if not self._is_confirmed(entry.index, self._failure):
@@ -262,9 +293,16 @@ class ReplicatedState:
             elif self._outcomes.is_report(entry):
                 if problem := self._outcomes.compare(entry, self._first_index):
                     raise RaftError(problem)
+            elif entry.data.startswith(STATE_KEY):
+                self._states.take(entry, self._capture_for_check)
             elif entry.data.startswith(CHECK_KEY):
                 self._check.take(entry, self._outcomes.voters)
+            elif entry.data.startswith(RELEASE_KEY):
+                self.needs_current_release = True
+                self._on_members()
+                self._finish(entry.data, None)
             elif (command := self._read(entry)) is not None:
+                self._states.has_changed = True
                 try:
                     result = self._apply(entry, command)
                 except Exception as error:
@@ -359,14 +397,19 @@ def explain_version(understood: int, needed: int) -> str:
     )
 
 
-def encode_urls(urls: Mapping[int, str], version: int = 0) -> bytes:
+def encode_urls(urls: Mapping[int, str], version: int = 0, *, is_current: bool = False) -> bytes:
     """Encode URLs and a version of the commands as a part of a configuration change or snapshot."""
     rows = [(server_id, url.encode()) for server_id, url in urls.items()]
-    return pack([*rows, (version, _LATER_RELEASE)] if version else rows)
+    if version:
+        rows.append((version, _LATER_RELEASE))
+    if is_current:
+        rows.append((0, _CURRENT_RELEASE))
+    return pack(rows)
 
 
 def decode_urls(data: bytes) -> tuple[dict[int, str], int]:
     """Return the URLs and the version that `encode_urls` has encoded."""
     rows = cast("tuple[tuple[int, bytes], ...]", unpack(data))
-    urls = {number: url.decode() for number, url in rows if url != _LATER_RELEASE}
+    marks = _LATER_RELEASE, _CURRENT_RELEASE
+    urls = {number: url.decode() for number, url in rows if url not in marks}
     return urls, next((number for number, url in rows if url == _LATER_RELEASE), 0)

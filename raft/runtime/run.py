@@ -15,14 +15,16 @@ from raft.runtime.backup import copy_newest_snapshot, find_checksum, write_backu
 from raft.runtime.consistency_check import CHECK_KEY, ConsistencyCheck
 from raft.runtime.directories import LOST, KnownDirectories
 from raft.runtime.environment import Environment
-from raft.runtime.members import Members, answer_question, find_objection, introduce
+from raft.runtime.members import Members, answer_question, find_objection, find_release, introduce
 from raft.runtime.node import Leadership, Node
 from raft.runtime.outcomes import REPORT_KEY, Outcomes
-from raft.runtime.parts import KEY_BYTES, PART_KEY
+from raft.runtime.parts import KEY_BYTES, PART_KEY, RELEASE_KEY
 from raft.runtime.peer_events import PeerEvents
 from raft.runtime.proposals import Proposals
+from raft.runtime.releases import KnownReleases, Release
 from raft.runtime.replicated_state import ReplicatedState, encode_urls
 from raft.runtime.server_snapshots import ServerSnapshots
+from raft.runtime.state_check import StateCheck
 from raft.runtime.status import PeerStatus, ServerStatus
 from raft.runtime.tls import Certificates
 from raft.runtime.versions import Versions
@@ -68,6 +70,7 @@ class Settings:
     cluster_id: int
     # The latest version of the commands that the application understands.
     version: int
+    stop_on_divergence: bool
     snapshot_entries: int
     snapshot_bytes: int
     heartbeat_seconds: float
@@ -127,6 +130,7 @@ class Run:
             self.snapshots.start()
             await self.transport.start([self._settings.address])
             self.node.read_index(self._ask_for_check)
+            self._states.start()
         except BaseException:
             self.snapshots.stop()
             await self.node.stop()
@@ -168,6 +172,11 @@ class Run:
             None, copy_newest_snapshot, files, storage.snapshot_path, target
         )
 
+    async def require_current_release(self, timeout: float) -> None:
+        """Make sure that no earlier release applies later commands; see `Server.propose`."""
+        if not self.state.needs_current_release:
+            await self.proposals.require_current_release(self._check_releases, timeout)
+
     def was_removed(self) -> bool:
         """Return whether the run has ended because the cluster has removed this server."""
         return self.closed.done() and isinstance(self.closed.exception(), MemberRemoved)
@@ -206,6 +215,7 @@ class Run:
                 )
                 for server_id, url in sorted(self.state.urls.items())
             },
+            states_differ=self._states.states_differ,
         )
 
     # ---------------------------------------------------------------------------------- parts
@@ -224,8 +234,18 @@ class Run:
             settings.server_id,
             settings.version,
             self._application,
-            self._report,
+            self._propose_check,
             self._on_block,
+            is_current=lambda: not self._find_older(Release.CURRENT),
+            compare_states=lambda: self._loop.call_soon(self._states.ask),
+        )
+        self._states = StateCheck(
+            settings.server_id,
+            settings.version,
+            recovered.entries,
+            stop_on_divergence=settings.stop_on_divergence,
+            propose=self._propose_check,
+            is_leader=lambda: self.node.core.role == "leader",
         )
         hard_state = recovered.hard_state
         commit_index = max(hard_state.commit, outcomes.recall(recovered.entries))
@@ -235,6 +255,7 @@ class Run:
             settings.version,
             outcomes,
             check,
+            self._states,
             repaired,
             lambda: self.snapshots.on_applied(),
             self._on_members,
@@ -242,6 +263,9 @@ class Run:
         )
         introduction = introduce(recovered)
         directories = KnownDirectories(environment.files, settings.storage.directory)
+        self._releases = KnownReleases(
+            environment.files, settings.storage.directory, directories, settings.founders
+        )
         self.transport = Transport(
             settings.server_id,
             settings.cluster_id,
@@ -263,7 +287,7 @@ class Run:
                     directories,
                     is_empty=self.node.core.log.last_index == 0,
                 )
-                or self._learn_url(hello)
+                or self._learn_about(hello)
             ),
             answer_question=lambda hello: answer_question(hello, self.node.core.log.last_index),
             network=environment.network,
@@ -311,15 +335,38 @@ class Run:
 
     def _check_proposal(self, kind: int, data: bytes) -> None:
         """Refuse a command of another server that this application refuses."""
-        if kind == NORMAL and not data.startswith((REPORT_KEY, CHECK_KEY, PART_KEY)):
+        if kind == NORMAL and data.startswith(RELEASE_KEY):
+            try:
+                self._check_releases()
+            except ProposalDropped as error:
+                raise ValueError(error.reason) from None
+        elif kind == NORMAL and not data.startswith((REPORT_KEY, CHECK_KEY, PART_KEY)):
             self._application.check(data[KEY_BYTES:])
 
+    def _find_older(self, release: Release) -> list[int]:
+        """Return the servers that may run a release before this one."""
+        others = self.state.urls.keys() - {self._settings.server_id}
+        return sorted(it for it in others if self._releases.find(it) < release)
+
+    def _check_releases(self) -> None:
+        if older := self._find_older(Release.CURRENT):
+            raise ProposalDropped(
+                f"this operation needs the current release of pyetcd on all servers, but server "
+                f"{older[0]} has not connected with it: upgrade, start or remove that server"
+            )
+
     def _report(self, data: bytes) -> None:
-        """Propose a report of `Outcomes`, which tries again if it is lost."""
-        if not self.state.version and not self._outcomes.has_reports:
-            # Perhaps a server runs a release that would take the report for a command.
-            self.versions.look(needs_all=False)
-            return
+        """Propose a report of `Outcomes`, unless a server would take it for a command."""
+        is_known = self.state.version or self._outcomes.has_reports
+        if is_known or not self._find_older(Release.REPORTS):
+            self._try_to_propose(data)
+
+    def _propose_check(self, data: bytes) -> None:
+        # Without a version, a server may run release 1.0, which would take it for a command.
+        if self.state.version:
+            self._try_to_propose(data)
+
+    def _try_to_propose(self, data: bytes) -> None:
         try:
             self.node.propose(data)
         except (ProposalDropped, Stopped):
@@ -333,8 +380,10 @@ class Run:
         if self.node.core.role == "leader":
             self._ask_for_check()
 
-    def _learn_url(self, hello: Hello) -> str:
-        """Remember where a server is that has moved. Returns "", because this is no objection."""
+    def _learn_about(self, hello: Hello) -> str:
+        """Remember the release and URL of a server. Returns "", because this is no objection."""
+        if (release := find_release(hello)) is not None:
+            self._releases.remember(hello.sender, release)
         known = self.state.urls.get(hello.sender)
         if known is not None and hello.peer_urls and hello.peer_urls != (known,):
             log.info(
@@ -361,7 +410,7 @@ class Run:
                 others = self._moved.get(server_id), self._settings.founders.get(server_id)
                 self.transport.add_peer(server_id, [*dict.fromkeys([url, *filter(None, others)])])
         self.transport.mark_removed(self.state.removed)
-        if self.state.version:
+        if self.state.version or self.state.needs_current_release:
             self.transport.require_version(_PROTOCOL_VERSION)
 
     def _on_leadership(self, leadership: Leadership) -> None:
@@ -392,6 +441,7 @@ class Run:
         self._set_leader(0)
         self.snapshots.stop()
         self.versions.stop()
+        self._states.stop()
         for task in self._moving:
             task.cancel()
         self.proposals.end(reason)

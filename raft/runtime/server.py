@@ -6,8 +6,8 @@ because `Server` creates a future for each proposal.
 
 - `run` opens the disk at each start, and connects the parts below.
 - `application` calls the state machine of the user. `replicated_state` applies the log to it.
-- `versions` lets a program change while its servers run. `outcomes` and `consistency_check` notice
-  that the servers differ.
+- `versions` lets a program change while its servers run. `releases` does so for this library.
+- `outcomes`, `consistency_check` and `state_check` notice that the servers differ.
 - `members` adds and removes servers. `server_snapshots` saves snapshots, and `backup` copies them.
 - `proposals` sends commands to the leader and waits for their results. `window` limits how many are
   in flight, and `parts` divides large ones.
@@ -69,6 +69,7 @@ class Server(Generic[R]):
         on_leader: Callable[[int], object] | None = None,
         cluster_id: int = 1,
         version: int = 1,
+        stop_on_divergence: bool = False,
         snapshot_entries: int = 10_000,
         snapshot_bytes: int = 64 * 1024 * 1024,
         heartbeat_seconds: float = 0.1,
@@ -90,6 +91,10 @@ class Server(Generic[R]):
 
         `version` says which commands the application understands. Raise it with each change of
         what `apply` does, and see the property of this name.
+
+        The servers periodically compare their states, and log an error if they differ. With
+        `stop_on_divergence`, a server that differs from the majority also stops. Without it, it
+        stops only if the results of `apply` differ too.
 
         The server saves a snapshot after `snapshot_entries` entries or `snapshot_bytes` of
         commands, whichever comes first. Followers elect a new leader after 10 to 20 missed
@@ -125,6 +130,7 @@ class Server(Generic[R]):
             certificates=Certificates(tls) if tls is not None else None,
             cluster_id=cluster_id,
             version=version,
+            stop_on_divergence=stop_on_divergence,
             snapshot_entries=snapshot_entries,
             snapshot_bytes=snapshot_bytes,
             heartbeat_seconds=heartbeat_seconds,

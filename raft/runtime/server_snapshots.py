@@ -60,4 +60,8 @@ class ServerSnapshots(SnapshotPolicy):
             await asyncio.sleep(_LOOK_SECONDS)
             if problems:
                 raise RaftError(f"no snapshot was saved: {problems[0]}")
+        if self._state.version > 1 and not self._is_stopped:
+            # A program may now drop its code for earlier versions, so a server that lacks their
+            # commands must receive the snapshot instead. Later entries stay for slow followers.
+            core.compact(min(self._state.version_index, core.snapshot_index))
         return core.snapshot_index

@@ -31,3 +31,5 @@ class ServerStatus:
     applied_index: int
     snapshot_index: int  # the last entry in the newest snapshot; 0 without one
     servers: Mapping[int, PeerStatus]
+    # Whether the latest periodic comparisons have found that the states of the servers differ.
+    states_differ: bool = False

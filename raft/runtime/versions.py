@@ -35,17 +35,13 @@ class Versions:
         self._own_version = own_version
         self._timer: asyncio.TimerHandle | None = None
 
-    def look(self, *, needs_all: bool = True) -> None:
-        """As the leader, raise the version of the cluster if possible.
-
-        Without `needs_all`, servers that do not answer are taken for ones of this release. If they
-        run an earlier one, they are refused.
-        """
+    def look(self) -> None:
+        """As the leader, raise the version of the cluster if possible."""
         self.stop()
         core = self._node.core
         if core.role != "leader":
             return
-        version = min(self._find(it, needs_all) for it in core.configuration.servers)
+        version = min(map(self._find, core.configuration.servers))
         if version > self._state.version:
             # Nothing changes for a server that votes already.
             change = Change(ADD_VOTER, core.configuration.voters[0])
@@ -61,11 +57,8 @@ class Versions:
         if self._timer is not None:
             self._timer.cancel()
 
-    def _find(self, server_id: int, needs_all: bool) -> int:
+    def _find(self, server_id: int) -> int:
         """Return the version that a server understands, or 0 if it may run an earlier release."""
         if server_id == self._node.core.server_id:
             return self._own_version
-        version = self._transport.command_version(server_id)
-        if not version and not needs_all and not self._transport.hears(server_id):
-            return 1
-        return version
+        return self._transport.command_version(server_id)

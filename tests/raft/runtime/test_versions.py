@@ -6,9 +6,11 @@ from typing import Any
 
 import pytest
 
-from raft import CommandFailed, Context, InvalidRequest, RaftError, Server
+from raft import CommandFailed, Context, InvalidRequest, OutcomeUnknown, RaftError, Server
+from raft.runtime.releases import Release
 from raft.testing import Cluster, virtual_time
 from tests.raft.runtime.applications import Counter
+from tests.raft.runtime.old_releases import restart_as
 
 URLS = {1: "http://server1:7001", 2: "http://server2:7001", 3: "http://server3:7001"}
 
@@ -118,7 +120,7 @@ async def test_entry_of_a_later_release_ends_the_server() -> None:
 
 @virtual_time
 async def test_absent_founder_holds_up_no_failed_command() -> None:
-    """Nobody knows whether it runs an earlier release, which would not understand the reports."""
+    """A founder that has never connected is assumed to run this release."""
     async with Cluster(Counter, 0) as cluster:
         for server_id in (1, 2):
             await cluster.start(server_id, founders=URLS)
@@ -127,3 +129,71 @@ async def test_absent_founder_holds_up_no_failed_command() -> None:
         assert await cluster.servers[2].propose(b"5") == 5
         await cluster.start(3, founders=URLS)
         assert await cluster.servers[3].propose(b"5") == 10
+
+
+async def start_upgrade(cluster: Cluster[Any], old: Release) -> None:
+    """Run this release on servers 1 and 2, and an old one on server 3."""
+    await restart_as(cluster, 3, old)
+    for server_id in (1, 2):
+        await restart_as(cluster, server_id, Release.CURRENT)
+    await cluster.servers[3].propose(b"1")
+    leader = await cluster.leader()
+    if leader.server_id == 3:
+        await leader.transfer_leadership(1)
+    await asyncio.sleep(1)
+
+
+def versions_of(cluster: Cluster[Any]) -> set[int]:
+    return {it._find_run().state.version for it in cluster.servers.values()}
+
+
+@pytest.mark.parametrize("is_down", [False, True])
+@virtual_time
+async def test_failed_command_does_not_shut_out_release_1_0(is_down: bool) -> None:
+    async with Cluster(Counter, 0) as cluster:
+        await start_upgrade(cluster, Release.REPORTS)
+        if is_down:
+            await cluster.stop(3)
+            for server_id in (1, 2):
+                await restart_as(cluster, server_id, Release.CURRENT)
+        with pytest.raises(CommandFailed):
+            await cluster.servers[1].propose(b"five")
+        await asyncio.sleep(5)
+        assert versions_of(cluster) == {0}
+        await restart_as(cluster, 3, Release.CURRENT)
+        assert await cluster.servers[3].propose(b"1") == 2
+        await asyncio.sleep(1)
+        assert versions_of(cluster) == {1}
+
+
+@virtual_time
+async def test_failure_is_not_reported_to_a_release_that_would_apply_the_report() -> None:
+    async with Cluster(Counter, 0) as cluster:
+        await start_upgrade(cluster, Release.FIRST)
+        await cluster.stop(3)
+        for server_id in (1, 2):
+            await restart_as(cluster, server_id, Release.CURRENT)
+        with pytest.raises(OutcomeUnknown):
+            await cluster.servers[1].propose(b"five")
+        assert versions_of(cluster) == {0}
+        await restart_as(cluster, 3, Release.CURRENT)
+        assert await cluster.servers[1].propose(b"1") == 2
+
+
+@virtual_time
+async def test_new_server_never_receives_commands_of_a_removed_version() -> None:
+    class Cleaned(Factor):
+        def apply(self, command: bytes, context: Context) -> int:  # type: ignore[override]
+            return Counter.apply(self, b"%d" % (int(command) * 2))
+
+    async with Cluster(Factor) as cluster:
+        await cluster.servers[1].propose(b"100")
+        for server_id in (1, 2, 3):
+            await cluster.stop(server_id)
+            await cluster.start(server_id, version=2)
+        for server in cluster.servers.values():
+            await until_version(server, 2)
+            await server.save_snapshot()
+        new = await cluster.start(4, Cleaned, version=2)
+        await cluster.servers[1].add_server(4, cluster.url(4), votes=False)
+        assert await new.propose(b"1") == 102

@@ -1,0 +1,82 @@
+"""Remembers which release of this library each of the other servers runs.
+
+A server must not write entries that another one would misunderstand, even while that server is
+down. So the release from the last handshake is kept on disk, in the name of an empty file.
+"""
+
+import logging
+import re
+from collections.abc import Collection
+from enum import IntEnum
+from pathlib import Path
+from typing import Final
+
+from raft.runtime.directories import KnownDirectories
+from raft.storage.filesystem import Files
+
+_NAME: Final = re.compile(r"release-([0-9]+)-([0-3])")
+
+log = logging.getLogger(__name__)
+
+
+class Release(IntEnum):
+    """The releases that differ in the entries they understand. The values are stored on disk."""
+
+    # Takes every entry for a command.
+    FIRST = 0
+    # Understands the reports of `raft.runtime.outcomes`.
+    REPORTS = 1
+    # Release 1.1: understands versions and consistency checks.
+    VERSIONS = 2
+    # Compares whole states, and has the conditional operations of `raft.objects`.
+    CURRENT = 3
+
+
+class KnownReleases:
+    """The release that each other server ran when it last connected."""
+
+    def __init__(
+        self,
+        files: Files,
+        directory: Path,
+        directories: KnownDirectories,
+        founders: Collection[int],
+    ) -> None:
+        self._files = files
+        self._directory = directory
+        self._directories = directories
+        self._founders = founders
+        names = [_NAME.fullmatch(path.name) for path in files.list_directory(directory)]
+        # The lowest one wins if a failed write has left two files for a server.
+        found = sorted((int(it[1]), Release(int(it[2]))) for it in names if it is not None)
+        self._known = dict(reversed(found))
+
+    def find(self, server_id: int) -> Release:
+        """Return the release that a server can be assumed to run."""
+        if server_id in self._known:
+            return self._known[server_id]
+        if self._directories.knows(server_id):
+            # It last connected before this server was upgraded.
+            return Release.REPORTS
+        # A new cluster must be fully usable before the last of its founders has started.
+        return Release.CURRENT if server_id in self._founders else Release.FIRST
+
+    def remember(self, server_id: int, release: Release) -> None:
+        """Record the release of a server that has connected."""
+        before = self._known.get(server_id)
+        if before == release:
+            return
+        self._known[server_id] = release
+        path = self._path(server_id, release)
+        try:
+            # This blocks the event loop for one flush, but only when a release changes.
+            if before is None:
+                self._files.close(self._files.create(path))
+            else:
+                self._files.rename(self._path(server_id, before), path)
+            self._files.flush_directory(self._directory)
+        except OSError as error:
+            log.warning("cannot record the release of server %d: %s", server_id, error)
+
+    def _path(self, server_id: int, release: Release) -> Path:
+        return self._directory / f"release-{server_id}-{release.value}"

@@ -1,0 +1,253 @@
+"""Periodically compares the whole states of all servers, with or without a vote.
+
+1. The leader proposes a question. So does a server that has started, and any server if the leader
+   runs a release that does not ask.
+2. Each server captures its state at that entry, and computes its digests in a thread.
+3. The answers are entries too, so all servers see them, and log an error if they differ.
+
+`capture` is opaque, and may include something that legitimately differs, such as a timestamp. So a
+server that differs from the majority stops only on a second sign: the results of `apply` differ
+too, or the program has asked for it with `stop_on_divergence`.
+"""
+
+import asyncio
+import logging
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any, Final, NamedTuple, cast
+
+from raft.codec import pack, unpack
+from raft.errors import CaptureFailed
+from raft.runtime.consistency_check import (
+    ADVICE,
+    CHECK_KEY,
+    INCOMPLETE_CAPTURE,
+    STATES_DIFFER,
+    Digests,
+    StatesDiffer,
+    digests_differ,
+)
+from raft.runtime.state_digest import StateDigester, StateDigests
+from raft.types import Entry
+
+# To release 1.1, an entry with this prefix is the answer of server 0 to question -1, with the rest
+# as its digests. It ignores that answer, so it can run beside this release and read its log.
+STATE_KEY: Final = CHECK_KEY + pack((-1, False, 0, 0, None))[:-1]
+_QUESTION: Final = STATE_KEY + pack(None)
+_PAUSE_SECONDS: Final = 10
+# Without commands, only a bug outside `apply` or faulty memory can change a state.
+_IDLE_PAUSES: Final = 6
+# The pause is at least this many times as long as the last check, which limits the cost to 2%.
+_PAUSE_PER_SECOND: Final = 50
+_POLL_SECONDS: Final = 1
+# Chunks are read in the event loop, in batches of this size.
+_BATCH_BYTES: Final = 256 * 1024
+_BATCH_CHUNKS: Final = 1_000
+
+log = logging.getLogger(__name__)
+
+
+class _Answer(NamedTuple):
+    # The index of the entry at which the state was captured.
+    question: int
+    server_id: int
+    # Different versions of the program may capture the same state differently.
+    version: int
+    results: Digests
+    state: StateDigests
+
+
+class StateCheck:
+    """Asks and answers the questions, and compares the answers to the latest ones."""
+
+    def __init__(
+        self,
+        server_id: int,
+        version: int,
+        recovered: list[Entry],
+        *,
+        stop_on_divergence: bool,
+        propose: Callable[[bytes], None],
+        is_leader: Callable[[], bool],
+    ) -> None:
+        """`recovered` is the log at the start. `propose` may lose an entry."""
+        # The servers whose majority decides which state is right.
+        self.voters: tuple[int, ...] = ()
+        # Whether a command was applied since the last question.
+        self.has_changed = False
+        self._server_id = server_id
+        self._version = version
+        self._stop_on_divergence = stop_on_divergence
+        self._propose = propose
+        self._is_leader = is_leader
+        self._loop = asyncio.get_running_loop()
+        self._last_recovered = recovered[-1].index if recovered else 0
+        self._latest_question = 0
+        # The time of the last question since the start; None before the first one.
+        self._asked_at: float | None = None
+        self._pause_seconds: float = _PAUSE_SECONDS
+        # The answers in the log to the last two questions, by question and server.
+        self._answers: dict[int, dict[int, _Answer]] = {}
+        self._own: _Answer | None = None
+        self._task: asyncio.Task[None] | None = None
+        self._timer: asyncio.TimerHandle | None = None
+        self._logged: set[str] = set()
+        self.look_ahead(recovered)
+
+    @property
+    def states_differ(self) -> bool:
+        """Whether one of the last two comparisons has found different contents."""
+        return any(
+            len({it.state.content for it in answers.values()}) > 1
+            for answers in self._answers.values()
+        )
+
+    def start(self) -> None:
+        """Begin to ask periodically."""
+        self._timer = self._loop.call_later(_POLL_SECONDS, self._poll)
+
+    def stop(self) -> None:
+        """Neither ask nor answer any more."""
+        for pending in (self._timer, self._task):
+            if pending is not None:
+                pending.cancel()
+
+    def ask(self) -> None:
+        """Have all servers compare their states now."""
+        self._propose(_QUESTION)
+
+    def look_ahead(self, entries: Iterable[Entry]) -> None:
+        """Note the questions among entries that will be applied, so as to answer only the last."""
+        for entry in entries:
+            if entry.data == _QUESTION:
+                self._latest_question = max(self._latest_question, entry.index)
+                if entry.index > self._last_recovered:
+                    self._asked_at = self._loop.time()
+
+    def take(self, entry: Entry, capture: Callable[[], tuple[Digests, Iterator[bytes]]]) -> None:
+        """Handle a question or an answer. Raises StatesDiffer.
+
+        `capture` returns the digests of the results, and the chunks of the current state.
+        """
+        if entry.data != _QUESTION:
+            fields = cast("tuple[Any, ...]", unpack(entry.data[len(STATE_KEY) :]))
+            question, server_id, version, results, state = fields[:5]
+            if version == self._version:
+                self._count(_Answer(question, server_id, version, results, StateDigests(*state)))
+        elif entry.index >= self._latest_question:
+            self.has_changed = False
+            if self._task is not None:
+                self._task.cancel()
+            began_at = self._loop.time()
+            try:
+                results, chunks = capture()
+            except CaptureFailed as error:
+                self._report_failed_capture(error)
+            else:
+                answer = self._answer(entry.index, results, chunks, began_at)
+                self._task = self._loop.create_task(answer)
+
+    def _poll(self) -> None:
+        self.start()
+        if self._task is not None and not self._task.done():
+            return
+        pause = self._pause_seconds * (1 if self.has_changed else _IDLE_PAUSES)
+        if not self._is_leader():
+            pause *= 2
+        if self._asked_at is None or self._loop.time() >= self._asked_at + pause:
+            self.ask()
+
+    async def _answer(
+        self, question: int, results: Digests, chunks: Iterator[bytes], began_at: float
+    ) -> None:
+        digester = StateDigester()
+        try:
+            while batch := _read_batch(chunks):
+                await self._loop.run_in_executor(None, digester.add, batch)
+        except CaptureFailed as error:
+            self._report_failed_capture(error)
+            return
+        state = await self._loop.run_in_executor(None, digester.finish)
+        seconds = self._loop.time() - began_at
+        self._pause_seconds = max(_PAUSE_SECONDS, _PAUSE_PER_SECOND * seconds)
+        self._own = _Answer(question, self._server_id, self._version, results, state)
+        if question > self._last_recovered:
+            self._propose(STATE_KEY + pack(self._own))
+        self._compare_with_earlier_run()
+
+    def _count(self, answer: _Answer) -> None:
+        answers = self._answers.setdefault(answer.question, {})
+        answers[answer.server_id] = answer
+        for question in sorted(self._answers)[:-2]:
+            del self._answers[question]
+        self._compare_with_earlier_run()
+        if answer.question <= self._last_recovered:
+            return
+        states = [it.state for it in answers.values()]
+        if len({it.content for it in states}) > 1:
+            self._log_once(logging.ERROR, STATES_DIFFER)
+            self._compare_with_majority(answers)
+        elif len({it.ordered for it in states}) > 1:
+            self._log_once(
+                logging.WARNING,
+                "the states of the servers differ, but only in the order of their contents. This "
+                "is harmless if `capture` iterates over a set: sort it there. Otherwise, `apply` "
+                "depends on the order of a set, or the servers run different programs",
+            )
+        elif digests_differ(it.results for it in answers.values()):
+            self._log_once(logging.ERROR, INCOMPLETE_CAPTURE)
+
+    def _compare_with_majority(self, answers: dict[int, _Answer]) -> None:
+        own = self._own
+        # Wait until this server's answer is in the log, so that the others notice it too.
+        if own is None or answers.get(self._server_id) != own:
+            return
+        votes = [it for it in answers.values() if it.server_id in self.voters]
+        [(content, count)] = Counter(it.state.content for it in votes).most_common(1) or [(0, 0)]
+        if 2 * count <= len(self.voters) or content == own.state.content:
+            return
+        majority = [it for it in votes if it.state.content == content]
+        # A set that is joined into a string has different contents, but the same bytes.
+        if all(it.state.byte_sum != own.state.byte_sum for it in majority) and (
+            self._stop_on_divergence
+            or all(digests_differ((it.results, own.results)) for it in majority)
+        ):
+            raise StatesDiffer(
+                f"the state of this server after entry {own.question} is not that of most servers. "
+                f"{ADVICE}"
+            )
+        self._log_once(
+            logging.ERROR,
+            f"server {self._server_id} is the one whose state differs from the majority's, so "
+            "reads from it may be wrong",
+        )
+
+    def _compare_with_earlier_run(self) -> None:
+        """Notice a changed program also if all servers were restarted with it at the same time."""
+        own = self._own
+        earlier = own and self._answers.get(own.question, {}).get(self._server_id)
+        if own and earlier and earlier.state.content != own.state.content:
+            self._log_once(
+                logging.ERROR,
+                f"after replaying its log, server {self._server_id} has a state that differs from "
+                f"the one it had before the restart. {ADVICE}",
+            )
+
+    def _report_failed_capture(self, error: CaptureFailed) -> None:
+        self._log_once(logging.ERROR, f"the state of this server cannot be compared: {error}")
+
+    def _log_once(self, level: int, text: str) -> None:
+        if text not in self._logged:
+            self._logged.add(text)
+            log.log(level, "%s", text)
+
+
+def _read_batch(chunks: Iterator[bytes]) -> list[bytes]:
+    batch: list[bytes] = []
+    size_bytes = 0
+    for chunk in chunks:
+        batch.append(chunk)
+        size_bytes += len(chunk)
+        if size_bytes >= _BATCH_BYTES or len(batch) == _BATCH_CHUNKS:
+            break
+    return batch

@@ -1,0 +1,211 @@
+"""All servers compare their whole states, whatever `apply` returns."""
+
+import asyncio
+import itertools
+import json
+import logging
+import pickle
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any
+
+import pytest
+
+from raft import Frozen, RaftError
+from raft.testing import Cluster, virtual_time
+from tests.raft.runtime.applications import Counter
+
+# Virtual time passes faster with fewer heartbeats.
+CALM: dict[str, Any] = {"heartbeat_seconds": 1, "timeout_seconds": 60}
+DIFFER = "the states of the servers differ."
+
+
+class Store:
+    """Has no results."""
+
+    def __init__(self) -> None:
+        self.values: list[str] = []
+
+    def apply(self, command: bytes) -> None:
+        self.values.append(command.decode())
+
+    def capture(self) -> Iterable[bytes]:
+        return (json.dumps([it]).encode() for it in self.values)
+
+    def restore(self, chunks: Iterable[bytes]) -> None:
+        self.values = [json.loads(it)[0] for it in chunks]
+
+
+class Upper(Store):
+    def apply(self, command: bytes) -> None:
+        super().apply(command.upper())
+
+
+async def add_reader(cluster: Cluster[Any], program: Callable[[], Any]) -> None:
+    await cluster.start(4, program)
+    await cluster.servers[1].add_server(4, cluster.url(4), votes=False)
+
+
+async def stop_all(cluster: Cluster[Any]) -> None:
+    """Stop the servers, because `Cluster` fails the test if running ones differ."""
+    for server_id in list(cluster.servers):
+        await cluster.stop(server_id)
+
+
+def problems(caplog: pytest.LogCaptureFixture) -> list[str]:
+    records = [it for it in caplog.records if it.name.endswith("_check")]
+    return [it.getMessage() for it in records if it.levelno >= logging.WARNING]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("changed", "stops"), [(3, False), (3, True), (4, True)])
+@virtual_time
+async def test_difference_is_found_without_results(
+    changed: int, stops: bool, caplog: pytest.LogCaptureFixture
+) -> None:
+    async with Cluster(Store, stop_on_divergence=stops, **CALM) as cluster:
+        await add_reader(cluster, Store)
+        await cluster.stop(changed)
+        wrong = await cluster.start(changed, Upper)
+        await wrong.read_barrier()
+        await asyncio.sleep(5)
+        assert not cluster.servers[1].status().states_differ
+        await cluster.servers[1].propose(b"abc")
+        await asyncio.sleep(11)
+        assert caplog.text.count(DIFFER) == 4
+        assert cluster.servers[1].status().states_differ
+        if stops:
+            with pytest.raises(RaftError, match="not that of most servers"):
+                await wrong.wait_closed()
+        else:
+            assert f"server {changed} is the one whose state differs" in caplog.text
+            await wrong.propose(b"still runs")
+        await cluster.stop(changed)
+        await cluster.servers[1].read_barrier()
+        for _ in range(2):
+            await cluster.servers[1].propose(b"1")
+            await asyncio.sleep(11)
+        assert not cluster.servers[1].status().states_differ
+
+
+@virtual_time
+async def test_server_without_a_vote_stops_if_its_results_differ_too() -> None:
+    class Doubled(Counter):
+        def apply(self, command: bytes) -> int:
+            return super().apply(b"%d" % (2 * int(command)))
+
+    async with Cluster(Counter) as cluster:
+        await add_reader(cluster, Doubled)
+        await cluster.servers[1].propose(b"1")
+        with pytest.raises(RaftError, match="not that of most servers"):
+            await asyncio.wait_for(cluster.servers[4].wait_closed(), 12)
+        await cluster.stop(4)
+
+
+@virtual_time
+async def test_state_that_changes_without_a_command_is_found() -> None:
+    async with Cluster(Store, **CALM) as cluster:
+        await cluster.leader()
+        await asyncio.sleep(5)
+        cluster.applications[2].values.append("changed by the program")
+        await asyncio.sleep(61)
+        assert cluster.servers[1].status().states_differ
+        await stop_all(cluster)
+
+
+@virtual_time
+async def test_restart_of_all_servers_with_a_changed_program_is_reported(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    async with Cluster(Store, stop_on_divergence=True, **CALM) as cluster:
+        await cluster.servers[1].propose(b"abc")
+        await asyncio.sleep(12)
+        for program, count in ((Store, 0), (Upper, 3)):
+            await stop_all(cluster)
+            for server_id in (1, 2, 3):
+                await cluster.start(server_id, program)
+            await cluster.servers[1].propose(b"1")
+            await asyncio.sleep(12)
+            assert caplog.text.count("differs from the one it had before the restart") == count
+
+
+def serialized(capture: Callable[[list[int], int], bytes]) -> Callable[[], Any]:
+    """Return a program whose set has another order on the third server, also in its results."""
+    numbers = itertools.count(1)
+
+    class Members(Store):
+        def __init__(self) -> None:
+            super().__init__()
+            self.order = [8, 0] if next(numbers) == 3 else [0, 8]
+
+        def apply(self, command: bytes) -> Any:
+            return self.order
+
+        def capture(self) -> list[bytes]:
+            return [capture(self.order, self.order[0])]
+
+    return Members
+
+
+@pytest.mark.parametrize(
+    "capture",
+    [
+        lambda order, _: json.dumps(order).encode(),
+        lambda order, _: json.dumps([",".join(map(str, order))]).encode(),
+        lambda order, indent: json.dumps(dict.fromkeys(order), indent=indent).encode(),
+        lambda order, first: pickle.dumps(set(order), protocol=5 if first else 4),
+    ],
+)
+@virtual_time
+async def test_equal_states_with_other_bytes_stop_no_server(capture: Any) -> None:
+    async with Cluster(serialized(capture), stop_on_divergence=True, **CALM) as cluster:
+        for _ in range(2):
+            await cluster.servers[3].propose(b"")
+            await asyncio.sleep(12)
+        assert await cluster.servers[3].propose(b"") == [8, 0]
+        await stop_all(cluster)
+
+
+@pytest.mark.slow
+@virtual_time
+async def test_commands_during_a_check_cause_no_false_alarm(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    class Copied(Store):
+        def capture(self) -> Frozen:
+            return Frozen(list(super().capture()))
+
+    async with Cluster(Store, snapshot_entries=50, stop_on_divergence=True) as cluster:
+        await add_reader(cluster, Copied)
+        for number in range(25):
+            await asyncio.gather(*(it.propose(b"%d" % number) for it in cluster.servers.values()))
+            cluster.servers[1]._find_run()._states.ask()
+        await asyncio.sleep(12)
+        assert problems(caplog) == []
+        await stop_all(cluster)
+
+
+@virtual_time
+async def test_pause_grows_with_the_cost_of_a_check(monkeypatch: pytest.MonkeyPatch) -> None:
+    loop = asyncio.get_running_loop()
+    run_in_executor = loop.run_in_executor
+    captured_at: list[float] = []
+
+    class Watched(Store):
+        def capture(self) -> Iterator[bytes]:
+            captured_at.append(loop.time())
+            yield b"state"
+
+    async def slowly(executor: Any, *call: Any) -> Any:
+        await asyncio.sleep(1)
+        return await run_in_executor(executor, *call)
+
+    async with Cluster(Watched, 1) as cluster:
+        await cluster.servers[1].propose(b"")
+        captured_at.clear()
+        monkeypatch.setattr(loop, "run_in_executor", slowly)
+        for _ in range(30):
+            await cluster.servers[1].propose(b"")
+            await asyncio.sleep(5)
+        monkeypatch.undo()
+        first, second = captured_at
+        assert 100 <= second - first < 103

@@ -1,0 +1,111 @@
+"""Digests of a state depend on its values, and not on how they were serialized."""
+
+import bz2
+import gzip
+import json
+import lzma
+import pickle
+import random
+import zlib
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any
+
+import msgpack
+import pytest
+
+from raft.runtime.state_digest import StateDigester, StateDigests
+
+
+@dataclass
+class Account:
+    owners: set[int]
+    balance: int
+
+
+def digests(*chunks: bytes) -> StateDigests:
+    digester = StateDigester()
+    digester.add(chunks)
+    return digester.finish()
+
+
+def as_json(value: object) -> bytes:
+    return json.dumps(value).encode()
+
+
+ENCODINGS: list[Callable[[Any], bytes]] = [
+    as_json,
+    msgpack.packb,
+    pickle.dumps,
+    lambda it: pickle.dumps(it, protocol=2),
+    lambda it: gzip.compress(as_json(it), mtime=id(it) % 2**32),
+    lambda it: zlib.compress(pickle.dumps(it)),
+    lambda it: bz2.compress(as_json(it), 1),
+    lambda it: lzma.compress(as_json(it), preset=0),
+]
+
+
+@pytest.mark.parametrize("encode", ENCODINGS)
+def test_only_values_and_the_order_of_lists_count(encode: Callable[[Any], bytes]) -> None:
+    state = digests(encode({"a": [1, 2], "b": {"x": "abc", "y": None}}))
+    assert digests(encode({"b": {"y": None, "x": "abc"}, "a": [1, 2]}))[:2] == state[:2]
+    reordered = digests(encode({"a": [2, 1], "b": {"x": "abc", "y": None}}))
+    assert reordered.content == state.content
+    assert reordered.ordered != state.ordered
+    for other in (
+        {"a": [1, 2], "b": {"x": "cba", "y": None}},
+        {"a": [1, 2], "b": {"y": "abc", "x": None}},
+        {"a": [1, 2], "b": {"x": "abc", "y": False}},
+        {"a": [1, 2], "b": {"x": "abc", "y": None}, "c": []},
+    ):
+        assert digests(encode(other)).content != state.content
+
+
+def test_pickles_with_other_set_orders_and_sharing_are_equal() -> None:
+    shared, name = Account({0, 8}, 5), "n" * 100
+    first = pickle.dumps([shared, shared, name, name, frozenset([0, 8])])
+    copies = [Account({8} | {0}, 5), Account({0, 8}, 5), name, name.encode().decode()]
+    second = pickle.dumps([*copies, frozenset([8, 0])])
+    assert digests(first).byte_sum != digests(second).byte_sum
+    assert digests(first)[:2] == digests(second)[:2]
+    assert digests(first[:20], first[20:])[:2] == digests(second)[:2]
+    shared.balance = 6
+    assert digests(pickle.dumps(shared)).content != digests(pickle.dumps(copies[1])).content
+
+
+def test_content_does_not_depend_on_the_division_into_chunks() -> None:
+    assert digests(b'{"a":1,"b":2}', b'{"c":3}').content == (
+        digests(b'{"c":3,"a":1}', b'{"b":2}').content
+    )
+    assert digests(b"ann", b"bob").content == digests(b"bob", b"ann").content
+    assert digests(b"ann", b"bob").ordered != digests(b"bob", b"ann").ordered
+    assert digests(b"ann", b"bob").content != digests(b"ann", b"bod").content
+
+
+def test_hostile_chunks_run_no_code_and_need_no_time(capsys: pytest.CaptureFixture[str]) -> None:
+    cycle: list[object] = []
+    cycle += [cycle, cycle]
+    doubled: list[object] = []
+    for _ in range(80):
+        doubled = [doubled, doubled]
+    chunks = [
+        b"\x80\x02cbuiltins\nprint\nK\x01\x85R.",
+        b"\x80\x04Nr\xff\xff\xff\x7f.",  # a memo index of two billion
+        b"\x80\x04(N" + b"\x85" * 2_000 + b"\x91.",
+        b"\xdd\x7f\xff\xff\xff",  # an array of two billion items
+        b"[" * 100_000,
+        pickle.dumps(cycle),
+        pickle.dumps(doubled),
+    ]
+    assert len({digests(it).content for it in chunks}) == len(chunks)
+    assert capsys.readouterr().out == ""
+
+
+def test_damaged_chunks_have_repeatable_digests() -> None:
+    rng = random.Random(1)
+    for encode in ENCODINGS:
+        data = encode({"a": [1, 2.5, "text"], "b": {"c": None}})
+        for _ in range(100):
+            damaged = bytearray(data)
+            damaged[rng.randrange(len(data))] = rng.randrange(256)
+            assert digests(bytes(damaged)) == digests(bytes(damaged))

@@ -1,16 +1,22 @@
 """The ready-made dictionaries, counters, queues and locks, in virtual time."""
 
 import asyncio
+import json
 import random
 import sys
 from collections.abc import Callable
+from contextlib import nullcontext
+from pathlib import Path
+from typing import Any
 
 import pytest
 
 import raft
 from raft.objects import Counter, Dict, Lock, Objects, Queue
+from raft.runtime.releases import Release
 from raft.testing import Cluster, virtual_time
 from tests.raft.runtime import applications
+from tests.raft.runtime.old_releases import restart_as
 
 
 @virtual_time
@@ -190,3 +196,204 @@ async def test_objects_need_no_await_in_a_thread() -> None:
 
     async with Cluster(Objects, 1) as cluster:
         assert await cluster.call_in_thread(1, use) == "red"
+
+
+@virtual_time
+async def test_conditional_and_bulk_operations_of_a_dictionary() -> None:
+    async with Cluster(Objects) as cluster:
+        one, two, _ = (Dict[Any](it, "settings") for it in cluster.servers.values())
+        assert await one.setdefault("size", {"a": 1, "b": 2}) == {"a": 1, "b": 2}
+        assert await two.setdefault("size", 5) == {"a": 1, "b": 2}
+        assert not await two.compare_and_set("size", None, 6)
+        assert await two.compare_and_set("size", {"b": 2, "a": 1}, 7)
+        assert not await one.compare_and_set("color", "red", "blue")
+        await one.update({"x": 1, "y": [2]})
+        assert await two.keys() == ["size", "x", "y"]
+        assert await two.copy() == {"size": 7, "x": 1, "y": [2]}
+        with pytest.raises(raft.InvalidRequest, match="a key must be a string"):
+            await one.update({"z": 1, 5: 2})  # type: ignore[dict-item]
+
+        async def count(counts: Dict[int]) -> None:
+            for _ in range(5):
+                while True:
+                    old = await counts.get("count")
+                    if await counts.compare_and_set("count", old, (old or 0) + 1):
+                        break
+
+        await asyncio.gather(count(one), count(two))
+        assert await one.get("count") == 10
+
+
+@pytest.mark.slow
+@virtual_time
+async def test_new_operations_wait_until_no_server_runs_release_1_1() -> None:
+    async with Cluster(Objects) as cluster:
+        await restart_as(cluster, 3, Release.VERSIONS)
+        await Dict(cluster.servers[3], "d").set("old", 1)
+        await asyncio.sleep(1)
+        for _ in range(2):
+            for call in (
+                lambda it: it.compare_and_set("new", None, 1, timeout=3),
+                lambda it: it.setdefault("new", 1, timeout=3),
+                lambda it: it.update({"new": 1}, timeout=3),
+            ):
+                with pytest.raises(raft.ProposalDropped, match="server 3 has not connected with"):
+                    await call(Dict(cluster.servers[1], "d"))
+            # The others remember the release of a server that is down, even after a restart.
+            if 3 in cluster.servers:
+                await cluster.stop(3)
+            for server_id in (1, 2):
+                await restart_as(cluster, server_id, Release.CURRENT)
+        assert await Dict(cluster.servers[1], "d").keys() == ["old"]
+        await restart_as(cluster, 3, Release.CURRENT)
+        assert await Dict(cluster.servers[1], "d").setdefault("new", 2) == 2
+        # From now on, they also work through a server that has never met server 3.
+        await cluster.stop(3)
+        await cluster.servers[1].save_snapshot()
+        await restart_as(cluster, 1, Release.CURRENT)
+        assert cluster.servers[1]._find_run().state.needs_current_release
+        new = await cluster.start(4)
+        await cluster.servers[1].add_server(4, cluster.url(4), votes=False)
+        assert await Dict(new, "d").compare_and_set("new", 2, 3)
+
+
+@virtual_time
+async def test_blocking_take_waits_for_an_item_without_log_entries() -> None:
+    async with Cluster(Objects) as cluster:
+        one, two, three = (Queue[str | None](it, "jobs") for it in cluster.servers.values())
+        with pytest.raises(raft.TimedOut, match="no item arrived"):
+            await one.take(block=True, timeout=3)
+        takers = [asyncio.create_task(it.take(block=True)) for it in (one, two, three)]
+        await asyncio.sleep(12)
+        last_index = cluster.servers[1].status().last_index
+        await asyncio.sleep(5)
+        assert cluster.servers[1].status().last_index == last_index
+        await cluster.stop(3)
+        with pytest.raises(raft.Stopped):
+            await takers.pop()
+        for item in ("a", None, "c"):
+            await one.put(item)
+        assert set(await asyncio.gather(*takers)) == {"a", None}
+        assert await two.size() == 1
+
+
+@pytest.mark.parametrize("timeout", [0, 2, pytest.param(15, marks=pytest.mark.slow)])
+@virtual_time
+async def test_each_call_honors_its_timeout_without_quorum(timeout: float) -> None:
+    async with Cluster(Objects) as cluster:
+        server = await cluster.leader()
+        held = Lock(server, "held", seconds=100)
+        await held.acquire(timeout=timeout)
+        cluster.partition([server.server_id])
+        clock = asyncio.get_running_loop().time
+        values, jobs, count = Dict(server, "d"), Queue(server, "q"), Counter(server, "c")
+
+        async def check(method: Any, *arguments: Any, error: Any = raft.RaftError) -> None:
+            began_at = clock()
+            with pytest.raises(error) if error else nullcontext():
+                await method(*arguments, timeout=timeout)
+            assert timeout - 0.3 <= clock() - began_at <= max(timeout, 0.5) + 0.3, method
+
+        await asyncio.gather(
+            *map(check, (values.keys, values.copy, jobs.take, jobs.size, count.add, count.get)),
+            *(check(it, "key") for it in (values.get, values.pop, jobs.put)),
+            *(check(it, "key", 1) for it in (values.set, values.setdefault)),
+            check(values.compare_and_set, "key", 1, 2),
+            check(values.update, {}),
+            check(Lock(server, "free").acquire, error=raft.TimedOut),
+            check(held.release, error=None),
+        )
+        await asyncio.sleep(3)
+        for error in (raft.TimedOut, raft.ProposalDropped):
+            await check(Lock(server, "free").acquire, error=error)
+
+
+@pytest.mark.parametrize(("timeout", "lost_seconds"), [(None, 9), (500, 38), (500, 100)])
+@virtual_time
+async def test_call_whose_answers_are_lost_is_applied_once(
+    timeout: float | None, lost_seconds: float, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with Cluster(Objects, 1) as cluster:
+        server = cluster.servers[1]
+        propose, clock = server.propose, asyncio.get_running_loop().time
+        await Counter(server, "other").add()
+        healed_at = clock() + lost_seconds
+
+        async def lose_answer(command: bytes, timeout: float) -> Any:
+            # Other commands make the state forget old answers.
+            await propose(json.dumps([str(clock()), "add", "other", 1]).encode())
+            result = await propose(command)
+            if clock() < healed_at:
+                await asyncio.sleep(0.5)
+                raise raft.OutcomeUnknown("the answer was lost")
+            return result
+
+        monkeypatch.setattr(server, "propose", lose_answer)
+        with pytest.raises(raft.OutcomeUnknown) if lost_seconds > 60 else nullcontext():
+            await Counter(server, "count").add(timeout=timeout)
+        assert await Counter(server, "count").get() == 1
+
+
+@virtual_time
+async def test_holder_learns_of_a_lost_lock_before_others_get_it() -> None:
+    async with Cluster(Objects) as cluster:
+        first, second = (Lock(cluster.servers[it], "report", seconds=6) for it in (1, 2))
+        held = [first.is_held]
+        await first.acquire()
+        await asyncio.sleep(20)
+        held.append(first.is_held)
+        cluster.partition([1])
+        await second.acquire()
+        held += [first.is_held, second.is_held]
+        await second.release()
+        assert [*held, second.is_held] == [False, True, False, True, False]
+
+
+@virtual_time
+async def test_lock_is_held_after_a_wait_for_quorum_that_exceeds_its_lease() -> None:
+    async with Cluster(Objects) as cluster:
+        cluster.partition([1])
+        asyncio.get_running_loop().call_later(8, cluster.heal)
+        lock = Lock(cluster.servers[1], "report", seconds=3)
+        await lock.acquire(timeout=20)
+        assert lock.is_held
+        await lock.release()
+
+
+async def take_tokens(*servers: raft.Server[Any]) -> list[int]:
+    tokens = []
+    for server in servers:
+        async with Lock(server, "report") as token:
+            tokens.append(token)
+    return tokens
+
+
+@virtual_time
+async def test_tokens_grow_across_repeated_restores(tmp_path: Path) -> None:
+    backup = tmp_path / "backup"
+    async with Cluster(Objects, 1) as cluster:
+        await cluster.servers[1].read_barrier()
+        await cluster.servers[1].save_snapshot(backup)
+        tokens = await take_tokens(*[cluster.servers[1]] * 5)
+    for _ in range(2):
+        async with Cluster(Objects, 1, backup=backup) as cluster:
+            await cluster.servers[1].read_barrier()
+            await cluster.servers[1].save_snapshot()
+            added = await cluster.start(2, backup=None)
+            await cluster.servers[1].add_server(2, cluster.url(2))
+            tokens += await take_tokens(added, cluster.servers[1], added)
+    assert tokens == sorted(set(tokens))
+
+
+@virtual_time
+async def test_tokens_grow_across_a_forced_new_cluster() -> None:
+    async with Cluster(Objects) as cluster:
+        await Counter(cluster.servers[1], "visits").add()
+        await cluster.stop(1)
+        tokens = await take_tokens(*[cluster.servers[2]] * 9)
+        await cluster.stop(2)
+        await cluster.stop(3)
+        computer = cluster._computers[1]
+        raft.force_new_cluster(computer.directory, computer.start_process().files)
+        tokens += await take_tokens(await cluster.start(1))
+    assert tokens == sorted(set(tokens))

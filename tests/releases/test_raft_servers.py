@@ -139,6 +139,46 @@ def test_states_stay_equal_while_servers_change_their_release(
     check_states(servers, count)
 
 
+OBJECTS = """
+import asyncio, sys, raft
+from raft.objects import Dict, Objects
+
+async def main(url, step):
+    async with raft.Server(1, Objects(), "server", url, founders={1: url}) as server:
+        values = Dict(server, "values")
+        if step == "set":
+            await values.set("key", 1)
+            await asyncio.sleep(1.5)  # The first comparison of states enters the log.
+        elif step == "update":
+            await values.update({"key": 2})
+        elif step == "snapshot":
+            await server.save_snapshot()
+        print(await values.get("key"))
+
+asyncio.run(main(*sys.argv[1:]))
+"""
+
+
+def test_release_1_1_reads_the_directory_until_a_new_operation_is_used(tmp_path: Path) -> None:
+    old = extract(RELEASES["1.1.0"], tmp_path)
+    if old is None:
+        pytest.skip("git does not have release 1.1")
+    url = f"http://127.0.0.1:{free_port()}"
+
+    def run(sources: Path, step: str) -> str:
+        command = [sys.executable, "-c", OBJECTS, url, step]
+        environment = os.environ | {"PYTHONPATH": str(sources)}
+        done = subprocess.run(
+            command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False
+        )
+        return done.stdout or done.stderr
+
+    assert [run(ROOT, "set"), run(old, "get"), run(ROOT, "update")] == ["1\n", "1\n", "2\n"]
+    assert "a later release of pyetcd has written entry" in run(old, "get")
+    assert run(ROOT, "snapshot") == "2\n"
+    assert "UnicodeDecodeError" in run(old, "get")
+
+
 def use(servers: list[Server], large: int = 0) -> int:
     """Propose at all servers at the same time, and return how many commands were applied."""
     requests = [*map("propose {}".format, range(20)), *[f"large {LARGE_BYTES}"] * large]

@@ -1,0 +1,16 @@
+"""Ready-made objects that several servers share: dictionaries, counters, queues and locks.
+
+    server = raft.Server(1, Objects(), "server1", url, founders=urls)
+    async with server:
+        await Counter(server, "visits").add(1)
+
+With a `raft.BlockingServer`, the methods need no `await`. An object is created on first use, and
+its values are what JSON can represent. `Objects` is the state machine, and the other classes
+propose its commands.
+"""
+
+from raft.objects.containers import Counter, Dict, Queue
+from raft.objects.lock import Lock
+from raft.objects.state import Objects
+
+__all__ = ["Counter", "Dict", "Lock", "Objects", "Queue"]

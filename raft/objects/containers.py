@@ -1,0 +1,135 @@
+"""Counters, dictionaries and queues. `Handle` describes the timeouts and errors of all methods."""
+
+import asyncio
+import json
+import math
+from collections.abc import Mapping
+from typing import Any, Final, Generic
+
+from raft.errors import InvalidRequest, TimedOut
+from raft.objects.handle import Call, Handle, S_co, V, check_number, check_string, operation
+from raft.objects.state import decode
+
+# How often a blocking `take` looks at this server's copy of the queue.
+_POLL_SECONDS: Final = 0.02
+
+
+class Counter(Handle[S_co]):
+    """A number that starts at 0."""
+
+    _kind = "counter"
+
+    @operation
+    def add(self, number: float = 1, *, timeout: float | None = None) -> Call[float]:
+        """Add a number, and return the sum."""
+        return self._change("add", check_number(number, "the amount to add"), timeout=timeout)
+
+    @operation
+    def get(self, *, timeout: float | None = None) -> Call[float]:
+        """Return the sum."""
+        return self._read(lambda it: it, 0, timeout)
+
+
+class Dict(Handle[S_co], Generic[V, S_co]):
+    """A dictionary with string keys, and values of type `V`."""
+
+    _kind = "dict"
+
+    @operation
+    def set(self, key: str, value: V, *, timeout: float | None = None) -> Call[None]:
+        """Store a value."""
+        return self._change("set", check_string(key, "key"), json.dumps(value), timeout=timeout)
+
+    @operation
+    def compare_and_set(
+        self, key: str, expected: V | None, value: V, *, timeout: float | None = None
+    ) -> Call[bool]:
+        """Store a value only if the current one equals `expected`, and return whether it did.
+
+        As in `get`, None stands for a missing key.
+        """
+        arguments = check_string(key, "key"), json.dumps(expected), json.dumps(value)
+        return self._change("compare_and_set", *arguments, timeout=timeout)
+
+    @operation
+    def setdefault(self, key: str, default: V, *, timeout: float | None = None) -> Call[V]:
+        """Store `default` if the key is missing, and return the value of the key."""
+        arguments = check_string(key, "key"), json.dumps(default)
+        return self._change_and_decode("setdefault", *arguments, timeout=timeout)
+
+    @operation
+    def update(self, values: Mapping[str, V], *, timeout: float | None = None) -> Call[None]:
+        """Store several values atomically."""
+        if not isinstance(values, Mapping):
+            raise InvalidRequest(f"update needs a mapping, not {type(values).__name__}")
+        encoded = {check_string(key, "key"): json.dumps(value) for key, value in values.items()}
+        return self._change("update", encoded, timeout=timeout)
+
+    @operation
+    def pop(self, key: str, *, timeout: float | None = None) -> Call[V | None]:
+        """Remove a key, and return its value, or None if it is missing."""
+        return self._change_and_decode("pop", check_string(key, "key"), timeout=timeout)
+
+    @operation
+    def get(self, key: str, *, timeout: float | None = None) -> Call[V | None]:
+        """Return the value of a key, or None if it is missing."""
+        check_string(key, "key")
+        return self._read(lambda it: decode(it.get(key)), {}, timeout)
+
+    @operation
+    def keys(self, *, timeout: float | None = None) -> Call[list[str]]:
+        """Return all keys in insertion order."""
+        return self._read(list, {}, timeout)
+
+    @operation
+    def copy(self, *, timeout: float | None = None) -> Call[dict[str, V]]:
+        """Return all keys and values."""
+        return self._read(lambda it: {key: decode(text) for key, text in it.items()}, {}, timeout)
+
+    async def _change_and_decode(self, action: str, *arguments: str, timeout: float | None) -> Any:
+        return decode(await self._change(action, *arguments, timeout=timeout))
+
+
+class Queue(Handle[S_co], Generic[V, S_co]):
+    """A FIFO queue with items of type `V`.
+
+    Each item is taken at most once, even if the worker then crashes. examples/jobs.py has a queue
+    that hands such a job to another worker.
+    """
+
+    _kind = "queue"
+
+    @operation
+    def put(self, item: V, *, timeout: float | None = None) -> Call[int]:
+        """Add an item at the end, and return the length."""
+        return self._change("put", json.dumps(item), timeout=timeout)
+
+    @operation
+    def take(self, *, block: bool = False, timeout: float | None = None) -> Call[V | None]:
+        """Remove the first item and return it, or return None if the queue is empty.
+
+        With `block`, wait for an item instead, and raise TimedOut if none arrives in `timeout`.
+        """
+        return self._take(block, timeout)
+
+    @operation
+    def size(self, *, timeout: float | None = None) -> Call[int]:
+        """Return the number of items."""
+        return self._read(len, (), timeout)
+
+    async def _take(self, block: bool, timeout: float | None) -> Any:
+        clock = asyncio.get_running_loop().time
+        deadline = clock() + (math.inf if timeout is None else timeout)
+        while True:
+            rest = None if timeout is None else deadline - clock()
+            text = await self._change("take", timeout=rest)
+            if text is not None or not block:
+                return decode(text)
+            # Waiting costs no log entries, because every `put` reaches this server's copy.
+            while True:
+                if clock() >= deadline:
+                    raise TimedOut(f"no item arrived in the queue {self._name!r} in {timeout:g} s")
+                if self._peek():
+                    break
+                await asyncio.sleep(_POLL_SECONDS)
+                self._server._find_run()  # Raises Stopped.

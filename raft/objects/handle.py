@@ -1,0 +1,173 @@
+"""What all objects share: timeouts, retries that are applied once, and the two ways to call."""
+
+import asyncio
+import functools
+import json
+import math
+import secrets
+from collections.abc import Callable, Coroutine
+from types import GenericAlias
+from typing import (
+    TYPE_CHECKING,
+    Any,
+    Concatenate,
+    Final,
+    Generic,
+    ParamSpec,
+    Protocol,
+    TypeAlias,
+    TypeVar,
+    cast,
+    overload,
+)
+
+from raft.errors import InvalidRequest, OutcomeUnknown, ProposalDropped, RaftError
+from raft.objects.state import NEW_ACTIONS, Objects
+from raft.runtime.blocking import BlockingServer
+from raft.runtime.server import Server
+
+# How long a change without a `timeout` is retried.
+DEFAULT_SECONDS: Final = 10
+# How long a command that may have been applied is retried at most. The state remembers its answer
+# for longer, so that it is not applied twice.
+_REPEAT_SECONDS: Final = 40
+# Even with a timeout of 0, a call needs time for one round trip to a quorum.
+_SHORTEST_SECONDS: Final = 0.5
+_RETRY_PAUSE_SECONDS: Final = 0.1
+
+P = ParamSpec("P")
+T = TypeVar("T")
+Call: TypeAlias = Coroutine[Any, Any, T]
+
+if TYPE_CHECKING:
+    # Type checkers always know this module. `typing` has defaults only from Python 3.13.
+    import typing_extensions
+
+    # The type of the values, and that of the server, which decides whether calls need `await`.
+    V = typing_extensions.TypeVar("V", default=Any)
+    S_co = typing_extensions.TypeVar(
+        "S_co", bound=Server[Any] | BlockingServer[Any], default=Server[Any], covariant=True
+    )
+else:
+    V = TypeVar("V")
+    S_co = TypeVar("S_co", covariant=True)
+
+
+class Handle(Generic[S_co]):
+    """One object, as a program uses it. With a `Server`, the methods return awaitables.
+
+    Each method accepts a `timeout` in seconds. A change is retried until then, by default for ten
+    seconds, and applied at most once. It then raises ProposalDropped if it was not applied, and
+    OutcomeUnknown if that is not known. A read raises TimedOut.
+    """
+
+    _kind = ""
+
+    if not TYPE_CHECKING:
+        # Unlike that of `Generic`, this one lets a program omit the type of the server.
+        __class_getitem__ = classmethod(GenericAlias)
+
+    def __init__(self, server: S_co, name: str) -> None:
+        """The application of the server is an `Objects`. Objects with one name are the same."""
+        given: Server[Any] | BlockingServer[Any] = server
+        self._server = given.server if isinstance(given, BlockingServer) else given
+        self._blocking = given if isinstance(given, BlockingServer) else None
+        self._name = check_string(name, "name")
+        if not isinstance(self._server.application, Objects):
+            raise InvalidRequest("the application of this server must be a raft.objects.Objects")
+
+    def _call(self, call: Call[Any]) -> Any:
+        return call if self._blocking is None else self._blocking.run(call)
+
+    def _peek(self, default: Any = None) -> Any:
+        """Return this server's copy of the object, which may be stale."""
+        return self._server.application.state[self._kind].get(self._name, default)
+
+    async def _read(self, read: Callable[[Any], T], default: Any, timeout: float | None) -> T:
+        await self._server.read_barrier(timeout=None if timeout is None else _limit(timeout))
+        return read(self._peek(default))
+
+    async def _change(
+        self, action: str, *arguments: Any, timeout: float | None, name: str | None = None
+    ) -> Any:
+        """Apply an action once to this object, or to the one with `name`, and return its result."""
+        target = self._name if name is None else name
+        command = json.dumps([secrets.token_hex(8), action, target, *arguments]).encode()
+        clock = asyncio.get_running_loop().time
+        deadline = clock() + (DEFAULT_SECONDS if timeout is None else _limit(timeout))
+        if action in NEW_ACTIONS:
+            await self._require_current_release(deadline)
+        problem: RaftError | None = None
+        while True:
+            began_at = clock()
+            try:
+                seconds = min(deadline - began_at, DEFAULT_SECONDS)
+                return await self._server.propose(command, timeout=seconds)
+            except OutcomeUnknown as error:
+                problem = error
+                deadline = min(deadline, began_at + _REPEAT_SECONDS)
+            except ProposalDropped as error:
+                problem = problem or error  # An earlier attempt can still have an effect.
+            if clock() + _RETRY_PAUSE_SECONDS >= deadline:
+                raise problem
+            await asyncio.sleep(_RETRY_PAUSE_SECONDS)
+
+    async def _require_current_release(self, deadline: float) -> None:
+        """Wait until no server can misunderstand a new action. Raises ProposalDropped."""
+        clock = asyncio.get_running_loop().time
+        while True:
+            try:
+                seconds = min(deadline - clock(), DEFAULT_SECONDS)
+                await self._server._find_run().require_current_release(seconds)
+                return
+            except (OutcomeUnknown, ProposalDropped) as error:
+                if clock() + _RETRY_PAUSE_SECONDS >= deadline:
+                    # The action itself has not been proposed.
+                    raise ProposalDropped(str(error)) from error
+            await asyncio.sleep(_RETRY_PAUSE_SECONDS)
+
+
+class Operation(Protocol[P, T]):  # type: ignore[misc]  # T appears only in what __get__ returns.
+    """The type of a method that needs `await` only if its object has an asynchronous server."""
+
+    @overload
+    def __get__(self, instance: Handle[Server[Any]], owner: Any) -> Callable[P, Call[T]]: ...
+    @overload
+    def __get__(self, instance: Handle[BlockingServer[Any]], owner: Any) -> Callable[P, T]: ...
+    @overload
+    def __get__(self, instance: Any, owner: Any) -> Callable[..., Any]: ...
+
+
+def operation(method: Callable[Concatenate[Any, P], Call[T]]) -> Operation[P, T]:
+    """Check the timeout of a method, and wait for its result if the server is a blocking one."""
+
+    @functools.wraps(method)
+    def call(self: Handle[Any], /, *arguments: P.args, **keywords: P.kwargs) -> Any:
+        check_timeout(keywords.get("timeout"))
+        return self._call(method(self, *arguments, **keywords))
+
+    return cast("Operation[P, T]", call)
+
+
+def check_timeout(timeout: object) -> None:
+    if timeout is None:
+        return
+    if not isinstance(timeout, int | float) or math.isnan(timeout):
+        raise InvalidRequest(f"timeout must be a number of seconds, not {timeout!r}")
+
+
+def check_string(value: str, purpose: str) -> str:
+    if not isinstance(value, str):
+        raise InvalidRequest(f"a {purpose} must be a string, not {value!r}")
+    return value
+
+
+def check_number(value: object, purpose: str) -> float:
+    # A counter would keep infinity and NaN forever. Only they differ from themselves.
+    if not isinstance(value, int | float) or value - value != 0:
+        raise InvalidRequest(f"{purpose} must be a finite number, not {value!r}")
+    return value
+
+
+def _limit(timeout: float) -> float:
+    return max(timeout, _SHORTEST_SECONDS)

@@ -1,0 +1,199 @@
+"""A lock with a lease and fencing tokens.
+
+A token is the index of the command that acquired the lock. After a restore or a forced new
+cluster, indexes repeat those of the history that was lost. So the first owner after such a recovery
+stores the time of day in microseconds, which all later owners add to their indexes.
+"""
+
+import asyncio
+import json
+import math
+import secrets
+import time
+from typing import Final
+
+from raft.errors import InvalidRequest, OutcomeUnknown, ProposalDropped, RaftError, TimedOut
+from raft.objects.handle import Call, Handle, S_co, check_number, check_timeout, operation
+from raft.objects.state import decode
+
+# The queue that records the recoveries: their indexes, each with its offset for the tokens.
+_RECOVERIES: Final = "\0recoveries"
+# Each offset exceeds the previous one at least by this, in case the clock was set back.
+_LEAST_STEP: Final = 10**9
+_POLL_SECONDS: Final = 0.1
+# Only another command shows whether the lease of a crashed owner has expired.
+_RETRY_SECONDS: Final = 1
+
+
+class _NoQuorum(TimedOut, ProposalDropped):
+    """`acquire` has timed out before its command was accepted."""
+
+    def __init__(self, reason: str) -> None:
+        ProposalDropped.__init__(self, reason)
+
+
+class _NoAnswer(TimedOut, OutcomeUnknown):
+    """`acquire` has timed out before its command was answered."""
+
+
+class Lock(Handle[S_co]):
+    """A lock for one `with` or `async with` at a time. Create an object for each owner.
+
+    It is renewed while the block runs. If its owner crashes or loses quorum, it expires after
+    `seconds` of cluster time. `with` returns a fencing token, which is higher for each new owner.
+    Store it with what the lock protects, and reject lower ones there, so that an owner that was
+    paused for too long does no harm.
+    """
+
+    _kind = "lock"
+
+    def __init__(self, server: S_co, name: str, seconds: float = 30) -> None:
+        super().__init__(server, name)
+        if check_number(seconds, "seconds") < 1:
+            raise InvalidRequest(
+                f"a lock lasts at least one second without its owner, not {seconds}"
+            )
+        self._seconds = seconds
+        # Empty while this object does not have the lock, and does not wait for it.
+        self._owner = ""
+        # The clock of the event loop, and its time at which others can get the lock.
+        self._clock = time.monotonic
+        self._until = -math.inf
+        # Renews the lock, or releases it after a call that has failed.
+        self._task: asyncio.Task[None] | None = None
+
+    @property
+    def is_held(self) -> bool:
+        """Whether this object holds the lock. It turns false before anybody else can acquire it.
+
+        This needs no quorum, because it only checks the age of the last renewal.
+        """
+        return self._clock() < self._until
+
+    @operation
+    def acquire(self, timeout: float | None = None) -> Call[int]:
+        """Wait for the lock, and return the fencing token.
+
+        Raises TimedOut after `timeout`, whether another owner keeps the lock or there is no quorum.
+        """
+        check_timeout(timeout)
+        return self._acquire(timeout)
+
+    @operation
+    def release(self, *, timeout: float | None = None) -> Call[None]:
+        """Let others have the lock. Raises TimedOut if they could have had it before.
+
+        Without quorum, this returns after `timeout`, and the lock expires later.
+        """
+        return self._release(timeout)
+
+    async def __aenter__(self) -> int:
+        return await self._acquire(None)
+
+    async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        await self._release(None, quietly=kind is not None)
+
+    def __enter__(self) -> int:
+        if self._blocking is None:
+            raise InvalidRequest("with a raft.Server, use `async with` to acquire a lock")
+        return self._blocking.run(self._acquire(None))
+
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        self._call(self._release(None, quietly=kind is not None))
+
+    async def _acquire(self, timeout: float | None) -> int:
+        if self._owner:
+            raise InvalidRequest(
+                f"this Lock is in use: create another Lock(server, {self._name!r})"
+            )
+        self._owner = secrets.token_hex(8)
+        self._clock = asyncio.get_running_loop().time
+        try:
+            token = await self._wait_for_token(None if timeout is None else self._clock() + timeout)
+        except BaseException as error:
+            # The command of a call that was cancelled can have an effect nevertheless.
+            self._task = asyncio.create_task(self._unlock(self._give_up(), None))
+            if timeout is not None and isinstance(error, ProposalDropped | OutcomeUnknown):
+                kind = _NoQuorum if isinstance(error, ProposalDropped) else _NoAnswer
+                raise kind(f"the lock {self._name!r} was not acquired in time: {error}") from error
+            raise
+        self._task = asyncio.create_task(self._renew())
+        return token
+
+    async def _wait_for_token(self, deadline: float | None) -> int:
+        while True:
+            if index := await self._hold("lock", deadline):
+                offset = await self._find_offset(deadline)
+                # After a long wait for quorum, little of the lease is known to be left.
+                is_fresh = self._until - self._clock() > self._seconds / 2
+                if is_fresh or await self._hold("renew", deadline):
+                    return offset + index
+            retry_at = self._clock() + _RETRY_SECONDS
+            while self._clock() < retry_at:
+                if deadline is not None and self._clock() >= deadline:
+                    raise TimedOut(f"another owner keeps the lock {self._name!r}")
+                await asyncio.sleep(_POLL_SECONDS)
+                if self._peek() is None:
+                    break
+
+    async def _find_offset(self, deadline: float | None) -> int:
+        """Return what all owners since the last recovery add to their indexes."""
+        recovery_index = self._server._find_run().state.recovery_index
+        known_index, offset = self._last_recovery()
+        if recovery_index > known_index:
+            entry = recovery_index, max(time.time_ns() // 1000, offset + _LEAST_STEP)
+            timeout = self._time_left(deadline)
+            await self._change("put", json.dumps(entry), timeout=timeout, name=_RECOVERIES)
+            _, offset = self._last_recovery()
+        return offset
+
+    def _last_recovery(self) -> tuple[int, int]:
+        entries = map(decode, self._server.application.state["queue"].get(_RECOVERIES, ()))
+        # Owners of several locks may have recorded the same recovery. The first one counts.
+        index, offset = max(entries, key=lambda it: it[0], default=(0, 0))
+        return index, offset
+
+    async def _hold(self, action: str, deadline: float | None) -> int:
+        """Take or renew the lock, and return its index, or 0 if another owner has it."""
+        now, timeout = self._clock(), self._time_left(deadline)
+        index: int = await self._change(action, self._owner, self._seconds, timeout=timeout)
+        self._until = now + self._seconds if index else -math.inf
+        return index
+
+    def _time_left(self, deadline: float | None) -> float | None:
+        return None if deadline is None else deadline - self._clock()
+
+    async def _renew(self) -> None:
+        while True:
+            due_at = self._until - 2 * self._seconds / 3
+            await asyncio.sleep(max(due_at - self._clock(), _POLL_SECONDS))
+            try:
+                if not await self._hold("renew", None):
+                    return
+            except RaftError:
+                # The lock expires if this goes on.
+                await asyncio.sleep(_RETRY_SECONDS)
+
+    async def _release(self, timeout: float | None, *, quietly: bool = False) -> None:
+        if not self._owner:
+            raise InvalidRequest(f"this Lock of {self._name!r} was not acquired")
+        was_held = self.is_held
+        if self._task is not None:
+            self._task.cancel()
+        await self._unlock(self._give_up(), timeout)
+        if not was_held and not quietly:
+            raise TimedOut(
+                f"the lock {self._name!r} has ended before its owner has released it, because it "
+                f"could not be renewed for {self._seconds:g} s. Others may have had it since then"
+            )
+
+    def _give_up(self) -> str:
+        """Forget the lock, and return the name under which it was held."""
+        owner, self._owner, self._until = self._owner, "", -math.inf
+        return owner
+
+    async def _unlock(self, owner: str, timeout: float | None) -> None:
+        try:
+            await self._change("unlock", owner, timeout=timeout)
+        except RaftError:
+            pass  # It expires.

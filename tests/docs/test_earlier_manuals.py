@@ -1,0 +1,90 @@
+"""The examples in the manuals of earlier releases still run, and print what those manuals show.
+
+This covers the pages that programs and scripts are written from. A page is skipped while all of its
+examples are also in today's manual, or in that of a later release.
+"""
+
+import re
+import subprocess
+from pathlib import Path
+
+import pytest
+import trustme
+
+from tests.docs.page import Reader, blocks
+from tests.docs.test_pages import ROOT, reader  # noqa: F401 (a fixture)
+from tests.raft.runtime.test_tls import issue
+from tests.releases.sources import RELEASES
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(240)]
+
+PAGES = (
+    "pyetcdctl.md",
+    "python-client.md",
+    "python-client-v2.md",
+    "api.md",
+    "v2-api.md",
+    "v3-api.md",
+    "raft-library.md",
+    "testing.md",
+)
+# Old and new output: the changes that docs/upgrades.md lists under "Scripts", and version numbers.
+DOCUMENTED = {
+    "2 PUT hello\n3 PUT goodbye\n4 DELETE\n5 PUT goodbye\n": (
+        "2  …  PUT hello\n3  …  PUT goodbye\n4  …  DELETE\n5  …  PUT goodbye\n"
+    ),
+    '{"health": "true"}': '{"health":"true","reason":""}',
+    '"etcdserver":"3.6.13","etcdcluster":"3.6.0"}': '"etcdserver":"3.…","etcdcluster":"3.…}',
+}
+
+
+def show(commit: str, path: str) -> str:
+    """Return a file of a commit, or "" if git lacks either."""
+    command = ["git", "-C", str(ROOT), "show", f"{commit}:{path}"]
+    return subprocess.run(command, capture_output=True, text=True, check=False).stdout
+
+
+def examples(page: str) -> set[str]:
+    return {it.text for it in blocks(page)}
+
+
+def find_pages() -> dict[str, str]:
+    """Return the pages that have examples of their own, by commit and name."""
+    known = examples("".join(it.read_text() for it in (ROOT / "docs").glob("*.md")))
+    found = {}
+    for commit in reversed(RELEASES.values()):
+        for name in PAGES:
+            page = show(commit, f"docs/{name}")
+            if not examples(page) <= known:
+                found[f"{commit}:{name}"] = page
+                known |= examples(page)
+    return found
+
+
+EARLIER = find_pages()
+
+
+@pytest.mark.parametrize("place", EARLIER)
+def test_examples_of_an_earlier_manual(place: str, reader: Reader, tmp_path: Path) -> None:  # noqa: F811
+    commit, name = place.split(":")
+    page = re.sub(r"^(pip install|pytest) .*$", "true", EARLIER[place], flags=re.MULTILINE)
+    for old, new in DOCUMENTED.items():
+        page = page.replace(old, new)
+    code = [it.text for it in blocks(page) if it.language == "python"]
+    if name == "testing.md":
+        # Later examples of the first release rely on the imports of earlier ones.
+        imports = "".join(re.findall(r"^(?:import |from pyetcd).*\n", "".join(code), re.MULTILINE))
+        for number, text in enumerate(code):
+            (tmp_path / f"test_{number or 'config'}.py").write_text(imports + text)
+        reader.read("```sh\npython -m pytest -q -p no:asyncio -p pyetcd.pytest_plugin\n```\n")
+    elif name == "raft-library.md":
+        issue(trustme.CA(), tmp_path)
+        programs = show(commit, "examples").splitlines()[2:]
+        quoted = "\n".join(show(commit, f"examples/{it}") for it in programs)
+        for text in code:
+            if text.strip("\n") in quoted:
+                page = page.replace(text, "")
+        reader.read(re.sub(r"```text\n.*passed.*\n```\n", "", page))
+    else:
+        # The Python examples of the first release continue each other.
+        reader.read(page, alone=commit != RELEASES["1.0.0"])

@@ -12,9 +12,11 @@ from pyetcd.config import Config
 from pyetcd.server.server import MemberServer
 from pyetcd.step_size import StepSize
 from pyetcd.v3.machine.permissions import KeyRanges
+from pyetcd.v3.messages import Message
 from pyetcd.v3.messages.candidates import Candidate, CandidatesRequest, CandidatesResponse
 from pyetcd.v3.services.guard import Guard
 from pyetcd.v3.services.keep_alive import KeepAliveService
+from pyetcd.v3.services.pagination import divided_listing
 from pyetcd.v3.services.waiting import WaitingService
 from pyetcd.v3.store import Store
 from pyetcd.v3.store.leases import NANOSECONDS, Leases
@@ -42,11 +44,12 @@ class CandidatesService(WaitingService):
         super().__init__(server, store, config, guard)
         self._keep_alive = keep_alive
 
-    async def list(self, request: CandidatesRequest, call: Call) -> CandidatesResponse:
+    async def list(self, request: CandidatesRequest, call: Call) -> Message:
         """List the candidates whose keys the user may read."""
         found: dict[tuple[bytes, bytes], Candidate] = {}
         await self.in_steps(request, call, self._find(self.guard.readable(call), found))
-        return CandidatesResponse(_oldest_first(found)[:MAX_CANDIDATES])
+        response = CandidatesResponse(_oldest_first(found)[:MAX_CANDIDATES])
+        return divided_listing(response, "candidates")
 
     def _find(
         self, readable: KeyRanges, found: dict[tuple[bytes, bytes], Candidate]

@@ -2,6 +2,7 @@
 
 import pytest
 
+from pyetcd.v3.messages import Parts
 from pyetcd.v3.messages.candidates import CandidatesRequest
 from pyetcd.v3.messages.lease import LeaseGrantRequest
 from pyetcd.v3.messages.rpc import LeaseKeepAliveRequest, PutRequest
@@ -105,3 +106,17 @@ def test_keys_below_nested_locks_do_not_pile_up(monkeypatch):
     cluster.run(1)
     assert [it.key for it in call.messages[0].candidates] == [blockers[0]] * 20
     assert max(sizes) <= 30
+
+
+def test_long_key_that_blocks_many_locks_is_encoded_in_steps():
+    cluster = SimulatedCluster(1)
+    client = Client(cluster, cluster.leader)
+    client.ask("Lease.LeaseGrant", LeaseGrantRequest(60, 1))
+    client.store.put(PutRequest(b"x/" * 50_000))
+    for depth in range(1, 5):
+        client.store.put(PutRequest(b"x/" * depth + b"1", lease=1))
+    call = JsonCall(CandidatesRequest, {})
+    client.methods["Candidates.List"](CandidatesRequest(), call)
+    cluster.run(1)
+    assert isinstance(call.messages[0], Parts)
+    assert len(call.messages[0].whole().candidates) == 8

@@ -10,8 +10,11 @@ import pytest
 
 from raft import RaftError
 from raft.runtime import consistency_check
+from raft.runtime.releases import Release
+from raft.runtime.state_check import StateCheck
 from raft.testing import Cluster, virtual_time
 from tests.raft.runtime.applications import Counter
+from tests.raft.runtime.old_releases import restart_as
 
 
 class Doubled(Counter):
@@ -54,6 +57,23 @@ async def test_changed_program_without_a_version_ends_its_server() -> None:
         assert await cluster.servers[2].propose(b"1") == 51
         await cluster.start(1, Counter)
         assert await cluster.servers[1].propose(b"1") == 52
+
+
+@virtual_time
+async def test_changed_program_is_also_noticed_beside_release_1_1(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    # Its servers do not answer the periodic questions.
+    monkeypatch.setattr(StateCheck, "ask", lambda _: None)
+    async with Cluster(Counter) as cluster:
+        for server_id in (2, 3):
+            await restart_as(cluster, server_id, Release.VERSIONS)
+        await cluster.servers[1].propose(b"10")
+        await cluster.stop(1)
+        changed = await cluster.start(1, Doubled)
+        with pytest.raises(RaftError, match="not that of most servers"):
+            await asyncio.wait_for(changed.wait_closed(), 10)
+        await cluster.stop(1)
 
 
 @virtual_time

@@ -64,6 +64,9 @@ LOCK_SECONDS: Final = 0.05
 # From this number or size on, a start logs how much it applies, because that can take seconds.
 MANY_ENTRIES: Final = 5_000
 MANY_BYTES: Final = 4 * 1024**2
+# A member can fall back to an old snapshot only with the log since then, which by default is gone
+# if the snapshots are large.
+MAX_OLD_SNAPSHOT_BYTES: Final = 128 * 1024**2
 
 Die = Callable[[BaseException], None]
 T = TypeVar("T")
@@ -294,6 +297,7 @@ class RunningMember:
                 environment,
                 network,
             )
+            del recovered  # Its entries would stay in memory while they are replayed.
             await member._run(ports)
             opened.pop_all()  # `stop` closes everything
             return member
@@ -444,11 +448,13 @@ Member: Final = RunningMember
 
 def storage_of(config: Config) -> raft.StorageConfig:
     """Return the directories of a member, and how many old files it keeps."""
+    is_number_given = "max-snapshots" in config.explicit or "max-wals" in config.explicit
     return raft.StorageConfig(
         directory=config.data_dir,
         wal_directory=config.dedicated_wal_dir,
         max_wals=config.max_wals,
         max_snapshots=config.max_snapshots,
+        max_old_snapshot_bytes=0 if is_number_given else MAX_OLD_SNAPSHOT_BYTES,
     )
 
 

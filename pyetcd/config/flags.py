@@ -151,7 +151,8 @@ listen-client-http-urls URLS
 listen-metrics-urls URLS
     more addresses for the metrics and health checks only, for example without TLS
 max-snapshots NUMBER 5
-    number of snapshots to keep; 0 keeps all
+    number of snapshots to keep; 0 keeps all. Unless this flag or --max-wals is set, old snapshots
+    are kept only up to a total of 128 MiB
 max-wals NUMBER 5
     number of log files that always stay; 0 keeps all
 backup-dir TEXT

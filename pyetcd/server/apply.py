@@ -169,6 +169,8 @@ class Applier:
         # A command that takes longer is reported. Nothing else runs meanwhile.
         self.slow_seconds = 0.1
         self.on_slow_apply: Callable[[Command, Proposal | None, float], None] = _ignore
+        # Called before a snapshot is decoded
+        self.before_restore: Callable[[], object] = _do_nothing
         # How long the last removal of expired keys took
         self.expiry_seconds = 0.0
         # Of the last command of each batch, by its class and whether it succeeded
@@ -400,6 +402,7 @@ class Applier:
         name = f"snapshot {meta.id}"
         counted = self._counted(chunks)
         cluster = decode_head(next(counted, b""), name)
+        self.before_restore()
         iterator = join(counted)
         try:
             installs = []
@@ -457,6 +460,9 @@ def decode_head(head: bytes, name: str) -> Membership:
         return Membership.decode(cluster)
     except (ValueError, TypeError, msgpack.UnpackException) as error:
         raise CorruptRecord(name, 0, f"no members in it ({error})") from error
+
+
+def _do_nothing() -> None: ...
 
 
 def _no_clock() -> float:

@@ -44,6 +44,9 @@ class RaftNode(Protocol):
         `given_up` is called if the disk is full.
         """
 
+    def limit_log(self, max_bytes: int) -> None:
+        """Drop old entries from memory, before a snapshot contains them, above this size."""
+
     async def transfer_leadership(self, transferee: int, timeout_seconds: float) -> None:
         """Transfer the leadership. Raises RaftError or TimeoutError."""
 

@@ -148,6 +148,7 @@ class MemberServer:
         self._snapshots = MemberSnapshots(
             self.applier,
             self.node,
+            self.budget,
             config.snapshot_count,
             is_count_given="snapshot-count" in config.explicit,
         )
@@ -441,8 +442,10 @@ class MemberServer:
         if isinstance(result, EtcdError):
             if NO_ROOM not in result.cause:
                 log.error("publish error: %s", result.cause)
-            # Clients can read, because this member has caught up.
-            self._readiness.open()
+            # Clients can read, because this member has caught up. But it may have dropped its keys
+            # for a snapshot since.
+            if not self.node.core.restoring:
+                self._readiness.open()
             self.call_later(PUBLISH_SECONDS, self._publish)
             return
         self.is_published = True

@@ -1,41 +1,80 @@
-"""Decides when a member writes a snapshot. `Applier.capture` returns its content."""
+"""Decides when a member writes a snapshot, and how much of its log stays in memory until then.
+
+`Applier.capture` returns the content of a snapshot.
+"""
 
 from typing import Final
 
 from pyetcd.server.apply import Applier
+from pyetcd.server.budget import Budget
 from pyetcd.server.interfaces import RaftNode
+from pyetcd.step_size import StepSize
 from raft import SnapshotPolicy
 
 # The log must grow by this share of the last snapshot first. So the bytes written for snapshots
-# stay proportional to those written by clients, however large the state is.
-LOG_SHARE: Final = 0.5
-# A few large values fill the memory long before there are `-snapshot-count` of them.
+# stay proportional to those written by clients, however large the state is. A restart reads all of
+# that log into memory.
+LOG_SHARE: Final = 1 / 3
+# A few large values fill the memory long before there are `--snapshot-count` of them.
 MAX_LOG_BYTES: Final = 64 << 20
-# Unless `-snapshot-count` is given, the log must also reach this size, or this multiple of the
+# Unless `--snapshot-count` is given, the log must also reach this size, or this multiple of the
 # default count. Otherwise a small state that changes quickly would be written every second.
 MIN_LOG_BYTES: Final = 16 << 20
 MAX_COUNTS: Final = 10
+# The newest part of the log stays in memory for followers that were briefly away: this size, or
+# this share of the last snapshot if that is more.
+KEPT_LOG_BYTES: Final[StepSize] = 48 << 20
+KEPT_LOG_SHARE: Final = 0.05
+# In a small container, neither size may exceed this share of the memory limit.
+MEMORY_SHARE: Final = 1 / 16
+# How often to check whether a follower needs a snapshot, while part of the log is only on disk
+POLL_SECONDS: Final = 0.25
 
 
 class MemberSnapshots(SnapshotPolicy):
     """Begins a snapshot when the log has grown enough since the last one, or fills the disk."""
 
     def __init__(
-        self, applier: Applier, node: RaftNode, count: int, *, is_count_given: bool
+        self, applier: Applier, node: RaftNode, budget: Budget, count: int, *, is_count_given: bool
     ) -> None:
-        """`count` is `-snapshot-count`, the number of entries between two snapshots."""
+        """`count` is `--snapshot-count`, the number of entries between two snapshots."""
         super().__init__(node)
         self._applier = applier
+        self._raft = node
+        self._budget = budget
         self._count = count
         self._min_log_bytes = 0 if is_count_given else MIN_LOG_BYTES
+        self._is_polling = False
+
+    def _save_if_due(self) -> None:
+        super()._save_if_due()
+        if self._is_stopped:
+            return
+        core = self._node.core
+        kept = max(
+            self._fitting(KEPT_LOG_BYTES), int(KEPT_LOG_SHARE * self._applier.snapshot_bytes)
+        )
+        # In batches, because each eviction moves the rest of the log.
+        if core.log.size_since(0) > kept + kept // 16:
+            self._raft.limit_log(kept)
+        if core.log.base.index > core.snapshot_index and not self._is_polling:
+            self._is_polling = True
+            self._loop.call_later(POLL_SECONDS, self._poll)
+
+    def _poll(self) -> None:
+        self._is_polling = False
+        self._save_if_due()
+
+    def _fitting(self, size: int) -> int:
+        return min(size, int(MEMORY_SHARE * self._budget.memory_limit))
 
     def is_log_long(self) -> bool:
         core = self._node.core
-        log_bytes = core.log.size_since(core.snapshot_index)
+        log_bytes = core.unsnapshotted_bytes
         entries = core.applied_index - core.snapshot_index
         is_long = entries >= self._count and (
             log_bytes >= self._min_log_bytes or entries >= MAX_COUNTS * self._count
         )
-        return (is_long or log_bytes >= MAX_LOG_BYTES) and (
+        return (is_long or log_bytes >= self._fitting(MAX_LOG_BYTES)) and (
             log_bytes >= LOG_SHARE * self._applier.snapshot_bytes
         )

@@ -53,6 +53,9 @@ class SimulatedNode:
     def save_snapshot(self, given_up: Callable[[], None]) -> bool:
         return self._process.driver.save_snapshot(given_up)
 
+    def limit_log(self, max_bytes: int) -> None:
+        self._process.driver.limit_log(max_bytes)
+
     async def transfer_leadership(self, transferee: int, timeout_seconds: float) -> None:
         raise Stopped(f"no transfer to {transferee:x}")
 

@@ -21,6 +21,12 @@ from pyetcd.v3.transport.gateway import Gateway
 from pyetcd.v3.transport.grpc import GrpcServer
 
 
+def _make_room(server: MemberServer, state: V3State) -> None:
+    """Drop the old keys before a snapshot replaces them, if no client has been served yet."""
+    if not server.ready.is_set():
+        state.store.drop_keys()
+
+
 class V3Api:
     """The parts of the API, connected."""
 
@@ -64,6 +70,7 @@ class V3Api:
         self.metrics = partial(v3_metrics, server, state, config, grpc.counts)
         self._compaction = AutoCompaction(server, state, config)
         self.clock = LeaderClock(server, state)
+        server.applier.before_restore = partial(_make_room, server, state)
 
     def activity(self) -> Activity:
         """Return how much this API is used."""

@@ -37,6 +37,7 @@ class Core:
         "_applying_index",
         "_config_index",
         "_elections",
+        "_evicted_bytes",
         "_hard_state",
         "_restore",
         "_state",
@@ -80,6 +81,8 @@ class Core:
         self._applying_index = self.applied_index
         # The last applied entry that has changed the configuration.
         self._config_index = 0
+        # The size of the evicted entries that no snapshot contains.
+        self._evicted_bytes = 0
 
     # -------------------------------------------------------------------------- read-only state
 
@@ -381,6 +384,38 @@ class Core:
         if log.disk_full and not is_leader and raft_index > log.writing_index:
             log.compact(raft_index)
 
+    def evict(self, raft_index: int) -> None:
+        """Remove entries up to raft_index from memory, although no snapshot contains them yet.
+
+        Only entries that are applied and durable leave, and a leader keeps those that a responsive
+        follower lacks. If one of them is needed later after all, `needs_snapshot` becomes true.
+        """
+        log, role = self.log, self._elections.role
+        raft_index = min(raft_index, self.applied_index, log.stable_index)
+        if isinstance(role, Leader):
+            raft_index = min([raft_index, *role.active_match_indexes()])
+        if raft_index <= log.base.index:
+            return
+        kept_bytes = log.size_since(max(raft_index, self.snapshot_index))
+        self._evicted_bytes = self.unsnapshotted_bytes - kept_bytes
+        self._state.evicted_index = raft_index
+        log.compact(raft_index)
+
+    @property
+    def unsnapshotted_bytes(self) -> int:
+        """The size of the entries after the newest snapshot; an estimate if some were evicted."""
+        log, snapshot_index = self.log, self.snapshot_index
+        evicted_bytes = self._evicted_bytes if log.base.index > snapshot_index else 0
+        return evicted_bytes + log.size_since(snapshot_index)
+
+    @property
+    def needs_snapshot(self) -> bool:
+        """Whether a follower waits for a new snapshot, because it lacks evicted entries."""
+        role, base_index = self._elections.role, self.log.base.index
+        if base_index <= self.snapshot_index or not isinstance(role, Leader):
+            return False
+        return role.has_follower_before(base_index)
+
     def make_snapshot_meta(self) -> SnapshotMeta:
         """Return the metadata for a snapshot of the current state machine."""
         raft_index, log = self.applied_index, self.log
@@ -392,6 +427,11 @@ class Core:
         """Report that a snapshot of this server's state machine is durable."""
         assert meta.index <= self.applied_index, f"{meta} beyond {self.applied_index}"
         assert meta.index > self.snapshot_index, f"{meta} is older than {self._state.snapshot}"
+        base_index = self.log.base.index
+        if base_index > meta.index:
+            # The sizes of single evicted entries are unknown.
+            self._evicted_bytes *= base_index - meta.index
+            self._evicted_bytes //= base_index - self.snapshot_index
         self._state.snapshot = meta
         self._continue_after(meta)
 

@@ -14,8 +14,9 @@ At every moment:
      voter. It defers reads only until an entry of its term is committed.
   7. Messages that are sent at once are for other servers. Messages that wait for a write belong to
      the current term.
-  8. A snapshot covers all compacted entries, except while the disk is full. Only committed entries
-     are applied, and none while a snapshot is being restored.
+  8. A snapshot covers all compacted entries, except evicted ones, which are durable, and except
+     while the disk is full. Only committed entries are applied, and none while a snapshot is being
+     restored.
 
 From one moment to the next, with one input between them:
   9. The term, the commit, applied and base indexes, and the snapshot index never decrease.
@@ -79,6 +80,7 @@ class Moment(NamedTuple):
     hard_state: HardState
     restoring: SnapshotMeta | None
     unwritten_snapshot: SnapshotMeta | None
+    evicted_index: int
     restore: SnapshotMeta | None
     match_indexes: Mapping[int, int]  # a leader's
 
@@ -173,6 +175,7 @@ def _observe(core: Core, *, is_checked: bool) -> tuple[object, ...]:
         core._hard_state,
         state.restoring,
         state.unwritten_snapshot,
+        state.evicted_index,
         core._restore,
         match_indexes,
     )
@@ -193,7 +196,12 @@ def _check_shared(core: Core, now: Moment) -> None:
     assert now.applying_index <= now.commit_index, f"{now.applying_index} > {now.commit_index}"
     restoring, snapshot_index = now.restoring, now.snapshot_index
     covered = max(snapshot_index, restoring.index) if restoring else snapshot_index
-    is_covered = now.base.index <= covered or now.writing_index < now.base.index
+    assert now.evicted_index <= now.stable_index, (
+        f"evicted {now.evicted_index} before it was durable"
+    )
+    is_covered = (
+        now.base.index <= max(covered, now.evicted_index) or now.writing_index < now.base.index
+    )
     assert is_covered, f"log begins after {now.base}, snapshot {covered}"
     assert snapshot_index <= now.applied_index, f"{now.snapshot} > {now.applied_index}"
     restored_index, applied_index = now.restored_index, now.applied_index

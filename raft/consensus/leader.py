@@ -247,6 +247,21 @@ class Leader:
         if progress is not None:
             progress.heard()
 
+    def active_match_indexes(self) -> list[int]:
+        """Return how far the logs of the responsive followers are known to match."""
+        return [progress.match_index for progress in self._active_followers()]
+
+    def has_follower_before(self, raft_index: int) -> bool:
+        """Return whether a responsive follower needs the entry at raft_index or an earlier one."""
+        return any(progress.next_index <= raft_index for progress in self._active_followers())
+
+    def _active_followers(self) -> list[Progress]:
+        return [
+            progress
+            for server_id, progress in self.progress.items()
+            if progress.recent_active and server_id != self.state.config.server_id
+        ]
+
     def snapshot_reported(self, server_id: int, *, delivered: bool) -> None:
         """Handle the result of sending a snapshot to this server."""
         progress = self.progress.get(server_id)

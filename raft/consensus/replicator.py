@@ -92,7 +92,8 @@ class Replicator:
         if not progress.recent_active:
             return  # do not start a long transfer to a server that may be down
         meta = state.snapshot
-        assert meta is not None, f"log begins at {state.log.first_index} without a snapshot"
+        if meta is None or meta.index < state.log.base.index:
+            return  # The log cannot continue from it; see `Core.needs_snapshot`.
         state.logger.info(
             "%x sends snapshot %s to %x, which needs entry %d; the log begins at %d",
             state.config.server_id,

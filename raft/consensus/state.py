@@ -69,6 +69,8 @@ class State:
     restoring: SnapshotMeta | None = None
     # The same snapshot, until it is part of a `Write`.
     unwritten_snapshot: SnapshotMeta | None = None
+    # The last entry that has left the memory without a snapshot, see `Core.evict`.
+    evicted_index: int = 0
     # The next `Ready` contains the messages, reads and rejected proposals.
     messages: list[Envelope] = field(default_factory=list)
     reads: list[ReadState] = field(default_factory=list)

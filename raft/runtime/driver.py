@@ -15,6 +15,7 @@ For every `Ready` of the core:
 """
 
 import logging
+from bisect import bisect_left
 from collections.abc import Callable, Iterator
 from functools import partial
 
@@ -142,6 +143,13 @@ class Driver:
             partial(self._given_up, meta, given_up),
         )
         return True
+
+    def limit_log(self, max_bytes: int) -> None:
+        """Evict old entries while the log takes more memory than this; see `Core.evict`."""
+        log = self.core.log
+        indexes = range(log.base.index, log.base.index + COMPACTED_ENTRIES)
+        count = bisect_left(indexes, -max_bytes, key=lambda index: -log.size_since(index))
+        self.core.evict(log.base.index + count)
 
     def disk_filled(self, *, full: bool) -> None:
         """Write no new entries while the disk has no room for them."""

@@ -176,6 +176,14 @@ class Node:
         with self._guard:
             return not self._stopped and self._driver.save_snapshot(given_up)
 
+    def limit_log(self, max_bytes: int) -> None:
+        """Drop some old entries from memory if the log is larger than this; they stay on disk.
+
+        Whoever calls this must save a snapshot when `core.needs_snapshot`.
+        """
+        with self._guard:
+            self._driver.limit_log(max_bytes)
+
     async def transfer_leadership(self, transferee: int, timeout_seconds: float) -> None:
         """Transfer the leadership to another voter, and wait until it leads.
 

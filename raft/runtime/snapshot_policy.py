@@ -74,8 +74,8 @@ class SnapshotPolicy(ABC):
         core = self._node.core
         if self._is_stopped or self._loop.time() < self._next_try or not self.can_save():
             return
-        # A snapshot makes room, and replaces entries that a full disk lacks.
-        is_needed = core.disk_full or core.log.has_gap
+        # A snapshot makes room, and replaces entries that a full disk or the memory lacks.
+        is_needed = core.disk_full or core.log.has_gap or core.needs_snapshot
         if self.is_log_long() or (is_needed and core.applied_index > core.snapshot_index):
             try:
                 self._node.save_snapshot(self.on_given_up)

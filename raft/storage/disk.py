@@ -58,6 +58,8 @@ class StorageConfig:
     max_snapshots: int = 5
     # The size of a log file.
     segment_bytes: int = SEGMENT_BYTES
+    # Old snapshots are also removed if they take more than this together. 0 is no limit.
+    max_old_snapshot_bytes: int = 0
 
     def make_absolute(self) -> None:
         """Keep the directories if the program changes its working directory from now on."""
@@ -284,7 +286,7 @@ class DiskStorage:
         if max_wals:
             self._wal.purge(newest.index, max_wals)
         if max_snapshots:
-            self._snapshots.purge(newest, max_snapshots)
+            self._snapshots.purge(newest, max_snapshots, self._config.max_old_snapshot_bytes)
 
 
 def bootstrap(disk: DiskStorage, voters: Iterable[int], context: bytes = b"") -> Recovered:

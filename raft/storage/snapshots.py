@@ -13,10 +13,11 @@ Any thread can read and write snapshots, but each writer or receiver belongs to 
 """
 
 import logging
+import os
 import re
 import struct
 from collections.abc import Callable, Iterable, Iterator
-from itertools import count
+from itertools import accumulate, count
 from pathlib import Path
 from typing import BinaryIO, Final
 from zlib import crc32
@@ -99,10 +100,16 @@ class Snapshots:
                 named.append((int(name[2], 16), int(name[1], 16), path))
         return [path for _, _, path in sorted(named, reverse=True)]
 
-    def purge(self, up_to: SnapshotMeta, keep: int) -> None:
-        """Remove the oldest snapshots, except the newest `keep`, `up_to` and all after it."""
+    def purge(self, up_to: SnapshotMeta, keep: int, max_old_bytes: int = 0) -> None:
+        """Remove the oldest snapshots, except the newest `keep`, `up_to` and all after it.
+
+        Those before `up_to` stay only as long as they fit into `max_old_bytes`, unless that is 0.
+        """
         kept = self.list_files()
         newest = kept.index(self.path(up_to)) + 1 if self.path(up_to) in kept else len(kept)
+        if max_old_bytes:
+            totals = accumulate(map(self._size, kept[newest:keep]))
+            keep = newest + sum(total <= max_old_bytes for total in totals)
         unneeded = kept[max(keep, newest) :]
         for path in reversed(unneeded):
             self._files.remove(path)
@@ -112,6 +119,10 @@ class Snapshots:
     def path(self, meta: SnapshotMeta) -> Path:
         """Return the path of a snapshot's file."""
         return self._directory / _name(meta)
+
+    def _size(self, path: Path) -> int:
+        with self._files.open_for_reading(path) as file:
+            return file.seek(0, os.SEEK_END)
 
     def _new_file(self) -> "_NewFile":
         path = self._directory / f"{next(self._numbers)}.snap{TEMPORARY}"

@@ -486,6 +486,11 @@ class Store(ReadableStore):
         """
         self.revision = self.compact_revision = revision
 
+    def drop_keys(self) -> None:
+        """Free the keys and their history. Nobody may use the store until the next `install`."""
+        self._keys, self._history, self._notified = Keys(), History([]), []
+        self.history_size = self.deleted_size = 0
+
     def install(self, store: "Store") -> None:
         """Continue with the state of another store; the watchers stay.
 

@@ -369,6 +369,18 @@ def test_release_removes_unneeded_files_above_limits(tmp_path: Path) -> None:
     assert reopen(storage, tmp_path).entries == entries(192, 200, 1, size=400)
 
 
+def test_release_keeps_old_snapshots_only_up_to_a_size(tmp_path: Path) -> None:
+    where = config(tmp_path)
+    where.max_old_snapshot_bytes = 2500
+    storage = DiskStorage.create(where, b"", UnflushedFiles())
+    for raft_index, size in (10, 10), (20, 1000), (30, 1000), (40, 1000), (50, 9000):
+        save(storage, meta(raft_index, 1), [bytes(size)])
+    storage.release(meta(50, 1))
+    storage.close()
+    kept = sorted(int(path.stem[17:], 16) for path in where.snapshot_path.glob("*.snap"))
+    assert kept == [30, 40, 50]
+
+
 def test_release_without_limits_removes_nothing(tmp_path: Path) -> None:
     where = config(tmp_path, max_wals=0, max_snapshots=0)
     storage = DiskStorage.create(where, b"", UnflushedFiles())

@@ -1,0 +1,90 @@
+"""A member keeps only the newest part of a long log in memory."""
+
+import pytest
+
+from pyetcd.server import snapshots
+from pyetcd.sim import Load
+from pyetcd.sim.member import SimulatedMember
+from pyetcd.v3.messages.rpc import PutRequest
+from tests.pyetcd.server.cluster import SimulatedCluster, propose
+
+KEPT_BYTES = 5000
+
+
+@pytest.fixture(autouse=True)
+def short_log(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(snapshots, "KEPT_LOG_BYTES", KEPT_BYTES)
+
+
+def write(cluster: SimulatedCluster, count: int) -> None:
+    for number in range(count):
+        propose(cluster.leader, PutRequest(b"%d" % number, bytes(1000)))
+        cluster.run(0.02)
+    cluster.run(0.5)
+
+
+def log_bytes(member: SimulatedMember) -> int:
+    return member.server.node.core.log.size_since(0)
+
+
+def test_follower_that_needs_evicted_entries_gets_a_new_snapshot():
+    cluster = SimulatedCluster(3)
+    absent = cluster.followers[0].server.member_id
+    cluster.kill(cluster.member(absent))
+    cluster.run(2)
+    write(cluster, 20)
+    for member in cluster.running():
+        assert log_bytes(member) < 1.1 * KEPT_BYTES
+        assert member.server.node.core.snapshot_index == 0
+    cluster.restart()
+    cluster.run(2)
+    assert cluster.member(absent).v3_state.store.key_count == 20
+
+
+def test_leader_keeps_what_a_responsive_follower_lacks():
+    cluster = SimulatedCluster(3)
+    leader, slow = cluster.leader, cluster.followers[0]
+    cluster.block(leader, slow)
+    for number in range(20):
+        propose(leader, PutRequest(b"%d" % number, bytes(1000)))
+    cluster.run(0.3)
+    assert leader.v3_state.store.key_count == 20
+    cluster.heal()
+    cluster.run(2)
+    assert slow.v3_state.store.key_count == 20
+    assert leader.server.node.core.snapshot_index == 0
+    assert log_bytes(leader) < 1.1 * KEPT_BYTES
+
+
+def test_evicted_entries_count_towards_the_next_snapshot(monkeypatch):
+    monkeypatch.setattr(snapshots, "MAX_LOG_BYTES", 3 * KEPT_BYTES)
+    cluster = SimulatedCluster(1)
+    core = cluster.leader.server.node.core
+    write(cluster, 12)
+    assert core.snapshot_index == 0
+    write(cluster, 4)
+    assert core.snapshot_index > 0
+    assert core.unsnapshotted_bytes < KEPT_BYTES
+
+
+@pytest.mark.parametrize("restarts", [True, False])
+def test_old_keys_make_room_for_a_snapshot_unless_clients_can_read_them(restarts):
+    cluster = SimulatedCluster(3, load=Load(snapshot_count=5), catch_up_entries=0)
+    write(cluster, 3)
+    behind = cluster.followers[0]
+    cluster.isolate(behind)
+    cluster.run(2)
+    write(cluster, 15)
+    if restarts:
+        cluster.kill(behind)
+        cluster.restart()
+        cluster.run(0.5)
+        behind = cluster.member(behind.server.member_id)
+    store, counts = behind.v3_state.store, []
+    old_count = store.key_count
+    assert old_count > 0
+    install = store.install
+    store.install = lambda new: (counts.append(store.key_count), install(new))
+    cluster.heal()
+    cluster.run(3)
+    assert (counts, store.key_count) == ([0 if restarts else old_count], 15)

@@ -34,7 +34,7 @@ _BASE_BYTES: Final = 256 << 20
 
 def memory_needed(config: Config) -> int:
     """Return the memory that a member needs when all of its budgets are full."""
-    return _QUOTA_FACTOR * config.quota_bytes + _BASE_BYTES
+    return _QUOTA_FACTOR * config.quota_bytes + config.connection_quota_bytes + _BASE_BYTES
 
 
 def quota_warning(config: Config, limit: int) -> str:
@@ -42,11 +42,11 @@ def quota_warning(config: Config, limit: int) -> str:
     needed = memory_needed(config)
     if config.quota_bytes >= 0 and needed <= limit:
         return ""
-    need = f"needs up to {needed >> 20} MiB" if config.quota_bytes >= 0 else "is unlimited"
+    need = f"need up to {needed >> 20} MiB" if config.quota_bytes >= 0 else "set no limit"
     return (
-        f"the memory limit of this container is {limit >> 20} MiB, but --quota-backend-bytes"
-        f" {need}: the alarm NOSPACE may be raised before the quota is reached; lower the quota or"
-        " raise the memory limit"
+        f"the memory limit of this container is {limit >> 20} MiB, but --quota-backend-bytes and"
+        f" --quota-connection-bytes {need}: the alarm NOSPACE may be raised before the quota is"
+        " reached; lower the quotas or raise the memory limit"
     )
 
 

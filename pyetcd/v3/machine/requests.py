@@ -138,6 +138,13 @@ def check_txn(request: TxnRequest, max_operations: int) -> TxnContent:
     return content
 
 
+def count_operations(request: TxnRequest) -> int:
+    """Return the length of a transaction's longest list, plus what its nested ones contain."""
+    nested = [it.request_txn for it in (*request.success, *request.failure)]
+    longest = max(len(request.compare), len(request.success), len(request.failure))
+    return longest + sum([count_operations(it) for it in nested if it is not None])
+
+
 def _max_cost(max_operations: int) -> int:
     # The comparisons and the two branches of a transaction, and the most writes that one branch can
     # have in nested transactions of one level. 4,096 writes take about 20 ms.

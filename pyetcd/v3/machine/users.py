@@ -117,7 +117,10 @@ class V3Auth:
         """Return the permissions of a user. Unknown users have none."""
         access = self._accesses.get(user)
         if access is None:
-            access = self._accesses[user] = self._compile(user)
+            access = self._compile(user)
+            # Certificates and signed tokens can name any number of unknown users.
+            if user in self.users:
+                self._accesses[user] = access
         return access
 
     def writable(self, user: str) -> KeyRanges:

@@ -18,6 +18,8 @@ from pyetcd.v3.errors import (
     AUTH_FAILED,
     AUTH_NOT_ENABLED,
     PERMISSION_NOT_GIVEN,
+    REQUEST_TOO_LARGE,
+    RESOURCE_EXHAUSTED,
     ROLE_NOT_FOUND,
     UNKNOWN,
     USER_NOT_FOUND,
@@ -38,7 +40,7 @@ from pyetcd.v3.machine.commands import (
     RevokePermission,
     RevokeRole,
 )
-from pyetcd.v3.machine.users import ROOT
+from pyetcd.v3.machine.users import MAX_NAME_BYTES, ROOT, growth
 from pyetcd.v3.messages import Message
 from pyetcd.v3.messages import auth_service as api
 from pyetcd.v3.messages.auth import Permission, Type
@@ -155,6 +157,10 @@ class AuthService(WaitingService):
 
     async def user_add(self, request: api.AuthUserAddRequest, call: Call) -> Message:
         """Create a user."""
+        if (size := len(request.name.encode())) > MAX_NAME_BYTES:
+            text = "refused a user name of %d bytes from %s, because the limit is %d"
+            self.server.budget.refusals.warning(text, size, call.remote_address, MAX_NAME_BYTES)
+            raise V3Error(*REQUEST_TOO_LARGE)
         has_password = request.options is None or not request.options.no_password
         password_hash = await self._hash(request, call) if has_password else None
         return await self._apply_change(request, call, AddUser(request.name, password_hash))
@@ -175,6 +181,10 @@ class AuthService(WaitingService):
         return str(await self.wait(request, call, until(partial(self._passwords.hash, password))))
 
     async def _apply_change(self, request: Message, call: Call, command: AuthCommand) -> Message:
+        budget, size = self.server.budget, growth(command)
+        # Changes that add nothing, such as a revocation, are always possible.
+        if size > max(budget.room, 0):
+            raise V3Error(RESOURCE_EXHAUSTED, budget.refusal(size, call))
         propose = partial(self._changes.propose, command, client=call)
         await self.retrying(request, call, propose, self._changes.retry)
         return self._changed(command, request)

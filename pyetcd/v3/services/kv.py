@@ -1,6 +1,5 @@
 """The service KV: reads and writes keys."""
 
-import logging
 from collections.abc import Iterator
 from functools import partial
 from typing import cast
@@ -8,7 +7,7 @@ from typing import cast
 from pyetcd.config import Config
 from pyetcd.scheduler import Work
 from pyetcd.server.server import MemberServer
-from pyetcd.v3.errors import REQUEST_TOO_LARGE, V3Error
+from pyetcd.v3.errors import REQUEST_TOO_LARGE, TOO_MANY_OPERATIONS, V3Error
 from pyetcd.v3.machine.commands import Compact
 from pyetcd.v3.machine.requests import (
     TxnContent,
@@ -16,6 +15,7 @@ from pyetcd.v3.machine.requests import (
     check_put,
     check_range,
     check_txn,
+    count_operations,
     ranges_read,
 )
 from pyetcd.v3.messages import Message, Outer, Parts
@@ -49,8 +49,6 @@ from pyetcd.v3.services.service import Service
 from pyetcd.v3.store import Store
 from pyetcd.v3.store.branch import Branch
 from pyetcd.v3.transport.call import Call
-
-log = logging.getLogger(__name__)
 
 
 class KVService(Service):
@@ -111,7 +109,17 @@ class KVService(Service):
 
     def txn(self, request: TxnRequest, call: Call) -> None:
         """Execute a transaction. One that cannot write is a read, and is not in the log."""
-        content = check_txn(request, self.config.max_txn_operations)
+        try:
+            content = check_txn(request, self.config.max_txn_operations)
+        except V3Error as error:
+            if error.message == TOO_MANY_OPERATIONS[1]:
+                self.server.budget.refusals.warning(
+                    "refused a transaction of %d operations from %s, because --max-txn-ops is %d",
+                    count_operations(request),
+                    call.remote_address,
+                    self.config.max_txn_operations,
+                )
+            raise
         if content.has_ranges:
             steps = self._check_ranges(request, content)
             for _ in steps:
@@ -189,8 +197,8 @@ class KVService(Service):
         Raises V3Error if the write is too large.
         """
         if size > self.config.max_request_bytes:
-            log.warning(
-                "refused a write of %d bytes from %s, because -max-request-bytes is %d",
+            self.server.budget.refusals.warning(
+                "refused a write of %d bytes from %s, because --max-request-bytes is %d",
                 size,
                 call.remote_address,
                 self.config.max_request_bytes,

@@ -10,6 +10,7 @@ from pyetcd.v3.errors import (
     INVALID_ARGUMENT,
     NO_LEADER,
     NOT_LEADER,
+    RESOURCE_EXHAUSTED,
     TRANSFER_TIMED_OUT,
     V3Error,
 )
@@ -32,6 +33,8 @@ _VERSION: Final = r"\d+\.\d+(\.\d+([-+].*)?)?"
 
 # Clients take a size of 0 for an unknown one.
 _EMPTY_BYTES: Final = 4096
+# Clients can activate alarms for any member ID, and every write examines all of them.
+MAX_ALARMS: Final = 1000
 
 
 class MaintenanceService(WaitingService):
@@ -76,6 +79,10 @@ class MaintenanceService(WaitingService):
             ]
         elif kind != api.AlarmType.NONE:
             command = SetAlarm(request.memberID, kind, request.action == api.AlarmAction.ACTIVATE)
+            if command.is_active and len(self.guard.state.alarms) >= MAX_ALARMS:
+                raise V3Error(
+                    RESOURCE_EXHAUSTED, f"{MAX_ALARMS} alarms are active; disarm them first"
+                )
             if await self.apply(request, call, command):  # It is active, or was until now.
                 alarms = [api.AlarmMember(request.memberID, kind)]
         return api.AlarmResponse(self.header(), alarms)

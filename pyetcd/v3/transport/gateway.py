@@ -10,6 +10,7 @@ receives a stream, the body contains all messages of the client, one after the o
 """
 
 import json
+import logging
 import re
 from collections.abc import Callable, Iterator, Mapping
 from itertools import islice
@@ -20,6 +21,7 @@ from pyetcd.http import Handler, Request, Route, Stream
 from pyetcd.http.outbox import RESPONSE_SECONDS
 from pyetcd.scheduler import Scheduler, Timer, Work, in_pieces
 from pyetcd.step_size import StepSize
+from pyetcd.system.throttled_log import ThrottledLog
 from pyetcd.v3.errors import (
     CANCELED,
     DEADLINE_EXCEEDED,
@@ -44,6 +46,8 @@ from pyetcd.v3.transport.call import Methods, Receiver, StreamMethod, UnaryMetho
 from pyetcd.v3.transport.counts import CallCounts
 from pyetcd.v3.transport.deadline import timeout_seconds
 from pyetcd.v3.transport.json_lines import JsonLines
+
+log = logging.getLogger(__name__)
 
 _JSON_HEAD: Final = b"Content-Type: application/json\r\n"
 # HTTP statuses by gRPC code. All other codes have the status 500.
@@ -92,6 +96,7 @@ class Gateway:
         # An operation has two fields, and up to eight of these signs: a comma, "{" or "[". Keys and
         # values have none of them.
         self._max_signs = 4 * max_fields
+        self._refusals = ThrottledLog(log, scheduler.clock)
         self._counts = counts
         self.routes: list[Route] = []
         # Those that exist only while the web UI is enabled
@@ -113,7 +118,7 @@ class Gateway:
             call = HttpCall(request, method, self._scheduler, counts)
             try:
                 call.limit_time()
-                messages = self._read(method, request.body)
+                messages = self._read(method, request.body, request)
                 counts.received_bytes += len(request.body)
                 if method.client_streams:
                     call.receive(cast(StreamMethod, function)(call), messages)
@@ -129,13 +134,14 @@ class Gateway:
 
         return handle
 
-    def _read(self, method: Method, body: bytes) -> Iterator[Message]:
+    def _read(self, method: Method, body: bytes, request: Request) -> Iterator[Message]:
         """Yield the messages in the body of a request. Raises V3Error."""
         if len(body) > self.max_body_bytes:
             text = (
                 f"etcdserver: request is too large: {len(body)} bytes of JSON, at most"
                 f" {self.max_body_bytes} are allowed: divide it, or raise -max-request-bytes"
             )
+            self._refusals.warning("refused a request from %s: %s", request.remote_address, text)
             raise V3Error(RESOURCE_EXHAUSTED, text)
         # Two megabytes of empty objects would take seconds. `count` needs a pass for each sign.
         if len(body) > self._max_signs:
@@ -144,6 +150,9 @@ class Gateway:
                 text = (
                     f"the request has {signs} commas and opening brackets, at most"
                     f" {self._max_signs} are allowed: divide it, or raise -max-txn-ops"
+                )
+                self._refusals.warning(
+                    "refused a transaction from %s: %s", request.remote_address, text
                 )
                 raise V3Error(INVALID_ARGUMENT, text)
         try:

@@ -273,7 +273,7 @@ class GrpcCall(Stream):
         request = route.method.request
         self.streams.read_bytes += _MESSAGE_BYTES
         try:
-            fields = check_fields(request, body, route.max_fields)
+            fields = _count_fields(self, route, body)
             self.streams.read_bytes += _FIELD_BYTES * fields
             if len(body) > _SMALL_BYTES and not route.method.client_streams:
                 # The decoded request stays in memory until it is answered.
@@ -350,7 +350,7 @@ class UnaryCall(GrpcCall):
         limit = self._route.max_message_bytes
         if self._received_bytes > limit + PREFIX_BYTES:
             size = _message_size(b"".join(self._received)[:PREFIX_BYTES])
-            self._refuse(_too_large(size, limit))
+            self._refuse(_too_large(self, size, limit))
         elif len(data) > _SMALL_BYTES or len(self._received) > 1:
             if self.hold(len(data) + _PIECE_BYTES):
                 self._pieces_bytes += len(data) + _PIECE_BYTES
@@ -454,7 +454,7 @@ class StreamCall(GrpcCall):
         while start < len(data) and self.state == OPEN:
             size = _message_size(data[start : start + PREFIX_BYTES])
             if size > limit:
-                raise _too_large(size, limit)
+                raise _too_large(self, size, limit)
             end = start + PREFIX_BYTES + size
             if len(data) < end:
                 self._missing_bytes = end - len(data)
@@ -498,7 +498,20 @@ def _message_size(prefix: bytes) -> int:
     return prefix[1] << 24 | prefix[2] << 16 | prefix[3] << 8 | prefix[4]
 
 
-def _too_large(size: int, limit: int) -> V3Error:
+def _count_fields(call: GrpcCall, route: Route, body: bytes) -> int:
+    """Call `check_fields`, and log a refusal."""
+    try:
+        return check_fields(route.method.request, body, route.max_fields)
+    except V3Error:
+        text = "refused a request from %s with %s bytes, because --max-txn-ops allows %s fields"
+        call.account.warn(text, str(len(body)), str(route.max_fields))
+        raise
+
+
+def _too_large(call: GrpcCall, size: int, limit: int) -> V3Error:
+    """Log that a message is too large, and return the error for its client."""
+    text = "refused a message from %s with %s bytes, because --max-request-bytes allows %s"
+    call.account.warn(text, str(size), str(limit))
     return V3Error(
         RESOURCE_EXHAUSTED, f"grpc: received message larger than max ({size} vs. {limit})"
     )

@@ -1,5 +1,7 @@
 """Everything that clients can create counts towards the quota."""
 
+import re
+
 import pytest
 
 from pyetcd.scheduler import finish
@@ -7,12 +9,18 @@ from pyetcd.server import budget
 from pyetcd.server.chunks import join, split
 from pyetcd.system.throttled_log import INTERVAL_SECONDS
 from pyetcd.v2 import commands as v2
-from pyetcd.v3.errors import NO_SPACE
+from pyetcd.v3.errors import NO_SPACE, REQUEST_TOO_LARGE, TOO_MANY_OPERATIONS
 from pyetcd.v3.machine import commands as v3
 from pyetcd.v3.machine.state import V3State
+from pyetcd.v3.messages.auth_service import (
+    AuthRoleAddRequest,
+    AuthRoleDeleteRequest,
+    AuthUserAddRequest,
+)
 from pyetcd.v3.messages.lease import LeaseGrantRequest
-from pyetcd.v3.messages.maintenance import StatusRequest
-from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest
+from pyetcd.v3.messages.maintenance import AlarmAction, AlarmRequest, AlarmType, StatusRequest
+from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest, RequestOp, TxnRequest
+from pyetcd.v3.services import maintenance
 from tests.pyetcd.server.cluster import SimulatedCluster, propose, put
 from tests.pyetcd.v2.api import direct
 from tests.pyetcd.v3.services.clients import Client, set_quota
@@ -76,6 +84,40 @@ def test_leases_fill_the_quota_and_the_log_names_the_client(caplog):
     assert "600 bytes from " in first
     assert "--quota-backend-bytes is 3000" in first
     assert second.endswith("(2 similar messages suppressed)")
+
+
+def test_users_fill_the_quota_but_can_still_be_deleted():
+    cluster = SimulatedCluster(1)
+    client = Client(cluster, cluster.leader, quota_bytes=8000)
+    assert client.ask("Auth.UserAdd", AuthUserAddRequest(LONG, "secret")) == REQUEST_TOO_LARGE
+    assert client.ask("Auth.RoleAdd", AuthRoleAddRequest(LONG)).header
+    assert client.ask("Auth.RoleAdd", AuthRoleAddRequest(LONG + "2")) == NO_SPACE
+    set_quota(client.member, 1000)
+    assert client.ask("Auth.RoleDelete", AuthRoleDeleteRequest(LONG)).header
+
+
+def test_number_of_alarms_is_limited(monkeypatch):
+    monkeypatch.setattr(maintenance, "MAX_ALARMS", 2)
+    cluster = SimulatedCluster(1)
+    client = Client(cluster, cluster.leader)
+    for action, member_id in [
+        *[(AlarmAction.ACTIVATE, it) for it in (7, 8, 9)],
+        (AlarmAction.DEACTIVATE, 7),
+    ]:
+        client.ask("Maintenance.Alarm", AlarmRequest(action, member_id, AlarmType.NOSPACE))
+    assert [alarm.member_id for alarm in client.member.v3_state.alarms] == [8]
+
+
+def test_log_explains_requests_that_are_too_large_once(caplog):
+    cluster = SimulatedCluster(1)
+    client = Client(cluster, cluster.leader, max_request_bytes=10, max_txn_operations=2)
+    puts = [RequestOp(request_put=PutRequest(b"%d" % number)) for number in range(3)]
+    for _ in range(2):
+        assert client.ask("KV.Put", PutRequest(b"a", bytes(10))) == REQUEST_TOO_LARGE
+        assert client.ask("KV.Txn", TxnRequest(success=puts)) == TOO_MANY_OPERATIONS
+    write, transaction = [line for line in caplog.messages if line.startswith("refused")]
+    assert re.search("11 bytes from .+ --max-request-bytes is 10", write)
+    assert re.search("3 operations from .+ --max-txn-ops is 2", transaction)
 
 
 def test_v2_api_refuses_only_writes_that_need_space():

@@ -165,7 +165,7 @@ def test_gateway_takes_empty_body_for_empty_request(wire):
     assert post(wire, "/v3/kv/put", "").body == b'{"prev_kv":{}}'
 
 
-def test_gateway_refuses_request_with_too_many_fields(service, timers):
+def test_gateway_refuses_request_with_too_many_fields(service, timers, caplog):
     """Two megabytes of empty objects would occupy a member for seconds."""
     methods, scheduler = {"KV.Put": service.put}, Scheduler(timers.call_later, float)
     wire = Wire(Router(Gateway(methods, scheduler, {}).routes))
@@ -173,6 +173,7 @@ def test_gateway_refuses_request_with_too_many_fields(service, timers):
     timers.run()
     response = wire.response()
     assert (response.status, b"at most 36000 are allowed" in response.body) == (400, True)
+    assert "refused a transaction from" in caplog.text
 
 
 @pytest.mark.parametrize(
@@ -266,9 +267,10 @@ def test_gateway_refuses_invalid_json(wire, body):
     assert (response.status, json.loads(response.body)["code"]) == (400, 3)
 
 
-def test_gateway_refuses_too_large_request(wire):
+def test_gateway_refuses_too_large_request(wire, caplog):
     assert post(wire, "/v3/kv/put", '{"value": "%s"}' % ("A" * 3980)).status == 200
     assert post(wire, "/v3/kv/put", '{"value": "%s"}' % ("A" * 4000)).status == 429
+    assert "4013 bytes of JSON" in caplog.text
 
 
 def test_gateway_joins_the_parts_of_a_large_answer(wire, timers):

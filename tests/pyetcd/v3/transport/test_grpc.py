@@ -136,6 +136,23 @@ def test_refusal_has_the_code_and_text_of_etcd(
     assert (error.value.code(), error.value.details()) == (code, text)
 
 
+@pytest.mark.parametrize(
+    ("request_", "flag"),
+    [
+        (b"\x12\x00" * 10_000, "20000 bytes, because --max-txn-ops"),
+        (bytes(3_000_000), "3000000 bytes, because --max-request-bytes"),
+    ],
+    ids=["fields", "bytes"],
+)
+def test_log_names_the_client_size_and_flag_of_an_oversized_message(
+    channel: grpc.Channel, caplog: pytest.LogCaptureFixture, request_: bytes, flag: str
+) -> None:
+    with pytest.raises(grpc.RpcError):
+        channel.unary_unary("/etcdserverpb.KV/Put")(request_, timeout=20)
+    (line,) = [it for it in caplog.messages if flag in it]
+    assert "from 127.0.0.1:" in line
+
+
 def test_watch_sends_events_until_the_client_cancels(server: Server, channel: grpc.Channel) -> None:
     requests: queue.Queue[WatchRequest] = queue.Queue()
     responses = callable_of(channel, "Watch.Watch")(iter(requests.get, None), timeout=20)

@@ -81,6 +81,7 @@ _ADVICE: Final[dict[str | int, str]] = {
     errno.EADDRINUSE: "stop the process that uses it (see ss -ltnp), or use another port",
     errno.EADDRNOTAVAIL: "listen on an address of this machine (see ip address)",
     "in use by another process": "stop that process, or use another -data-dir",
+    "is an old copy": "--initial-cluster-state=auto does that automatically",
     "holds the log of etcd": "to copy its keys there, see pyetcdctl snapshot restore --help",
 }
 
@@ -342,7 +343,7 @@ def die(error: BaseException) -> NoReturn:
     if isinstance(error, OSError):
         where = f"cannot use {error.filename}: " if error.filename is not None else ""
         reason = f"{where}{(error.strerror or str(error)).lower()}; {_DISK_FAILED}"
-    elif not isinstance(error, (RaftError, BadCommand, Diverged, BootstrapError)):
+    elif not isinstance(error, (*STARTUP_ERRORS, BadCommand, Diverged)):
         log.critical("this is a bug, or the memory is damaged", exc_info=error)
     log.critical("pyetcd must stop: %s", reason)
     os._exit(1)

@@ -101,6 +101,7 @@ from raft.errors import (
     Stopped,
     TimedOut,
     UnknownFormat,
+    UnrecognizedLog,
 )
 from raft.interfaces import Recovered, Rejected, Transport, Write
 from raft.membership import (
@@ -215,6 +216,7 @@ __all__ = [
     "CorruptRecord",
     "Unrecoverable",
     "UnknownFormat",
+    "UnrecognizedLog",
     # Tools for the files of a stopped server.
     "Inspection",
     "inspect_storage",

@@ -76,6 +76,10 @@ class UnknownFormat(RaftError):
     """Another program, or another version of this one, wrote the files. They are unchanged."""
 
 
+class UnrecognizedLog(UnknownFormat):
+    """The log is of no known program or version, so its first bytes are probably damaged."""
+
+
 def describe_format(magic: bytes, expected: bytes) -> str:
     """Explain why a file does not begin with `expected`, whose last byte is the format version."""
     if magic[:-1] != expected[:-1]:

@@ -37,7 +37,7 @@ from pyetcd.server.commands import COMMAND_VERSION
 from pyetcd.server.membership import Member, Membership, cluster_id
 from pyetcd.server.replacement import ACCEPTED, LATER, REFUSED, ReplaceRequest, hash_token
 from pyetcd.system.logs import NOTICE
-from raft import MemberRemoved, PeerRejected
+from raft import DirectoryOutdated, MemberRemoved, PeerRejected
 from raft.transport.handshake import Hello
 
 log = logging.getLogger(__name__)
@@ -119,6 +119,8 @@ class AutoStart:
                 now = self._loop.time()
                 if self._unusable is not None:
                     found += f" (its own data is unusable: {self._unusable})"
+                if isinstance(self._unusable, DirectoryOutdated):
+                    found += "; if this disk was mounted over newer data, unmount it"
                 if found != self._waiting.reason:
                     self._waiting.reason = found
                     log_at, level = now + PATIENCE_SECONDS, NOTICE

@@ -21,9 +21,14 @@ from pyetcd.server.membership import Member, Membership
 
 log = logging.getLogger(__name__)
 
-# Errors that a copy from the other members repairs. An unknown format is not among them, because
-# another release can read it.
-_UNUSABLE: Final = (raft.CorruptRecord, raft.Unrecoverable, raft.DirectoryOutdated)
+# Errors that a copy from the other members repairs. The log of etcd or of another release is not
+# among them, because it is intact.
+_UNUSABLE: Final = (
+    raft.CorruptRecord,
+    raft.Unrecoverable,
+    raft.UnrecognizedLog,
+    raft.DirectoryOutdated,
+)
 # Cluster time begins at 2001-01-01, because etcd ignores expirations before 2000.
 FIRST_TIME: Final = 978_307_200_000_000_000
 

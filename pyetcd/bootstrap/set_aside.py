@@ -47,7 +47,7 @@ def require_space(storage: raft.StorageConfig) -> None:
 def set_aside(storage: raft.StorageConfig) -> None:
     """Move the log and the snapshots away. Raises RaftError or OSError."""
     storage.wal_path.mkdir(mode=0o700, parents=True, exist_ok=True)
-    with raft.lock_storage(storage):
+    with raft.lock_storage(storage, any_format=True):
         # After a crash, the files that are left must not pass for a complete log.
         raft.DiskStorage.mark_outdated(storage)
         taken = [int(it.name) for it in list_copies(storage) if it.name.isdecimal()]

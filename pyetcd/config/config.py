@@ -283,7 +283,7 @@ def parse(argv: Sequence[str], environ: Mapping[str, str]) -> Config:
         initial_cluster=_initial_cluster(settings, name),
         initial_cluster_state=settings.text("initial-cluster-state"),
         initial_cluster_token=read_token(settings),
-        if_backups_exist=settings.text("if-backups-exist"),
+        if_backups_exist=_if_backups_exist(settings),
         strict_reconfig_check=settings.switch("strict-reconfig-check"),
         max_learners=settings.number("max-learners"),
         leader_priority=settings.number("leader-priority"),
@@ -492,6 +492,14 @@ def _check_listeners(peer_urls: Urls, client_urls: Urls, metrics_urls: Urls) -> 
                         f"-{name} {url}: the address is given twice; write another port"
                     )
             seen[host_port] = name, is_secure(url)
+
+
+def _if_backups_exist(settings: Settings) -> str:
+    policy = settings.text("if-backups-exist")
+    if policy == "restore" and settings.text("initial-cluster-state") == "new":
+        # Such members would bootstrap an empty cluster.
+        raise ConfigError("--if-backups-exist=restore requires --initial-cluster-state=auto")
+    return policy
 
 
 def _initial_cluster(settings: Settings, name: str) -> UrlsMap:

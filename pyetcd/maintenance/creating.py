@@ -18,6 +18,8 @@ from pyetcd.maintenance.errors import BackupError
 from pyetcd.step_size import StepSize
 from raft import DiskStorage, Entry, HardState, Recovered, StorageConfig, Write
 
+# Only root can read lost+found, which a data directory has if it is a mount point.
+_OF_NO_MEMBER: Final = (UNFINISHED, SET_ASIDE, "lost+found")
 _BATCH_ENTRIES: Final[StepSize] = 1000
 
 
@@ -117,7 +119,7 @@ def _files_in(directory: Path) -> Iterator[str]:
     """
     for _, directories, files in os.walk(directory, onerror=_raise):
         yield from (it for it in files if it != NEW_MEMBER_ID)
-        directories[:] = (it for it in directories if it not in (UNFINISHED, SET_ASIDE))
+        directories[:] = (it for it in directories if it not in _OF_NO_MEMBER)
 
 
 def _raise(error: OSError) -> None:

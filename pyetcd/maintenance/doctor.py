@@ -17,6 +17,7 @@ import pyetcd.v2.commands
 import pyetcd.v3.machine.commands  # noqa: F401
 import raft
 from pyetcd.bootstrap import BadIdentity, Identity
+from pyetcd.bootstrap.succession import CONFLICT
 from pyetcd.maintenance import release_0_1
 from pyetcd.server.commands import BadCommand, decode
 
@@ -207,6 +208,12 @@ def _log_findings(storage: raft.StorageConfig, found: raft.Inspection) -> Iterat
             f"log and snapshots: {found.contradiction}",
             f"if the cluster has other members, {_replace_member(storage)}; if not, restore a"
             " backup: pyetcdctl snapshot restore FILE",
+        )
+    if (conflict := storage.directory / "member" / CONFLICT).exists():
+        yield Finding(
+            Level.WRONG,
+            "two clusters claim this member",
+            f"start it without data, or stop the other cluster and delete {conflict}",
         )
     if found.is_outdated:
         yield Finding(

@@ -19,7 +19,13 @@ from threading import Lock
 from typing import Final
 
 from raft.codec import Batch
-from raft.errors import DirectoryOutdated, RaftError, UnknownFormat, describe_format
+from raft.errors import (
+    DirectoryOutdated,
+    RaftError,
+    UnknownFormat,
+    UnrecognizedLog,
+    describe_format,
+)
 from raft.interfaces import Recovered, Write
 from raft.membership import ADD_VOTER, Change, ConfigChange, encode_change
 from raft.storage.filesystem import TEMPORARY, DiskFiles, Files, NoRoom
@@ -346,7 +352,8 @@ def check_format(files: Files, config: StorageConfig) -> None:
     else:
         # A file of this program has a better error message than other files.
         magic = max(magics, key=lambda magic: magic[:-1] == MAGIC[:-1])
-        raise UnknownFormat(f"the log in {config.wal_path} {describe_format(magic, MAGIC)}")
+        error = UnknownFormat if magic[:-1] == MAGIC[:-1] else UnrecognizedLog
+        raise error(f"the log in {config.wal_path} {describe_format(magic, MAGIC)}")
 
 
 def _check_snapshots(files: Files, config: StorageConfig) -> None:

@@ -44,11 +44,13 @@ class Faults:
         """Inject the faults, heal everything, and check the progress."""
         site, rng = self._site, self._rng
         on_disks = [self._lose, self._lose_while_cut_off, self._damage, self._unmount]
+        on_disks += [self._lose_while_cut_off] * 2
         on_disks += [self._roll_back, self._return_disk, self._delete_while_running]
         others = [self._crash, self._partition, self._heal, self._jump_clocks]
         for _ in range(_FAULTS):
             self._note_recovered()
-            machine = rng.choice(site.machines)
+            # The first machine of a grown cluster lists only itself, which is the riskiest case.
+            machine = rng.choice([site.machines[0], *site.machines])
             fault = rng.choice(on_disks + others if self._can_harm(machine) else others)
             name = fault.__name__.strip("_").replace("_", " ")
             log.info("fault: %s %s", name, machine.name)
@@ -81,7 +83,7 @@ class Faults:
         site = self._site
         if not any((it.directory / "member" / CONFLICT).exists() for it in site.machines):
             return
-        site.counts["second clusters stopped"] += 1
+        site.counts["second clusters resolved"] += 1
         second = [it for it in site.machines if not site.is_member(it)]
         assert set(second) <= set(self._harmed), "a member of the original cluster has stopped"
         for machine in second:
@@ -99,7 +101,7 @@ class Faults:
     async def _lose_while_cut_off(self, machine: Machine) -> None:
         self._site.isolate(machine)
         await self._lose(machine)
-        await asyncio.sleep(self._rng.uniform(1, 6))
+        await asyncio.sleep(self._rng.uniform(1, 10))
 
     async def _delete_while_running(self, machine: Machine) -> None:
         if self._site.is_member(machine):

@@ -172,6 +172,7 @@ class Site:
         self.counts["writes acknowledged"] += 1
         if server.cluster_id != self.cluster_id:
             self.split_off.add(machine)
+            self.counts["writes acknowledged by a second cluster"] += 1
             if self._loop.time() - self._connected_since > SPLIT_SECONDS:
                 self._violations.append(f"{machine.name} keeps serving a second cluster")
 

@@ -41,6 +41,7 @@ class Pair:
     def __init__(self, backups: FakeBackups | None = None, policy: str = "wait") -> None:
         own, other = FLAGS.in_order()
         flags = [f"--name={own.name}", "--backup-dir=b", f"--if-backups-exist={policy}"]
+        flags.append("--initial-cluster-state=auto")
         self.other = Waiting(other._replace(id=2), FLAGS.id)
         self.own = Waiting(own._replace(id=1), FLAGS.id)
         self.is_other_up = True
@@ -87,6 +88,13 @@ async def test_claim_of_another_member_prevents_a_second_cluster() -> None:
 
 
 @virtual_time
+async def test_member_with_other_flags_prevents_a_cluster() -> None:
+    pair = Pair()
+    pair.other.flags_id += 1
+    assert "another --initial-cluster or --initial-cluster-token" in str(await pair.run(10))
+
+
+@virtual_time
 async def test_members_wait_while_backups_exist() -> None:
     backups = FakeBackups("/b/2020.db")
     pair = Pair(backups)
@@ -118,6 +126,7 @@ async def test_older_backup_is_not_restored_even_if_only_its_member_may_restore(
     assert "has the backup /a/2021.db" in str(await pair.run(10))
     pair.other.restores = True
     assert str(await pair.run(10)).endswith("restores /a/2021.db")
+    assert not pair.own.is_creating
     assert not backups.restored
 
 

@@ -9,6 +9,8 @@ import pytest
 import raft
 from pyetcd.bootstrap import BootstrapError
 from pyetcd.bootstrap.set_aside import require_space, set_aside
+from pyetcd.maintenance.creating import Target, require_empty
+from pyetcd.maintenance.errors import BackupError
 
 
 def create(storage: raft.StorageConfig, metadata: bytes) -> None:
@@ -72,3 +74,13 @@ def test_repair_needs_space_for_a_new_copy(tmp_path: Path) -> None:
     require_space(raft.StorageConfig(tmp_path, segment_bytes=4096))
     with pytest.raises(BootstrapError, match=r"deleting earlier copies in .*/set-aside"):
         require_space(raft.StorageConfig(tmp_path, segment_bytes=2**60))
+
+
+def test_restore_accepts_what_a_waiting_member_leaves_on_a_mount_point(tmp_path: Path) -> None:
+    for name in ("new-member-id", "set-aside/1/old.wal", "lost+found/#12"):
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).touch()
+    require_empty(Target("a", tmp_path))
+    (tmp_path / "other").touch()
+    with pytest.raises(BackupError, match="not empty"):
+        require_empty(Target("a", tmp_path))

@@ -106,6 +106,9 @@ def test_unusable_backup_flags_are_refused() -> None:
     assert "is too short; use a duration such as 1h" in error_of(
         "-backup-dir", "/b", "-backup-interval", "0"
     )
+    assert "requires --initial-cluster-state=auto" in error_of(
+        "--backup-dir=/b", "--if-backups-exist=restore"
+    )
     assert "a proxy has no data" in error_of("-backup-dir", "/b", "-proxy", "on")
     assert "or 0 to disable" in error_of("-backup-dir", "/b", "-backup-changes-interval", "1ms")
     assert "expected a directory or s3://" in error_of("-backup-dir", "gs://b")
@@ -145,7 +148,7 @@ def test_each_flag_reaches_its_field() -> None:
     assert [note.text.partition(" on ")[0] for note in given.pop("notes")] == [
         "-auth-token-ttl has no effect"
     ]
-    assert len(explicit) == 46
+    assert len(explicit) == 47
     assert given == {
         "name": "a",
         "data_dir": Path("/d"),

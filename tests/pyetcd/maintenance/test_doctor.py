@@ -200,3 +200,8 @@ def test_known_old_copy_is_reported(data_dir: Path) -> None:
     report = examine(data_dir)
     assert not report.is_healthy
     assert "old copy" in str(report)
+
+
+def test_conflict_between_two_clusters_is_reported(data_dir: Path) -> None:
+    (data_dir / "member" / "CONFLICT").touch()
+    assert "two clusters claim this member" in str(examine(data_dir))

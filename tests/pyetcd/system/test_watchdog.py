@@ -97,3 +97,24 @@ def test_unit_of_the_manual_is_valid_and_sandboxed(tmp_path: Path) -> None:
         text=True,
     )
     assert rated.returncode == 0, rated.stdout + rated.stderr
+
+
+@pytest.mark.slow
+def test_member_that_waits_for_a_new_cluster_is_ready_and_alive(
+    tmp_path: Path, manager: socket
+) -> None:
+    own, absent, client = (f"unix://{tmp_path}/{name}" for name in "abc")
+    flags = [
+        *("--name=a", f"--data-dir={tmp_path}/data", "--initial-cluster-state=auto"),
+        *(f"--listen-peer-urls={own}", f"--initial-advertise-peer-urls={own}"),
+        *(f"--listen-client-urls={client}", f"--advertise-client-urls={client}"),
+        f"--initial-cluster=a={own},b={absent}",
+    ]
+    command = [sys.executable, "-m", "pyetcd", *flags]
+    with subprocess.Popen(command, env={**os.environ, **LIMIT}) as process:
+        try:
+            told = [manager.recv(99) for _ in range(3)]
+        finally:
+            process.terminate()
+    assert told == [b"READY=1", b"WATCHDOG=1", b"WATCHDOG=1"]
+    assert process.returncode == 0

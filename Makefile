@@ -13,6 +13,7 @@ TOOLS := .venv/tools.stamp
 PYTEST := $(BIN)/python -m pytest
 WHEEL := build/wheel/installed.stamp
 CONDA := build/conda/installed.stamp
+SEAWEEDFS := build/seaweedfs/installed.stamp
 # PYTHONSAFEPATH, because otherwise the packages in the current directory hide the installed ones.
 INSTALLED := PYTHONSAFEPATH=1 build/wheel/bin/python
 CRASHES := tests/cluster/test_crash.py
@@ -195,6 +196,13 @@ $(CONDA): pyproject.toml
 		echo "skipped: the tests on a Python of conda-forge need micromamba"; exit 1; }
 	micromamba create --quiet --yes --prefix $(CURDIR)/build/conda --channel conda-forge python=3.14 pip
 	build/conda/bin/python $(PIP) --root-user-action ignore --editable '.[dev]'
+	touch $@
+
+# The S3 server that the tests of backups start
+$(SEAWEEDFS):
+	@command -v micromamba >/dev/null || { \
+		echo "skipped: the tests against an S3 server need micromamba"; exit 1; }
+	micromamba create --quiet --yes --prefix $(CURDIR)/build/seaweedfs --channel conda-forge seaweedfs=4.18
 	touch $@
 
 # The checkout comes last on the path: `tests` and `scripts` are found there, raft and pyetcd are not.

@@ -95,6 +95,12 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} has saved no backup for two intervals; its log has the reason"
+      - alert: BackupBehind
+        expr: time() - pyetcd_backup_changes_last_success_timestamp_seconds > 60 + 2 * pyetcd_backup_changes_interval_seconds
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot ship changes to its backup location; its log gives the reason"
       - alert: MemberReplaced
         # Not increase(), which would count a restart that lowers the counter.
         expr: max by (job) (pyetcd_server_replaced_members_total - min_over_time(pyetcd_server_replaced_members_total[1h])) > 0

@@ -184,7 +184,7 @@ class Reader:
     """Runs a page from top to bottom."""
 
     def __init__(self, network: Network, directory: Path) -> None:
-        self._network = network
+        self.network = network
         self._directory = directory
         self._terminals: dict[str, Terminal] = {}
 
@@ -235,7 +235,7 @@ class Reader:
         name = _PYTHON if block.language == _PYTHON else block.terminal
         terminal = self._terminals.get(name)
         if terminal is None:
-            terminal = self._terminals[name] = Terminal(self._network, self._directory, name)
+            terminal = self._terminals[name] = Terminal(self.network, self._directory, name)
         if block.ctrl_c:
             terminal.press_ctrl_c()
         if block.text:

@@ -86,7 +86,7 @@ class ScheduledBackups:
         self._last_success = 0
         # By the clock of the event loop
         self._saved_at = -math.inf
-        self._failures = Failures(f"save a backup in {self._location}")
+        self._failures = Failures(f"could not save a backup in {self._location}")
 
     def start(self) -> None:
         """Save the first backup soon, so that a mistake in the flags is noticed now."""

@@ -76,7 +76,7 @@ class Shipper:
         self.needs_full_backup = False
         # All writes that were acknowledged before this time, in seconds since 1970, are restorable.
         self.covered_until = 0.0
-        self.failures = Failures(f"ship changes to {location}")
+        self.failures = Failures(f"could not ship changes to {location}")
 
     async def run(self) -> None:
         """Ship at every interval, and sooner if the buffer fills quickly."""

@@ -84,10 +84,10 @@ class ThreadWorker:
 class Failures:
     """Counts the failures of a repeated task, and logs them when the reason changes."""
 
-    def __init__(self, task: str) -> None:
-        """`task` completes the sentence "could not …"."""
+    def __init__(self, message: str) -> None:
+        """`message` begins each log line, and is followed by the reason."""
         self.count = 0
-        self._task = task
+        self._message = message
         self._reason = ""
 
     def add(self, error: Exception) -> None:
@@ -99,13 +99,13 @@ class Failures:
         if reason != self._reason:
             self._reason = reason
             bug = None if isinstance(error, (BackupError, OSError)) else error
-            log.error("could not %s: %s; retrying", self._task, reason, exc_info=bug)
+            log.error("%s: %s; retrying", self._message, reason, exc_info=bug)
 
     def clear(self) -> None:
         """Record a success."""
         if self._reason:
             self._reason = ""
-            log.info("able to %s again", self._task)
+            log.info("resolved: %s", self._message)
 
 
 async def catch_up(server: MemberServer) -> None:

@@ -75,6 +75,10 @@ CAUSES: dict[str, dict[str, str]] = {
         f"pyetcd_backup_last_success_timestamp_seconds{{{OF}}}": "0x60",
         f"pyetcd_backup_interval_seconds{{{OF}}}": "600x60",
     },
+    "BackupBehind": {
+        f"pyetcd_backup_changes_last_success_timestamp_seconds{{{OF}}}": "0x60",
+        f"pyetcd_backup_changes_interval_seconds{{{OF}}}": "3x60",
+    },
     "MemberReplaced": {f"pyetcd_server_replaced_members_total{{{OF}}}": "0x10 1x50"},
     "InitialClusterIncomplete": {f"pyetcd_server_unlisted_members{{{OF}}}": "2x60"},
     "CertificateExpiresSoon": {

@@ -1,0 +1,97 @@
+"""The drill: three members with TLS, users and backups in S3 lose all their disks under load."""
+
+import shutil
+import time
+from pathlib import Path
+
+import pytest
+
+from tests.cluster.processes import wait_for
+from tests.docs.page import Reader, blocks
+from tests.docs.test_pages import ROOT, reader  # noqa: F401
+from tests.s3_server import needs_s3, s3_server
+
+# The most that may be lost: two shipping intervals
+LOST_SECONDS = 6
+COVERED = "pyetcd_backup_changes_last_success_timestamp_seconds"
+# Records the time of each acknowledged write.
+WRITER = """
+import itertools, ssl, time
+from pyetcd.client import Client
+tls = ssl.create_default_context(cafile="tls/ca.pem")
+tls.load_cert_chain("tls/client.pem", "tls/client-key.pem")
+client = Client("https://127.0.0.1:2379", tls=tls, username="app", password="app-password")
+with open("acknowledged", "w", buffering=1) as log:
+    for number in itertools.count():
+        client.put(f"load/{number:06d}", "v")
+        print(time.time(), file=log)
+        time.sleep(0.02)
+"""
+
+
+def sections(page: str) -> dict[str, str]:
+    text = (ROOT / "docs" / page).read_text()
+    return {part.partition("\n")[0]: part for part in text.split("\n## ")}
+
+
+def shell(text: str) -> str:
+    return f"```sh\n{text}\n```\n"
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(240)
+@needs_s3
+def test_cluster_returns_from_s3_by_the_manual(reader: Reader, tmp_path: Path) -> None:  # noqa: F811
+    tls, page = sections("tls.md"), sections("backups.md")
+    settings, client = blocks(tls["Start a new cluster"])
+    for number in range(3):
+        own, _, common = settings.text.partition("ETCD_INITIAL_CLUSTER=")
+        own = own.replace("infra0", f"infra{number}").replace("127.0.0.1", f"127.0.0.{number + 1}")
+        (tmp_path / f"infra{number}.env").write_text(f"{own}ETCD_INITIAL_CLUSTER={common}")
+    login = shell(f"{client.text}export ETCDCTL_USER=root:root-password")
+    acknowledged = tmp_path / "acknowledged"
+
+    def covered_until(earliest: float) -> float | None:
+        """Return the time up to which the members report all writes as restorable, if recent."""
+        curl = "curl --cacert tls/ca.pem --cert tls/client.pem --key tls/client-key.pem"
+        reader.read(
+            shell(f"sleep 0.5; {curl} $ETCDCTL_ENDPOINTS/metrics | grep ^{COVERED} > covered")
+        )
+        reported = float((tmp_path / "covered").read_text().split()[1])
+        return reported if reported > max(earliest, time.time() - LOST_SECONDS) else None
+
+    with s3_server(tmp_path / "s3", 8333, reader.network.enter):
+        reader.read(tls["Create certificates"] + page["Back up to S3"])
+        for number in range(3):
+            reader.read(shell(f"# terminal infra{number}\nenv $(cat infra{number}.env) pyetcd"))
+        reader.read(
+            login
+            + shell(
+                "pyetcdctl cluster-health --wait; pyetcdctl put message hello\n"
+                "pyetcdctl user add root:root-password; pyetcdctl user add app:app-password\n"
+                "pyetcdctl user grant-role app root; pyetcdctl auth enable"
+            )
+            + shell(f"# terminal load\npython - <<'END'\n{WRITER}END")
+        )
+        wait_for(lambda: acknowledged.exists() and acknowledged.stat().st_size, 60, "a write")
+        loaded_at = time.time()
+        covered = wait_for(lambda: covered_until(loaded_at + 1), 60, "shipped changes")
+        reader.close()  # kills all processes
+        for number in range(3):
+            shutil.rmtree(tmp_path / f"infra{number}.etcd")
+
+        reader.read(login + page["Verify backups"] + page["Disaster recovery"])
+        times = map(float, acknowledged.read_text().split())
+        required = [it for it in times if it < covered]
+        assert required
+        reader.read(
+            shell(
+                "pyetcdctl --user app:app-password get --prefix load/ --keys-only > keys\n"
+                "pyetcdctl history load/000000\n"
+                "ETCDCTL_USER= pyetcdctl get message || echo refused"
+            )
+            + "```text\n… 20…, app  PUT v\nrefused\n```\n"
+        )
+    keys = (tmp_path / "keys").read_text().split()
+    assert keys == [f"load/{number:06d}" for number in range(len(keys))]
+    assert len(keys) >= len(required)

@@ -31,6 +31,10 @@ LONGEST_SECONDS: Final = 0.1
 
 # How often the scheduler checks whether blocked work can continue, and how much of it
 POLL_SECONDS: Final = 0.01
+# A fast client empties its buffer in far less time, so polls begin with this pause and slow down
+# while nobody reads. With more blocked work than this, quick polls would take too much time.
+FIRST_POLL_SECONDS: Final = 0.001
+_FEW_BLOCKED: Final = 32
 _POLLED_AT_ONCE: Final[StepSize] = 1000
 # A cancelled `Timer` stays in the event loop for at most this long.
 _TIMER_SECONDS: Final = 30.0
@@ -87,6 +91,7 @@ class Scheduler:
         "_is_scheduled",
         "_is_step_due",
         "_is_working",
+        "_poll_seconds",
         "_seconds",
         "_tasks",
         "call_later",
@@ -102,6 +107,7 @@ class Scheduler:
         self._tasks: dict[str, deque[_Task]] = {}
         # Those whose clients have to read first
         self._blocked: deque[_Task] = deque()
+        self._poll_seconds = FIRST_POLL_SECONDS
         # The time that the work has taken, less that of the turns which have passed since then
         self._seconds = 0.0
         self._is_scheduled = False
@@ -192,9 +198,15 @@ class Scheduler:
         The scheduler polls, because clients are connected in several ways, and none of them has to
         tell. So a change of a connection cannot leave work behind for ever.
         """
+        self._poll_seconds = FIRST_POLL_SECONDS
         if not self._blocked:
-            self.call_later(POLL_SECONDS, self._poll)
+            self._poll_later()
         self._blocked.append(task)
+
+    def _poll_later(self) -> None:
+        is_few = len(self._blocked) <= _FEW_BLOCKED
+        self.call_later(self._poll_seconds if is_few else POLL_SECONDS, self._poll)
+        self._poll_seconds = min(2 * self._poll_seconds, POLL_SECONDS)
 
     def _poll(self) -> None:
         try:
@@ -202,13 +214,14 @@ class Scheduler:
                 task = self._blocked.popleft()
                 assert task.reader is not None, "a task waits for nobody"
                 if task.reader.has_room:
+                    self._poll_seconds = FIRST_POLL_SECONDS
                     self._continue(task)
                 else:
                     self._blocked.append(task)
         finally:
             # A reader with a bug must not keep the others from continuing.
             if self._blocked:
-                self.call_later(POLL_SECONDS, self._poll)
+                self._poll_later()
 
 
 class Timer:

@@ -21,10 +21,15 @@ from pyetcd.bbolt.page import (
     Row,
     fnv_1a,
 )
+from pyetcd.step_size import StepSize
 
 PAGE_BYTES: Final = 4096
 # Encoding so much takes about 1 ms.
 CHUNK_BYTES: Final = 8 * PAGE_BYTES
+_MEASURED_AT_ONCE: Final[StepSize] = 8
+# A page can overflow into the next ones. It takes more rows while over a sixteenth of it would be
+# padding, because rows of just over 4 KiB would otherwise double the size of the file.
+_PADDING_DIVISOR: Final = 16
 
 # A row with its flags, or the first key of a page with the number of that page
 _Item: TypeAlias = tuple[bytes, bytes, int]
@@ -47,8 +52,9 @@ class DatabaseWriter:
 
     def measure(self) -> Iterator[None]:
         """Determine the size. A step takes as long as encoding a chunk."""
-        for _ in _in_chunks(self._encode()):
-            yield
+        for count, _ in enumerate(self._encode()):
+            if count % _MEASURED_AT_ONCE == 0:
+                yield
         self.size = self._page_count * PAGE_BYTES
 
     def chunks(self) -> Iterator[bytes]:
@@ -84,7 +90,12 @@ class DatabaseWriter:
         min_items = 2 if kind == BRANCH else 1
         for item in items:
             item_size = LEAF_ITEM.size + len(item[0]) + len(item[1])
-            if len(page) >= min_items and size + item_size > PAGE_BYTES:
+            padding = -size % PAGE_BYTES
+            if (
+                item_size > padding
+                and padding * _PADDING_DIVISOR <= size
+                and len(page) >= min_items
+            ):
                 above.append((page[0][0], b"", self._page_count))
                 yield self._encode_page(kind, page, size)
                 page, size = [], PAGE.size
@@ -98,6 +109,8 @@ class DatabaseWriter:
         count = -(-size // PAGE_BYTES)
         parts = [PAGE.pack(self._page_count, kind, len(items), count - 1)]
         self._page_count += count
+        if not self.size:
+            return b""  # `measure` needs only the number of pages.
         offset = len(items) * LEAF_ITEM.size
         for key, value, number in items:
             if kind == LEAF:

@@ -281,3 +281,27 @@ def test_answer_keeps_nothing_after_its_client(has_room: bool) -> None:
     loop.run()
     assert sent == ["done"]
     assert alive() is None
+
+
+def test_fast_reader_is_polled_sooner_than_a_stalled_one() -> None:
+    loop, client, pauses = Loop(), Client("reader:1"), []
+
+    def call_later(seconds: float, callback: Callable[[], object]) -> None:
+        pauses.extend([seconds] if seconds else [])
+        loop.call_later(seconds, callback)
+
+    loop.scheduler.call_later = call_later
+
+    def fill_buffer() -> Work:
+        while True:
+            client.has_room = False
+            yield client
+
+    loop.scheduler.add(fill_buffer(), client)
+    loop.run()
+    for _ in range(5):
+        loop.look()
+    client.has_room = True
+    loop.look()
+    loop.run()
+    assert pauses == [0.001, 0.002, 0.004, 0.008, 0.01, 0.01, 0.001]

@@ -65,6 +65,20 @@ def test_large_bucket_is_read_in_order() -> None:
     assert read(write({b"a": MANY_ROWS})) == sorted(MANY_ROWS.items())
 
 
+@pytest.mark.parametrize("size", [100, 2100, PAGE_BYTES, 3 * PAGE_BYTES])
+def test_file_is_hardly_larger_than_its_rows(size: int) -> None:
+    rows = {b"%09d" % number: bytes(size) for number in range(1_000_000 // size)}
+    assert len(write({b"a": rows})) < 1.15 * len(rows) * (size + 25)
+
+
+def test_last_row_is_found_in_a_few_pages() -> None:
+    data, offsets = write({b"a": MANY_ROWS, b"b": {}}), []
+    database = Database(lambda at, size: offsets.append(at) or data[at : at + size], len(data))
+    assert database.last_row(b"a") == max(MANY_ROWS.items())
+    assert len(offsets) < 10
+    assert database.last_row(b"b") is database.last_row(b"c") is None
+
+
 def test_keys_larger_than_a_page_are_read_in_order() -> None:
     """The name of a user can be such a key."""
     long_keys = {b"%0*d" % (PAGE_BYTES, number): b"v" for number in range(9)}

@@ -24,7 +24,7 @@ SOURCES := raft pyetcd scripts examples tests setup.py
 unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: setup check lint fix test test-slow test-slow-cluster test-slow-pyetcd test-slow-others test-pure
-.PHONY: test-wheel test-conda wheel release golden sim sim-pyetcd sim-ci soak faults
+.PHONY: test-wheel test-conda seaweedfs wheel release golden sim sim-pyetcd sim-ci soak faults
 .PHONY: mutants bench run start kill docs messages ci clean
 
 # PYTHONPATH, because .venv may hold a copy of the sources.
@@ -199,6 +199,8 @@ $(CONDA): pyproject.toml
 	touch $@
 
 # The S3 server that the tests of backups start
+seaweedfs: $(SEAWEEDFS)
+
 $(SEAWEEDFS):
 	@command -v micromamba >/dev/null || { \
 		echo "skipped: the tests against an S3 server need micromamba"; exit 1; }

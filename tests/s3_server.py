@@ -38,7 +38,7 @@ while True:
 
 needs_s3 = pytest.mark.skipif(
     WEED is None or find_spec("boto3") is None,
-    reason="SeaweedFS or boto3 is missing: run `make build/seaweedfs/installed.stamp`",
+    reason="SeaweedFS or boto3 is missing: run `make seaweedfs`",
 )
 
 

@@ -22,7 +22,9 @@ CHECK_SECONDS: Final = 2.0
 # they are restored
 _HIGH: Final = 0.75
 _STEP: Final = 0.04
-_LOW: Final = 0.6
+_LOW: Final = 0.67
+# During a shortage, how often freed memory is returned to the kernel. That blocks the event loop.
+_RELEASE_SECONDS: Final = 20.0
 # The memory is measured again whenever the data has changed by this much.
 _MEASURED_BYTES: Final = 1 << 20
 # Data of this size is not the reason for a shortage.
@@ -70,6 +72,7 @@ class MemoryGuard:
         self._fitting = UNLIMITED
         # Their size at the last measurement
         self._measured_at = 0
+        self._next_release = 0.0
 
     def start(self) -> None:
         """Measure whenever the data has grown, and every few seconds."""
@@ -84,7 +87,9 @@ class MemoryGuard:
 
     def _on_timer(self) -> None:
         self._call_later(CHECK_SECONDS, self._on_timer)
-        if self._fitting != UNLIMITED:
+        now = self._budget.clock()
+        if self._fitting != UNLIMITED and now >= self._next_release:
+            self._next_release = now + _RELEASE_SECONDS
             release_free_memory()
         self._check()
         self._budget.update()

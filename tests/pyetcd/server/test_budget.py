@@ -1,12 +1,14 @@
 """Everything that clients can create counts towards the quota."""
 
 import re
+from functools import partial
 
 import pytest
 
 from pyetcd.scheduler import finish
-from pyetcd.server import budget
+from pyetcd.server import apply, budget
 from pyetcd.server.chunks import join, split
+from pyetcd.sim import Load
 from pyetcd.system.throttled_log import INTERVAL_SECONDS
 from pyetcd.v2 import commands as v2
 from pyetcd.v3.errors import NO_SPACE, REQUEST_TOO_LARGE, TOO_MANY_OPERATIONS
@@ -160,6 +162,20 @@ def test_chunks_above_the_limit_are_split_and_joined():
     assert list(join(parts)) == chunks
     with pytest.raises(ValueError, match="ends too early"):
         list(join(parts[:5]))
+
+
+def test_member_restarts_from_a_snapshot_with_split_chunks(monkeypatch):
+    monkeypatch.setattr(apply, "split", partial(split, limit=100))
+    cluster = SimulatedCluster(1, load=Load(snapshot_count=5))
+    for lease in range(1, 30):
+        propose(cluster.leader, v3.GrantLease(lease, 600))
+    cluster.run(1)
+    assert cluster.leader.server.node.core.snapshot_index > 20
+    assert max(map(len, list(cluster.leader.applier.capture())[1:])) == 100
+    cluster.kill(cluster.leader)
+    cluster.restart()
+    cluster.run(1)
+    assert len(cluster.leader.v3_state.store.leases) == 29
 
 
 def test_many_leases_are_encoded_in_steps():

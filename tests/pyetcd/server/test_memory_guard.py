@@ -68,3 +68,14 @@ def test_follower_near_its_limit_stops_writes_until_keys_are_deleted(monkeypatch
     client.ask("KV.DeleteRange", DeleteRangeRequest(b"00", b"15"))
     cluster.run(3 * CHECK_SECONDS)
     assert client.ask("KV.Put", PutRequest(b"a")).header
+
+
+def test_full_quota_applies_again_after_a_spike():
+    cluster = SimulatedCluster(1)
+    server, used = cluster.leader.server, [80]
+    MemoryGuard(server.budget, 100, server.call_later, lambda: used[0]).start()
+    cluster.run(memory_guard.CHECK_SECONDS + 1)
+    assert server.budget.quota < server.budget.configured_quota
+    used[0] = 65
+    cluster.run(memory_guard.CHECK_SECONDS)
+    assert server.budget.quota == server.budget.configured_quota

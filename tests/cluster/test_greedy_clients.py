@@ -1,0 +1,159 @@
+"""Whatever clients create, a member stays within its memory, and restarts with its data.
+
+Random greedy clients try to write more than the member's memory can hold. For a longer run:
+
+    PYETCD_GREEDY_SEEDS=20 .venv/bin/python -m pytest tests/cluster/test_greedy_clients.py
+"""
+
+import json
+import os
+import random
+import re
+import socket
+import sys
+from base64 import b64encode
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any
+from urllib.parse import urlsplit
+
+import pytest
+
+from tests.cluster.processes import IMPORT_PATH, OTHER_SERVER, Cluster, Member, wait_for
+
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.timeout(600),
+    pytest.mark.skipif(OTHER_SERVER or sys.platform != "linux", reason="needs pyetcd on Linux"),
+]
+
+SEEDS = int(os.environ.get("PYETCD_GREEDY_SEEDS", "1"))
+CLIENTS = 3
+REQUESTS = 60 if SEEDS == 1 else 500
+LIMIT_BYTES = 160 << 20
+LARGE = 1_000_000
+LARGE_VALUE = b64encode(b"v" * LARGE).decode()
+REFUSALS = ("database space exceeded", "too many requests")
+
+
+def text(data: bytes) -> str:
+    return b64encode(data).decode()
+
+
+def call(member: Member, path: str, body: dict[str, Any]) -> dict[str, Any]:
+    """Return the response of the JSON gateway, which must be a success or a refusal for space."""
+    response = member.request("POST", f"/v3/{path}", body=body, seconds=60)
+    result: dict[str, Any] = response.json()
+    assert response.status == 200 or any(it in result["message"] for it in REFUSALS), result
+    return result
+
+
+class GreedyClient:
+    """Each public method tries to make the member hold more memory."""
+
+    def __init__(self, member: Member, seed: str) -> None:
+        self._member = member
+        self._random = random.Random(seed)
+        self._stalled: list[socket.socket] = []
+
+    def _name(self) -> bytes:
+        return b"k/%x" % self._random.getrandbits(60)
+
+    def new_key(self) -> None:
+        call(self._member, "kv/put", {"key": text(self._name()), "value": LARGE_VALUE})
+
+    def same_key(self) -> None:
+        call(self._member, "kv/put", {"key": text(b"hot"), "value": LARGE_VALUE})
+
+    def small_keys(self) -> None:
+        prefix = self._random.choice([b"hot/", self._name()])
+        keys = [text(b"%b%d" % (prefix, number)) for number in range(128)]
+        value = text(bytes(self._random.choice([0, 8000])))
+        puts = [{"request_put": {"key": key, "value": value}} for key in keys]
+        call(self._member, "kv/txn", {"success": puts})
+
+    def lease(self) -> None:
+        call(self._member, "lease/grant", {"TTL": 9_000_000_000})
+
+    def permission(self) -> None:
+        role = self._name().decode()
+        if "header" in call(self._member, "auth/role/add", {"name": role}):
+            permission = {"key": LARGE_VALUE}
+            call(self._member, "auth/role/grant", {"name": role, "perm": permission})
+
+    def v2_key(self) -> None:
+        key = self._random.choice([b"hot", self._name()]).decode()
+        response = self._member.put(key, "v" * LARGE)
+        assert response.status < 300 or any(it.encode() in response.body for it in REFUSALS)
+
+    def delete_and_disarm(self) -> None:
+        prefix = b"k/%x" % self._random.randrange(16)
+        call(
+            self._member, "kv/deleterange", {"key": text(prefix), "range_end": text(prefix + b"~")}
+        )
+        for alarm in call(self._member, "maintenance/alarm", {}).get("alarms", []):
+            call(self._member, "maintenance/alarm", {"action": "DEACTIVATE", **alarm})
+
+    def unread_range(self) -> None:
+        """Begin a read of all keys, which keeps their old versions, and never take the response."""
+        self._close(keep=1)
+        url = urlsplit(self._member.client_url)
+        body = json.dumps({"key": text(b"\0"), "range_end": text(b"\0")}).encode()
+        stalled = socket.create_connection((url.hostname, url.port))
+        head = b"POST /v3/kv/range HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n"
+        stalled.sendall(head % len(body) + body)
+        self._stalled.append(stalled)
+
+    def _close(self, keep: int) -> None:
+        while len(self._stalled) > keep:
+            self._stalled.pop(0).close()
+
+    def __call__(self) -> None:
+        large = [self.new_key, self.same_key, self.small_keys, self.permission, self.v2_key]
+        others = [self.lease, self.delete_and_disarm, self.unread_range]
+        weights = [*[self._random.random() for _ in large], *[0.1 for _ in others]]
+        try:
+            for action in self._random.choices([*large, *others], weights, k=REQUESTS):
+                action()
+        finally:
+            self._close(keep=0)
+
+
+def peak_memory(member: Member) -> int:
+    """Return the highest resident size, less the files that the kernel can drop."""
+    assert member.process is not None
+    status = Path(f"/proc/{member.process.pid}/status").read_text()
+    sizes = {name: int(size) << 10 for name, size in re.findall(r"(\w+):\s+(\d+) kB", status)}
+    return sizes["VmHWM"] - sizes["RssFile"]
+
+
+@pytest.mark.parametrize("seed", range(SEEDS))
+@pytest.mark.parametrize("quota", [8 << 20, 2 << 30], ids=["small quota", "quota that cannot fit"])
+def test_member_survives_greedy_clients_and_restarts(tmp_path, monkeypatch, quota, seed):
+    for name, content in ("proc/self/cgroup", "0::/"), ("sys/fs/cgroup/memory.max", LIMIT_BYTES):
+        (tmp_path / name).parent.mkdir(parents=True)
+        (tmp_path / name).write_text(f"{content}\n")
+    monkeypatch.setenv("PYTHONPATH", IMPORT_PATH)
+    command = [sys.executable, "-m", "tests.cluster.capped_member", str(tmp_path)]
+    retention = ["--auto-compaction-retention=8"] if seed % 2 == 0 else []
+    flags = [f"--quota-backend-bytes={quota}", f"--quota-connection-bytes={24 << 20}", *retention]
+    with Cluster(tmp_path, size=1, flags=flags, command=command) as cluster:
+        (member,) = cluster.members
+        marker = {"key": text(b"marker")}
+        call(member, "kv/put", {**marker, "value": text(b"kept")})
+        with ThreadPoolExecutor(CLIENTS) as pool:
+            clients = [GreedyClient(member, f"{seed} {number}") for number in range(CLIENTS)]
+            for client in [pool.submit(client) for client in clients]:
+                client.result()
+        assert peak_memory(member) < LIMIT_BYTES
+        assert "no space for a write" in member.log, "the clients were not greedy enough"
+        everything = {"key": text(b"\0"), "range_end": text(b"\0"), "count_only": True}
+        count = call(member, "kv/range", everything)["count"]
+        member.kill()
+        member.start()
+        # Not /health, which fails during an alarm.
+        wait_for(lambda: member.log.count("ready to serve") == 2 or None, 60, "the restart")
+        assert call(member, "kv/range", everything)["count"] == count
+        assert call(member, "kv/deleterange", marker)["deleted"] == "1"
+        assert peak_memory(member) < LIMIT_BYTES
+        assert "MemoryError" not in member.log

@@ -146,9 +146,10 @@ faults: $(if $(SMALL_STEPS),$(TOOLS),$(WHEEL))
 	$(if $(SMALL_STEPS),$(BIN)/python,$(INSTALLED)) -m scripts.soak \
 		--seconds $(or $(SECONDS),600) $(if $(SMALL_STEPS),--small-steps)
 
-# Injects known bugs, one at a time, and fails if the simulations do not notice one.
+# Injects known bugs, one at a time, and fails if the simulations or `raft.lab check` miss one.
 mutants: $(TOOLS)
 	$(BIN)/python -m tests.mutants
+	$(BIN)/python -m tests.raft.lab.mutation
 
 # Measures the installed wheel, and draws docs/pictures/scaling.png. `make bench ETCD=/path/to/etcd` also
 # measures a real etcd. See docs/performance.md.

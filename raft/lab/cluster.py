@@ -6,6 +6,7 @@ lists all commands.
 """
 
 import logging
+from collections import deque
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field, fields, replace
 from typing import Any, Final, TypeVar
@@ -46,6 +47,7 @@ _OPTIONS: Final = {
 }
 # `stabilize` gives up after this many messages, because a broken core can send them forever.
 _MAX_DELIVERIES: Final = 3_000
+_REPLAYED: Final = 8
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,6 +94,8 @@ class LabCluster:
     servers: dict[int, LabServer] = field(default_factory=dict)
     disks: dict[int, Disk] = field(default_factory=dict)
     in_flight: list[Envelope] = field(default_factory=list)
+    # The last messages that each server has received
+    received: dict[int, deque[Envelope]] = field(default_factory=dict)
     # The part of a partitioned network that each server is in.
     parts: dict[int, int] = field(default_factory=dict)
     voters: tuple[int, ...] = ()
@@ -146,6 +150,7 @@ class LabCluster:
             raise LabError(str(error)) from error
         self.servers, self.disks, self.in_flight, self.parts = {}, {}, [], {}
         self.voters, self.options, self.applied, self.differs = voters, options, {}, False
+        self.received = {}
         for server_id in voters:
             self.disks[server_id] = bootstrap_disk(voters)
             self._start(server_id)
@@ -259,6 +264,11 @@ class LabCluster:
     @_command("duplicate", "repeat all messages in flight")
     def _duplicate(self) -> None:
         self.in_flight += self.in_flight
+
+    @_command("replay S", "deliver the last messages that S received once more, as late duplicates")
+    def _replay(self, server: str) -> list[str]:
+        received = [*self.received.get(self._known(server), ())]
+        return [line for envelope in received for line in self._pass(envelope, is_new=False)]
 
     @_command("cut", "remove the last entry of each Append in flight, as if messages were smaller")
     def _cut(self) -> None:
@@ -412,11 +422,13 @@ class LabCluster:
         self.in_flight = left
         return taken
 
-    def _pass(self, envelope: Envelope) -> list[str]:
+    def _pass(self, envelope: Envelope, *, is_new: bool = True) -> list[str]:
         sender, recipient = envelope.sender, envelope.recipient
         server = self.servers.get(recipient)
         if server is None or self.parts.get(sender) != self.parts.get(recipient):
             return self._lose(envelope)
+        if is_new:
+            self.received.setdefault(recipient, deque(maxlen=_REPLAYED)).append(envelope)
         self.receiving = envelope
         lines = self._show(server, lambda it: it.step(envelope))
         self.receiving = None

@@ -6,6 +6,7 @@ It also explains mistakes in the interface: a missing attribute, or a result of 
 import logging
 import random
 from collections.abc import Callable
+from dataclasses import fields, is_dataclass
 from typing import Any, Final, NoReturn
 
 from raft.consensus.config import CoreConfig
@@ -22,6 +23,7 @@ from raft.messages import (
     Envelope,
     Heartbeat,
     InstallSnapshot,
+    Vote,
 )
 from raft.sim.describe import describe_entries
 from raft.types import CONFIG, NO_ENTRY, Configuration, Entry, EntryID, SnapshotMeta
@@ -31,8 +33,6 @@ _MAX_READY: Final = 100
 # A leader may repeat an `Append` if its rejection was delayed, but not so often.
 _MAX_REPEATS: Final = 5
 _ROLES: Final = ("follower", "candidate", "leader")
-# The attributes that must be numbers.
-_NUMBERS: Final = ("term", "vote", "leader", "commit_index")
 
 
 def find_voters(recovered: Recovered) -> tuple[int, ...]:
@@ -50,6 +50,18 @@ def _refuse(what: str) -> Callable[..., NoReturn]:
         raise ProposalDropped(f"the exercise has no {what}")
 
     return refuse
+
+
+def _number(name: str) -> Any:
+    """Return a property for an attribute of the reader's core that must be a number."""
+
+    def read(adapter: "Adapter") -> int:
+        value = adapter.get(name)
+        if not isinstance(value, int):
+            raise Mistake(f"{name} is {value!r}, not a number")
+        return value
+
+    return property(read)
 
 
 class LogView:
@@ -130,20 +142,30 @@ class Adapter:
         self._core = _guard(make_core, config, recovered, rng, clock, logger)
 
     def get(self, name: str) -> Any:
-        """Return an attribute of the reader's core. Raises Mistake if its type is wrong."""
+        """Return an attribute of the reader's core. Raises Mistake if it is missing."""
         try:
-            value = getattr(self._core, name)
+            return getattr(self._core, name)
         except AttributeError:
             raise Mistake(f"your Core has no attribute {name!r}") from None
-        if name in _NUMBERS and not isinstance(value, int):
-            raise Mistake(f"{name} is {value!r}, not a number")
-        if name == "role" and value not in _ROLES:
-            raise Mistake(f"role is {value!r}, not one of {', '.join(_ROLES)}")
-        return value
 
-    def __getattr__(self, name: str) -> Any:
-        # The role, term, vote, leader and snapshot are those of the reader's core.
-        return self.get(name)
+    term = _number("term")
+    vote = _number("vote")
+    leader = _number("leader")
+    commit_index = _number("commit_index")
+
+    @property
+    def role(self) -> str:
+        """The role of the reader's core."""
+        role: str = self.get("role")
+        if role not in _ROLES:
+            raise Mistake(f"role is {role!r}, not one of {', '.join(_ROLES)}")
+        return role
+
+    @property
+    def snapshot(self) -> SnapshotMeta | None:
+        """The newest snapshot of the reader's core."""
+        snapshot: SnapshotMeta | None = self.get("snapshot")
+        return snapshot
 
     # -------------------------------------------------------------------------- read-only state
 
@@ -191,6 +213,7 @@ class Adapter:
     def step(self, envelope: Envelope) -> None:
         """Handle a message."""
         before, state = self.term, self._state()
+        may_vote = self._may_vote(envelope)
         self._note_answer(envelope)
         self._call("step", envelope)
         vote = self.vote
@@ -224,9 +247,28 @@ class Adapter:
                     f"server {self.server_id} is a {self.role} of term {self.term} after a message "
                     f"of its leader {envelope.sender}",
                 )
+        if may_vote and vote != envelope.sender:
+            raise Mistake(
+                f"server {self.server_id}, whose log ends with {self.log.last_id}, refuses the "
+                f"vote that server {envelope.sender} asks for in term {envelope.term}",
+                rule="A server that has not voted in a term grants its vote to a candidate whose "
+                "log is at least as up to date: it ends with a later term, or with the same term "
+                "and is at least as long.",
+            )
         if self._checks_logs and isinstance(envelope.message, Append):
             if envelope.term == self.term:
                 self._check_appended(envelope.message)
+
+    def _may_vote(self, envelope: Envelope) -> bool:
+        """Tell whether a message is a request for a vote that must be granted."""
+        message = envelope.message
+        if not isinstance(message, Vote) or (envelope.term, 0) < (self.term, self.vote):
+            return False
+        # A server that already follows the leader of the term has no reason to vote.
+        if envelope.term == self.term and self.leader:
+            return False
+        last = self.log.last_id
+        return (message.last_term, message.last_index) >= (last.term, last.index)
 
     def _state(self) -> tuple[object, ...]:
         """Return what a message of an earlier term must not change."""
@@ -249,6 +291,19 @@ class Adapter:
             self._rejected.pop(sender, None)
             known = self._acknowledged.get(sender, 0)
             self._acknowledged[sender] = max(known, message.match_index)
+
+    def _check_content(self, envelope: Envelope) -> None:
+        """Check that a message has all its fields, and that a `Vote` describes this log."""
+        message = envelope.message
+        if not _is_complete(message):
+            raise Mistake(f"server {self.server_id} sends {message!r}, not a complete message")
+        if isinstance(message, Vote) and (self.role, self.term) == ("candidate", envelope.term):
+            if (message.last_index, message.last_term) != self.log.last_id:
+                raise Mistake(
+                    f"server {self.server_id} asks for votes with the entry {message.last_index}@"
+                    f"{message.last_term}, but its log ends with {self.log.last_id}",
+                    rule="A candidate sends the index and the term of its last entry.",
+                )
 
     def _check_repeats(self, envelope: Envelope) -> None:
         """Check that a leader tries earlier entries after a rejection."""
@@ -325,6 +380,7 @@ class Adapter:
                 raise Mistake(f"server {self.server_id} sends {it!r}, not an Envelope of its own")
             if it.recipient == self.server_id:
                 raise Mistake(f"server {self.server_id} sends a message to itself: {it}")
+            self._check_content(it)
             self._check_repeats(it)
         if ready.write is not None:
             if self._writing:
@@ -383,6 +439,12 @@ class Adapter:
 
     def _call(self, name: str, *arguments: object) -> Any:
         return _guard(self.get(name), *arguments)
+
+
+def _is_complete(message: object) -> bool:
+    return is_dataclass(message) and all(
+        getattr(message, it.name) is not None for it in fields(message)
+    )
 
 
 def _guard(function: Callable[..., Any], *arguments: object) -> Any:

@@ -85,6 +85,11 @@ class Judge(Checks):
             # Not only when the vote is sent, because the log may be longer when the disk is slow.
             self._vote(server.id, term, vote)
         self._check_role(server.id, after)
+        if core.leader not in (0, self._leaders.get(term)):
+            raise Mistake(
+                f"server {server.id} takes {core.leader} for the leader of term {term}",
+                rule="A server's `leader` is the leader of its term, or 0 while that is unknown.",
+            )
         if after.commit_index > after.last_index:
             raise Mistake(
                 f"server {server.id} commits entry {after.commit_index}, but its log ends at "
@@ -349,6 +354,13 @@ class Judge(Checks):
                 rule="A follower acknowledges only entries that it has.",
             )
         if match_index <= own.base_index:
+            on_disk = server.disk.recovered()
+            end = on_disk.entries[-1] if on_disk.entries else on_disk.snapshot
+            if self._checks_disks and end is not None and end.index < match_index:
+                raise Mistake.of_bug(
+                    "acknowledge_entries_before_write",
+                    f"{name}, but its snapshot is not on its disk yet",
+                )
             return
         term = own.term_at(match_index)
         if leader and leader.role == "leader" and leader.term == envelope.term:

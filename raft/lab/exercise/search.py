@@ -1,12 +1,13 @@
 """Searches for the shortest commands that make the reader's core break a rule."""
 
 import random
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Final
 
 from raft.lab.cluster import LabCluster
 from raft.lab.exercise.mistakes import Mistake
+from raft.lab.exercise.random_commands import draw_commands
 from raft.lab.exercise.steps import Step
 from raft.lab.exercise.watchdog import Endless
 from raft.lab.server import LabServer
@@ -34,7 +35,7 @@ def find_mistake(step: Step, make_cluster: MakeCluster) -> Found | None:
         # Short runs first, because their mistakes are easier to understand.
         count = 5 + run * _MAX_COMMANDS // _RUNS
         cluster = make_cluster()
-        commands = _draw(step, cluster, random.Random(run), count)
+        commands = draw_commands(step, cluster, random.Random(run), count)
         if found := attempt(step, cluster, commands, settles=run % _RUNS_TO_RECOVERY == 0):
             return found
     return None
@@ -108,7 +109,10 @@ def _remove(step: Step, make_cluster: MakeCluster, commands: list[str], mistake:
 
 
 def settle(step: Step, cluster: LabCluster) -> None:
-    """End all faults, and require a leader and a committed proposal. Raises Mistake."""
+    """End all faults, and require a leader and a committed proposal. Raises Mistake.
+
+    If a majority is running, it must first manage that without the crashed servers.
+    """
     commands: list[str] = []
 
     def run(command: str) -> None:
@@ -119,17 +123,22 @@ def settle(step: Step, cluster: LabCluster) -> None:
         for server_id, server in cluster.servers.items():
             if server.holds_writes:
                 run(f"flush {server_id}")
-        for server_id in sorted(cluster.disks.keys() - cluster.servers.keys()):
-            run(f"restart {server_id}")
         if cluster.parts:
             run("heal")
-        _require_leader(step, cluster, run)
+        crashed = sorted(cluster.disks.keys() - cluster.servers.keys())
+        if crashed and len(crashed) < len(cluster.servers):
+            _require_leader(step, cluster, run, "most")
+        for server_id in crashed:
+            run(f"restart {server_id}")
+        _require_leader(step, cluster, run, "end")
     except Mistake as mistake:
         mistake.recovery = commands
         raise
 
 
-def _require_leader(step: Step, cluster: LabCluster, run: Callable[[str], None]) -> None:
+def _require_leader(
+    step: Step, cluster: LabCluster, run: Callable[[str], None], proposal: str
+) -> None:
     leader = ticks = 0
     while not leader:
         if ticks == _ELECTION_TICKS:
@@ -139,30 +148,30 @@ def _require_leader(step: Step, cluster: LabCluster, run: Callable[[str], None])
             )
             raise Mistake(
                 f"after {ticks} ticks without faults, no leader is followed by all: {roles}",
-                rule="When the faults end, all servers soon follow one leader.",
+                rule="While a majority runs without faults, it soon follows one leader.",
             )
         run("wait 10")
         ticks += 10
         leader = _find_leader(cluster)
     if not step.has_proposals:
         return
-    run(f"propose {leader} end")
+    run(f"propose {leader} {proposal}")
     late = list(cluster.servers.values())
     for _ in range(0, _COMMIT_TICKS, 6):
         run("wait 6")
-        late = [it for it in late if not _has_applied_end(it)]
+        late = [it for it in late if not _has_applied(it, proposal)]
         if not late:
             return
     raise Mistake(
-        f"server {late[0].id} has not applied the proposal `end` of leader {leader} after "
+        f"server {late[0].id} has not applied the proposal `{proposal}` of leader {leader} after "
         f"{_COMMIT_TICKS} ticks without faults",
-        rule="When the faults end, all servers soon apply each proposal.",
+        rule="While a majority runs without faults, it soon applies each proposal.",
     )
 
 
-def _has_applied_end(server: LabServer) -> bool:
+def _has_applied(server: LabServer, proposal: str) -> bool:
     entries = [entry for entry in server.applied if entry.kind == NORMAL]
-    return bool(entries) and entries[-1].data == b"end"
+    return bool(entries) and entries[-1].data == proposal.encode()
 
 
 def _find_leader(cluster: LabCluster) -> int:
@@ -172,60 +181,3 @@ def _find_leader(cluster: LabCluster) -> int:
     if len(leaders) == 1 and all(core.leader == leaders[0] for core in cores):
         return leaders[0]
     return 0
-
-
-def _draw(step: Step, cluster: LabCluster, rng: random.Random, count: int) -> Iterator[str]:
-    """Draw commands that fit the present state of the cluster."""
-    voters = rng.choice(("1,2,3", "1,2,3", "1,2,3,4", "1,2,3,4,5"))
-    yield f"cluster voters={voters}"
-    proposals = 0
-    for _ in range(count):
-        running = list(cluster.servers)
-        crashed = sorted(cluster.disks.keys() - cluster.servers.keys())
-        choices = ["campaign"]
-        if cluster.in_flight:
-            choices += (
-                ["deliver"] * 6
-                + ["deliver all"] * 3
-                + ["drop", "drop all", "duplicate", "reverse", "cut"]
-            )
-        held = [it for it in running if cluster.servers[it].holds_writes]
-        leaders = [it for it in running if cluster.servers[it].core.role == "leader"]
-        choices += ["tick"] * len(leaders)
-        if step.has_proposals and leaders:
-            choices += ["propose"] * 3
-        if step.has_crashes:
-            choices += ["crash"] if len(running) > 1 else []
-            choices += ["restart"] * 3 if crashed else []
-            choices += ["hold"] + ["flush"] * 2 * len(held)
-        if step.has_snapshots and running:
-            choices += ["snapshot"]
-        match rng.choice(choices):
-            case "campaign" if running:
-                yield f"campaign {rng.choice(running)}"
-            case "deliver" | "drop" as name:
-                it = rng.choice(cluster.in_flight)
-                yield f"{name} {it.sender} {it.recipient}"
-            case "deliver all":
-                it = rng.choice(cluster.in_flight)
-                yield rng.choice((f"deliver {it.sender}", f"deliver * {it.recipient}"))
-            case "drop all":
-                yield "drop"
-            case "cut" | "reverse" as name:
-                yield name
-            case "duplicate":
-                if len(cluster.in_flight) < 30:
-                    yield "duplicate"
-            case "tick":
-                yield f"tick {rng.choice(leaders)}"
-            case "propose":
-                proposals += 1
-                yield f"propose {rng.choice(leaders)} {chr(96 + proposals % 26 or 122)}"
-            case "flush":
-                yield f"flush {rng.choice(held)}"
-            case "crash" | "hold" | "snapshot" as name if running:
-                yield f"{name} {rng.choice(running)}"
-            case "restart":
-                yield f"restart {rng.choice(crashed)}"
-            case _:
-                pass  # nothing fits

@@ -54,11 +54,24 @@ deliver 2 3
 wait 60
 expect 1 role=leader term=2
 
+# A leader also sends heartbeats if its election took some ticks.
+cluster voters=1,2,3
+campaign 1
+tick 1 3
+stabilize
+wait 60
+expect 1 role=leader term=2
+
 # The votes of a majority are enough.
 cluster voters=1,2,3,4,5
 partition 1,2,3 4,5
 campaign 1
 stabilize
+expect 1 role=leader
+
+# A single server is its own majority, and needs no message to win.
+cluster voters=1
+campaign 1
 expect 1 role=leader
 
 # A server that was cut off has a lower term, and follows the new leader when it returns.
@@ -105,6 +118,13 @@ expect 3 applied=a,b,c
 
 # The copies of a majority are enough.
 partition 1,2 3
+propose 1 a
+wait 3
+expect 1 applied=a
+
+# A single server commits without a message.
+cluster voters=1
+campaign 1
 propose 1 a
 wait 3
 expect 1 applied=a
@@ -296,6 +316,7 @@ wait 5
 propose 1 c
 wait 3
 expect 1 applied=a,b,c
+expect 3 applied=c
 
 # A snapshot does not remove later entries, which the server may have acknowledged.
 propose 1 a b
@@ -347,6 +368,39 @@ wait 3
 propose 1 c
 wait 5
 expect 1 applied=a,b,c
+
+# A server accepts an Append whose entry `prev` is in its snapshot. Here, the leader has not heard
+# that server 3 has the entries.
+propose 1 a b
+deliver 1
+drop 3 1
+deliver 2 1
+tick 1
+deliver 1
+drop
+snapshot 3
+propose 1 c
+wait 5
+expect 3 applied=a,b,c
+
+# Late duplicates do no harm while a server writes a snapshot.
+crash 3
+propose 1 a
+wait 3
+snapshot 1
+propose 1 b
+wait 3
+restart 3
+hold 3
+wait 1
+campaign 2
+stabilize
+wait 3
+replay 3
+flush 3
+wait 3
+replay 3
+expect 3 leader=2
 
 # A server restarts from its snapshot and the entries after it.
 propose 1 a

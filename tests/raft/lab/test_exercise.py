@@ -116,7 +116,7 @@ BROKEN = {
     ),
     "commits with half of the servers": (
         "matches[(len(matches) - 1) // 2]",
-        "matches[(len(matches) + 1) // 2]",
+        "matches[min((len(matches) + 1) // 2, len(matches) - 1)]",
         "commit_with_half_of_the_servers",
         6,
     ),

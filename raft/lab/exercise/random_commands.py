@@ -1,0 +1,109 @@
+"""Draws random laboratory commands that fit the current state of a cluster."""
+
+import random
+from collections.abc import Iterator
+from itertools import count, cycle, islice
+from string import ascii_lowercase
+from typing import Final
+
+from raft.lab.cluster import LabCluster
+from raft.lab.exercise.steps import Step
+
+_VOTERS: Final = ("1,2", "1,2,3", "1,2,3", "1,2,3", "1,2,3,4", "1,2,3,4,5", "1,2,3,4,5")
+_OPTIONAL: Final = ("campaign", "crash", "cut", "drop", "drop all", "flush", "hold")
+_MAX_IN_FLIGHT: Final = 30
+
+
+def draw_commands(
+    step: Step, cluster: LabCluster, rng: random.Random, number: int
+) -> Iterator[str]:
+    """Yield the commands of one run. Each one must be executed before the next is drawn."""
+    yield f"cluster voters={rng.choice(_VOTERS)}"
+    words = cycle(ascii_lowercase)
+    # Single faults rarely add up to logs that differ in several terms, so half of the runs begin
+    # with whole terms.
+    if step.has_proposals and rng.random() < 0.5:
+        for _ in range(rng.randint(2, 4)):
+            yield from _partitioned_term(step, cluster, rng, words)
+        yield "heal"
+        if step.has_crashes and rng.random() < 0.5:
+            yield f"hold {rng.choice(cluster.voters)}"
+        number //= 2
+    # Each run leaves out some kinds of commands, which lets the others reach rarer states.
+    omitted = {kind for kind in _OPTIONAL if rng.random() < 0.5}
+    commands = (_single_command(step, cluster, rng, words, omitted) for _ in count())
+    yield from islice(filter(None, commands), number)
+
+
+def _partitioned_term(
+    step: Step, cluster: LabCluster, rng: random.Random, words: Iterator[str]
+) -> Iterator[str]:
+    """Let a majority elect a leader, whose proposals then reach only some servers."""
+    servers = rng.sample(cluster.voters, len(cluster.voters))
+    leader = servers[0]
+    yield _partition(servers, len(servers) // 2 + 1)
+    for _ in range(2):  # A server that was cut off may first have to learn the current term.
+        if cluster.servers[leader].core.role != "leader":
+            yield from (f"campaign {leader}", "deliver", "deliver")
+    yield _partition(servers, rng.randint(1, len(servers) // 2 + 1))
+    yield f"propose {leader} {' '.join(islice(words, rng.randint(1, 4)))}"
+    yield "stabilize"
+    if step.has_snapshots and rng.random() < 0.7:
+        yield f"snapshot {leader}"
+
+
+def _partition(servers: list[int], size: int) -> str:
+    parts = (",".join(map(str, sorted(part))) for part in (servers[:size], servers[size:]))
+    return f"partition {' '.join(parts)}".strip()
+
+
+def _single_command(
+    step: Step, cluster: LabCluster, rng: random.Random, words: Iterator[str], omitted: set[str]
+) -> str:
+    """Return a command; "" if the drawn one does not fit."""
+    running = list(cluster.servers)
+    crashed = sorted(cluster.disks.keys() - cluster.servers.keys())
+    held = [it for it in running if cluster.servers[it].holds_writes]
+    leaders = [it for it in running if cluster.servers[it].core.role == "leader"]
+    choices = ["campaign", "replay", *["tick"] * len(leaders)]
+    if cluster.in_flight:
+        choices += ["deliver"] * 6 + ["deliver all"] * 3
+        choices += ["drop", "drop all", "duplicate", "reverse", "cut"]
+    if step.has_proposals and leaders:
+        choices += ["propose"] * 3
+    if step.has_crashes:
+        choices += ["crash"] if len(running) > 1 else []
+        choices += ["restart"] * 3 if crashed else []
+        choices += ["hold"] + ["flush"] * 2 * len(held)
+    # A real driver saves a snapshot only of entries that are on the disk.
+    if step.has_snapshots and len(held) < len(running):
+        choices += ["snapshot"] * 3
+    # Without a leader, only an election leads on.
+    choices = [it for it in choices if it not in omitted] + ["campaign"] * (not leaders)
+    match rng.choice(choices):
+        case "deliver" | "drop" as name:
+            it = rng.choice(cluster.in_flight)
+            return f"{name} {it.sender} {it.recipient}"
+        case "deliver all":
+            it = rng.choice(cluster.in_flight)
+            return rng.choice((f"deliver {it.sender}", f"deliver * {it.recipient}"))
+        case "drop all":
+            return "drop"
+        case "cut" | "reverse" as name:
+            return name
+        case "duplicate" if len(cluster.in_flight) < _MAX_IN_FLIGHT:
+            return "duplicate"
+        case "tick":
+            return f"tick {rng.choice(leaders)}"
+        case "propose":
+            return f"propose {rng.choice(leaders)} {next(words)}"
+        case "flush":
+            return f"flush {rng.choice(held)}"
+        case "snapshot":
+            return f"snapshot {rng.choice([it for it in running if it not in held])}"
+        case "campaign" | "crash" | "hold" | "replay" as name:
+            return f"{name} {rng.choice(running)}"
+        case "restart":
+            return f"restart {rng.choice(crashed)}"
+        case _:
+            return ""

@@ -59,3 +59,7 @@ export function checkbox(label, properties) {
 // A button that is only shown if the user may change something: see `.readonly` in parts.css.
 export const changeButton = (label, onclick, properties = {}) =>
   h("button", { className: "change", onclick, ...properties }, label);
+
+// A `changeButton` that deletes or revokes something, or opens the dialog that does.
+export const dangerButton = (label, onclick, properties = {}) =>
+  changeButton(label, onclick, { ...properties, className: "change danger" });

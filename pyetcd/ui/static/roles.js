@@ -1,7 +1,7 @@
 // Roles: sets of permissions, which users can have.
 
 import { call, encode, getSession } from "./api.js";
-import { ask, changeButton, choice, field } from "./dialog.js";
+import { ask, changeButton, choice, dangerButton, field } from "./dialog.js";
 import { card, h } from "./dom.js";
 import { ApiError } from "./errors.js";
 import { fromText } from "./keys/names.js";
@@ -36,9 +36,9 @@ function roleItem({ name, permissions }, change) {
   const lines = permissions.map((permission) => permissionLine(name, permission, change));
   const buttons = [
     changeButton("Add permission", () => editRole(name, change), {
-      "aria-label": `Add a permission to ${name}`,
+      "aria-label": `Add permission to ${name}`,
     }),
-    changeButton("Delete", () => deleteRole(name, change), { "aria-label": `Delete role ${name}` }),
+    dangerButton("Delete", () => deleteRole(name, change), { "aria-label": `Delete role ${name}` }),
   ];
   if (name === ROOT) lines.push("may do everything");
   else if (lines.length === 0) lines.push("may do nothing");
@@ -63,7 +63,7 @@ function permissionLine(role, { permType = "READ", key, range_end }, change) {
       submit: () => change("role/revoke", { role, key, range_end }),
     });
   const label = { "aria-label": `Revoke from ${role}: ${permission} ${text}` };
-  const button = changeButton("Revoke", revoke, label);
+  const button = dangerButton("Revoke", revoke, label);
   return h("div", {}, `${permission} `, h("code", {}, text), " ", button);
 }
 

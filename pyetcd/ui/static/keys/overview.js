@@ -43,7 +43,7 @@ export function showFolder(root, { source, folder, signal, onOpen, onChange }) {
       onOpen({ key, isFolder: true });
     };
     const rename = renameButton({ key: folder, isFolder: true, count: usage.count, onDone });
-    const remove = changeButton("Delete", () => askToDelete(usage.count), { className: "change danger" });
+    const remove = dangerButton("Delete", () => askToDelete(usage.count));
     facts.textContent = usage.count ? describe(usage) : "There are no keys here.";
     buttons.replaceChildren(
       ...(source.history ? [watch, load] : []),

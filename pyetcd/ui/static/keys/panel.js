@@ -1,7 +1,7 @@
 // One key: its value, the editor and its history.
 
 import { decodeBytes } from "../api.js";
-import { ask, changeButton } from "../dialog.js";
+import { ask, changeButton, dangerButton } from "../dialog.js";
 import { flash, h, replace, saveFile } from "../dom.js";
 import { ApiError } from "../errors.js";
 import { follow } from "../follow.js";
@@ -61,7 +61,7 @@ export function showKey(root, { source, key, signal, onChange, onRename }) {
       isV3 && h("a", { className: "button", href: `#/watch/${toPath(key)}` }, "Watch"),
       entry && isV3 && renameButton({ key, isFolder: false, onDone: onRename }),
       entry && (whyNotEditable(entry.value) ? h("button", { onclick: save }, "Download") : editButton),
-      entry && changeButton("Delete", askToDelete, { className: "change danger" }),
+      entry && dangerButton("Delete", askToDelete),
     ];
     replace(buttons, ...shown.filter(Boolean));
     content.replaceChildren(...(entry ? [drawValue(entry.value)] : []), history.element);

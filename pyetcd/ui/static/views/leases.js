@@ -1,7 +1,7 @@
 // Leases: the time that each one has left, and the keys that end with it.
 
 import { call } from "../api.js";
-import { ask, changeButton } from "../dialog.js";
+import { ask, dangerButton } from "../dialog.js";
 import { h, replace } from "../dom.js";
 import { toPath, toText } from "../keys/names.js";
 import { follow } from "../follow.js";
@@ -65,14 +65,14 @@ class Item {
 
   constructor(id, onRevoked) {
     const name = BigInt(id).toString(16);
-    const label = { "aria-label": `Revoke lease ${name}`, className: "change danger" };
+    const label = { "aria-label": `Revoke lease ${name}` };
     this.element = h(
       "li",
       {},
       h("code", { className: "muted" }, name),
       this.#keys,
       h("div", { className: "time" }, this.#time, this.#bar),
-      h("div", { className: "actions" }, changeButton("Revoke", () => revoke(id, onRevoked), label)),
+      h("div", { className: "actions" }, dangerButton("Revoke", () => revoke(id, onRevoked), label)),
     );
   }
 

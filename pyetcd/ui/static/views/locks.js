@@ -1,7 +1,7 @@
 // Locks and elections: who owns them, who waits, since when and from which machine.
 
 import { call, decode, getSession } from "../api.js";
-import { ask, changeButton } from "../dialog.js";
+import { ask, dangerButton } from "../dialog.js";
 import { h, replace } from "../dom.js";
 import { ApiError } from "../errors.js";
 import { follow } from "../follow.js";
@@ -109,5 +109,5 @@ function deleteButton({ action, name, key, about, onChange }) {
         onChange();
       },
     });
-  return changeButton(action, remove, { "aria-label": label });
+  return dangerButton(action, remove, { "aria-label": label });
 }

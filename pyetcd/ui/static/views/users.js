@@ -1,7 +1,7 @@
 // Users and roles, and whether authentication is on.
 
 import { call, getSession } from "../api.js";
-import { ask, changeButton, checkbox, field } from "../dialog.js";
+import { ask, changeButton, checkbox, dangerButton, field } from "../dialog.js";
 import { card, h, replace } from "../dom.js";
 import { ApiError } from "../errors.js";
 import { follow } from "../follow.js";
@@ -65,7 +65,7 @@ function authCard({ isEnabled, isComplete, users }, change) {
     ? "Authentication is on. Only users can read and change keys."
     : "Authentication is off. Everybody who reaches this cluster can read and change all keys.";
   const button = isEnabled
-    ? changeButton("Turn off", () => disable(change))
+    ? dangerButton("Turn off", () => disable(change))
     : changeButton("Turn on", () => enable(users, change));
   return h("section", { className: "card row" }, h("p", { className: "grow" }, text), button);
 }
@@ -73,7 +73,7 @@ function authCard({ isEnabled, isComplete, users }, change) {
 function enable(users, change) {
   const root = users.find(({ name }) => name === ROOT);
   const password = { type: "password", required: true, autocomplete: "new-password" };
-  const v2 = "The v2 API has users of its own. Turn it off with -enable-v2=false, or enable them, too.";
+  const v2 = "The v2 API has users of its own. Turn it off with --enable-v2=false, or enable them, too.";
   ask({
     title: "Turn authentication on",
     content: [
@@ -110,8 +110,7 @@ function usersCard({ users, roles }, change) {
   const add = changeButton("Add user", () => editUser(null, names, change));
   const items = users.map((user) => {
     const badges = user.roles.map((role) => h("span", { className: "badge" }, role));
-    const button = (text, onclick) =>
-      changeButton(text, onclick, { "aria-label": `${text} ${user.name}` });
+    const label = (action) => ({ "aria-label": `${action} ${user.name}` });
     return h(
       "li",
       {},
@@ -120,8 +119,8 @@ function usersCard({ users, roles }, change) {
       h(
         "div",
         { className: "actions" },
-        button("Edit", () => editUser(user, names, change)),
-        button("Delete", () => deleteUser(user, change)),
+        changeButton("Edit", () => editUser(user, names, change), label("Edit")),
+        dangerButton("Delete", () => deleteUser(user, change), label("Delete")),
       ),
     );
   });

@@ -1,6 +1,6 @@
 // One folder: its size, what takes the space in it, and what can be done with all of its keys.
 
-import { ask, changeButton, choice } from "../dialog.js";
+import { ask, changeButton, choice, dangerButton } from "../dialog.js";
 import { h, saveFile } from "../dom.js";
 import { attempt, errorLine } from "../errors.js";
 import { FORMATS, writeFile } from "./files.js";

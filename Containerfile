@@ -6,7 +6,7 @@ RUN apt-get update && apt-get install --yes --no-install-recommends gcc libc6-de
 COPY pyproject.toml setup.py README.md LICENSE /source/
 COPY raft /source/raft
 COPY pyetcd /source/pyetcd
-RUN python3 -m venv /opt/pyetcd && PYETCD_COMPILE=1 PYETCD_AS_ETCD=1 /opt/pyetcd/bin/pip install --no-cache-dir /source
+RUN python3 -m venv /opt/pyetcd && PYETCD_COMPILE=1 PYETCD_AS_ETCD=1 /opt/pyetcd/bin/pip install --no-cache-dir '/source[s3]'
 
 FROM debian:trixie-slim
 RUN apt-get update && apt-get install --yes --no-install-recommends python3 && rm -rf /var/lib/apt/lists/* \

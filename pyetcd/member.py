@@ -416,6 +416,8 @@ class RunningMember:
         await asyncio.wait([closing], timeout=GRACE_SECONDS)
         self.server.stop()
         await closing
+        if self._backups is not None:
+            await self._backups.finish()
         await self._close()
         self.server.close()
         if self.server.was_removed:

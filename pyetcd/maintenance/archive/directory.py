@@ -62,8 +62,6 @@ class Directory:
         (self._path / name).unlink(missing_ok=True)
 
     def delete_folder(self, folder: str) -> None:
-        for name in sorted(self.files(folder), reverse=True):
-            self.delete(f"{folder}/{name}")
         with suppress(FileNotFoundError):
             (self._path / folder).rmdir()
 

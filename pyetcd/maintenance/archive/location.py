@@ -50,7 +50,7 @@ class Location(Protocol):
         """Delete a file, if it exists."""
 
     def delete_folder(self, folder: str) -> None:
-        """Delete a folder with its files, if it exists."""
+        """Delete an empty folder, if it exists."""
 
     def delete_abandoned(self, before: float) -> None:
         """Delete what interrupted uploads have left before a time in seconds since 1970."""

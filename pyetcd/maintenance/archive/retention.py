@@ -1,6 +1,6 @@
 """Decides which backups of one history to keep, and deletes the others."""
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 from pyetcd.config.backups import BackupConfig
@@ -36,8 +36,11 @@ def retained(
 
 def prune(
     location: Location, listing: Listing, history: list[Backup], config: BackupConfig, now: float
-) -> None:
-    """Delete what is not retained of a history in the listing. Blocks, and raises OSError."""
+) -> Iterator[str]:
+    """Delete what is not retained of a history, and yield the name of each deleted file.
+
+    Blocks, and raises OSError.
+    """
     location.delete_abandoned(now - _ABANDONED_SECONDS)
     if not history:
         return
@@ -49,9 +52,14 @@ def prune(
         is_own_cluster = name.cluster_id == history[-1].name.cluster_id
         is_orphan = is_own_cluster and name not in existing and name.time < orphaned_before
         if name in own - with_changes or (is_orphan and config.max_files):
+            # From the end, so that an interruption leaves no gap.
+            for file in sorted(location.files(name.folder), reverse=True):
+                location.delete(f"{name.folder}/{file}")
+                yield f"{name.folder}/{file}"
             location.delete_folder(name.folder)
     for name in sorted(own - kept):
         location.delete(name.file)
+        yield name.file
 
 
 def _last_of_periods(names: Sequence[Name], count: int, seconds: int, offset: int) -> set[Name]:

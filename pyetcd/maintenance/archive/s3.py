@@ -85,9 +85,7 @@ class Bucket:
             self.call("delete_object", name)
 
     def delete_folder(self, folder: str) -> None:
-        # One at a time, because not all stores support deleting in batches.
-        for name in sorted(self.files(folder), reverse=True):
-            self.delete(f"{folder}/{name}")
+        """Do nothing: a prefix disappears with its last object."""
 
     def delete_abandoned(self, before: float) -> None:
         """Do nothing: a lifecycle rule of the bucket removes incomplete multipart uploads."""

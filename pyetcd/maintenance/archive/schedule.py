@@ -12,7 +12,7 @@ import logging
 import math
 from collections.abc import Callable, Iterator
 from functools import partial
-from itertools import count
+from itertools import count, islice
 from typing import Final
 
 from pyetcd.config.backups import BackupConfig
@@ -27,6 +27,7 @@ from pyetcd.maintenance.errors import BackupError
 from pyetcd.monitoring.metric import Metric, counter, gauge
 from pyetcd.scheduler import Work
 from pyetcd.server.server import MemberServer
+from pyetcd.step_size import StepSize
 from pyetcd.v3.machine.database import DatabaseFile
 from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.services.snapshot import with_digest
@@ -48,6 +49,7 @@ _BLOCK_BYTES: Final = 1 << 20
 # The store cannot free compacted versions during a backup. A slow one is abandoned when clients
 # have written this much meanwhile, or the size of the backup if that is more.
 _PINNED_BYTES: Final = 256 << 20
+_DELETED_AT_ONCE: Final[StepSize] = 50
 _DIGEST_BYTES: Final = 32
 
 
@@ -98,6 +100,11 @@ class ScheduledBackups:
         """Abandon an incomplete backup."""
         for task in self._tasks:
             task.cancel()
+
+    async def finish(self) -> None:
+        """Stop, and ship the last changes, so that a clean shutdown leaves a complete backup."""
+        self.stop()
+        await self._shipper.finish()
 
     def metrics(self) -> Iterator[Metric]:
         """Yield what the alerts need."""
@@ -263,9 +270,11 @@ class ScheduledBackups:
         return b"".join(block)
 
     async def _prune(self, listing: Listing, history: list[Backup]) -> None:
-        job = partial(prune, self._location, listing, history, self._config, self._now())
+        deletions = prune(self._location, listing, history, self._config, self._now())
         try:
-            await self._worker.run(job)
+            # In batches, because a folder in an object store can take minutes to delete.
+            while await self._worker.run(lambda: list(islice(deletions, _DELETED_AT_ONCE))):
+                pass
         except OSError as error:
             raise BackupError(f"cannot delete the old ones: {error.strerror}") from None
 

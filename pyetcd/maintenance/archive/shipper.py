@@ -19,6 +19,7 @@ from pyetcd.maintenance.archive.changes import Changes, Position, encode, file_n
 from pyetcd.maintenance.archive.location import Location, write_file
 from pyetcd.maintenance.archive.recent_entries import RecentEntries
 from pyetcd.maintenance.archive.worker import Failures, Worker, catch_up
+from pyetcd.maintenance.errors import BackupError
 from pyetcd.server.server import MemberServer
 from pyetcd.v3.machine.state import V3State
 
@@ -31,6 +32,8 @@ _TAKEOVER_INTERVALS: Final = 1.5
 # Changes must leave room on a disk for the next full backup and its reserve.
 _RESERVED_BACKUPS: Final = 4
 _CHECKPOINTS: Final = 32
+# How long the last shipment may delay a shutdown
+_FINISH_SECONDS: Final = 2.0
 
 
 @dataclass(slots=True)
@@ -70,6 +73,7 @@ class Shipper:
         self._checkpoints: deque[tuple[float, int]] = deque(maxlen=_CHECKPOINTS)
         # By the clock of the event loop
         self._other_shipped_at = -math.inf
+        self._is_stopping = False
         self._wake = asyncio.Event()
         recent.on_filling = self._wake.set
         # Whether there is no chain that this member could continue
@@ -94,6 +98,24 @@ class Shipper:
                 async with asyncio.timeout(self._interval):
                     await self._wake.wait()
 
+    async def finish(self) -> None:
+        """Ship what is left, after `run` was cancelled because the member stops.
+
+        This needs no quorum, because all applied entries are committed.
+        """
+        self._is_stopping = True
+        last = self._recent.last
+        if self._chain is None or self._chain.end == last or self.failures.is_failing:
+            return
+        try:
+            async with asyncio.timeout(_FINISH_SECONDS):
+                await self._follow_newest_backup()
+                await self._continue(last.index)
+        except TimeoutError:
+            self.failures.add(BackupError("the storage is too slow for a member that stops"))
+        except (BackupError, OSError) as error:
+            self.failures.add(error)
+
     def begin_full_backup(self, backup: Backup) -> None:
         """Ship to this backup's folder too, because the buffer may not outlast its upload."""
         self._next_chain = _Chain(backup, backup.summary.position)
@@ -115,8 +137,7 @@ class Shipper:
             if self._next_chain is not None:
                 await self._extend(self._next_chain, last.index)
             await self._follow_newest_backup()
-            if self._chain is not None:
-                await self._continue(self._chain, last.index)
+            await self._continue(last.index)
         is_intact = self._chain is not None and self._recent.contains(self._chain.end)
         if self._chain is not None and not is_intact and not self.needs_full_backup:
             log.warning(
@@ -152,10 +173,13 @@ class Shipper:
         else:
             self._chain = _Chain(newest, newest.summary.position)
 
-    async def _continue(self, chain: _Chain, last_index: int) -> None:
+    async def _continue(self, last_index: int) -> None:
+        if (chain := self._chain) is None:
+            return
         await self._find_end(chain)
         idle = asyncio.get_running_loop().time() - self._other_shipped_at
-        if self._server.is_leader or idle > _TAKEOVER_INTERVALS * self._interval:
+        is_due = self._is_stopping or idle > _TAKEOVER_INTERVALS * self._interval
+        if self._server.is_leader or is_due:
             await self._extend(chain, last_index)
 
     async def _find_end(self, chain: _Chain) -> None:
@@ -186,7 +210,8 @@ class Shipper:
         write_file(upload, encode(changes))
 
     async def _catch_up(self) -> None:
-        await catch_up(self._server)
+        if not self._is_stopping:
+            await catch_up(self._server)
         self._recent.collect()
 
     def _now(self) -> float:

@@ -35,16 +35,15 @@ class ThreadWorker:
 
     def __init__(self) -> None:
         self._thread: threading.Thread | None = None
-        self._is_busy = False
+        # Held until a job has ended, even if nobody waits for its result any more
+        self._busy = asyncio.Lock()
 
     async def run(self, job: Callable[[], T]) -> T:
-        if self._is_busy:
-            raise BackupError("an earlier call to the storage still hangs")
         loop = asyncio.get_running_loop()
         done: asyncio.Future[T] = loop.create_future()
 
         def finish(set_outcome: Callable[[], None]) -> None:
-            self._is_busy = False
+            self._busy.release()
             if not done.done():
                 set_outcome()
 
@@ -56,10 +55,14 @@ class ThreadWorker:
             with suppress(RuntimeError):  # The loop is closed, so nobody waits.
                 loop.call_soon_threadsafe(finish, outcome)
 
-        self._start(work)
-        self._is_busy = True
         try:
             async with asyncio.timeout(TIMEOUT_SECONDS):
+                await self._busy.acquire()
+                try:
+                    self._start(work)
+                except RuntimeError:  # The process cannot start another thread.
+                    self._busy.release()
+                    raise
                 return await done
         except TimeoutError:
             raise BackupError("the storage does not respond") from None
@@ -90,16 +93,21 @@ class Failures:
         self._message = message
         self._reason = ""
 
+    @property
+    def is_failing(self) -> bool:
+        """Whether the last attempt has failed."""
+        return bool(self._reason)
+
     def add(self, error: Exception) -> None:
         """Record a failure."""
         self.count += 1
-        reason = str(error)
+        reason = str(error) or type(error).__name__
         if isinstance(error, OSError) and error.strerror:
             reason = error.strerror[0].lower() + error.strerror[1:]
         if reason != self._reason:
             self._reason = reason
             bug = None if isinstance(error, (BackupError, OSError)) else error
-            log.error("%s: %s; retrying", self._message, reason, exc_info=bug)
+            log.error("%s: %s", self._message, reason, exc_info=bug)
 
     def clear(self) -> None:
         """Record a success."""

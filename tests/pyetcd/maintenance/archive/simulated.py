@@ -62,9 +62,7 @@ class Storage:
         self.check()
         self.content.pop(name, None)
 
-    def delete_folder(self, folder: str) -> None:
-        for name in self.files(folder):
-            self.delete(f"{folder}/{name}")
+    def delete_folder(self, folder: str) -> None: ...
 
     def delete_abandoned(self, before: float) -> None: ...
 

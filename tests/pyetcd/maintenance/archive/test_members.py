@@ -12,6 +12,7 @@ import pytest
 
 from pyetcd.ctl.main import run
 from pyetcd.maintenance.archive.directory import Directory
+from pyetcd.maintenance.archive.replay import read_archive
 from pyetcd.maintenance.backup import read
 from pyetcd.maintenance.creating import Target
 from pyetcd.maintenance.errors import BackupError
@@ -54,6 +55,7 @@ def location(tmp_path_factory: pytest.TempPathFactory) -> Path:
             server.client.put(key, "v")
             wait_until_shipped(server)
         assert metric(server, "failures_total") == 0
+        assert metric(server, "changes_interval_seconds") == 0.1
     return path
 
 
@@ -96,6 +98,15 @@ def test_gap_is_restored_only_by_an_operator_and_with_status_1(
 
 
 @pytest.mark.slow
+def test_member_that_stops_ships_its_last_changes(tmp_path: Path) -> None:
+    with Server(f"--backup-dir={tmp_path}", "--backup-changes-interval=1h") as server:
+        until(lambda: metric(server, "changes_last_success_timestamp_seconds"))
+        server.client.put("last", "v")
+        server.stop()
+        assert read_archive(Directory(tmp_path)).data[2].store.key_count == 1
+
+
+@pytest.mark.slow
 @needs_etcd
 def test_etcd_restores_a_full_backup(location: Path, tmp_path: Path) -> None:
     (backup,) = location.glob("*.db")
@@ -124,7 +135,7 @@ def test_member_with_hanging_backup_disk_serves_and_stops(
     monkeypatch.setattr("pyetcd.maintenance.archive.worker.TIMEOUT_SECONDS", 0.1)
     monkeypatch.setattr(Directory, "files", lambda *_: hanging.wait() and {})
     with Server(f"--backup-dir={tmp_path}", "--backup-changes-interval=100ms") as server:
-        until(lambda: "still hangs" in caplog.text)
+        until(lambda: metric(server, "failures_total") >= 4)
         server.client.put("k", "v")
         assert sum(it.name == "backup" for it in threading.enumerate()) <= 2
     hanging.set()

@@ -77,7 +77,7 @@ def test_prune_deletes_only_files_of_its_own_history() -> None:
         storage.content[f"{it.name.folder}/x"] = b""
     before = set(storage.content)
     listing = Listing([[foreign], [old, new]], {})
-    prune(storage, listing, [old, new], DEFAULTS._replace(max_files=1), running.name.time)
+    list(prune(storage, listing, [old, new], DEFAULTS._replace(max_files=1), running.name.time))
     deleted = {old.name.file, f"{old.name.folder}/x", f"{orphan.name.folder}/x"}
     assert before - set(storage.content) == deleted
 

@@ -68,16 +68,16 @@ def test_listings_are_complete_across_pages(
     bucket: Location, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("pyetcd.maintenance.archive.s3._PAGE_KEYS", 2)
-    names = list("abcde")
+    names = list("abc")
     for name in names:
         for path in (f"files/{name}", f"folders/{name}/x"):
             write_file(bucket.upload(path, 1, 0), [b"x"])
     assert bucket.files("files") == dict.fromkeys(names, 1)
-    assert list(bucket.files("files", after="b")) == names[2:]
+    assert list(bucket.files("files", after="a")) == names[1:]
     assert bucket.folders("folders") == names
     assert bucket.files() == {}
-    bucket.delete_folder("files")
-    assert bucket.files("files") == {}
+    bucket.delete("files/a")
+    assert list(bucket.files("files")) == names[1:]
 
 
 @pytest.mark.slow

@@ -53,6 +53,14 @@ def test_changes_continue_across_leader_changes_and_restarts() -> None:
         assert len(cluster.storage.backups) == 1
 
 
+def test_follower_takes_over_while_the_storage_of_the_leader_hangs() -> None:
+    with BackedUpCluster() as cluster:
+        cluster.write(2)
+        cluster.workers[cluster.leader][1].seconds = 60
+        cluster.write(2)
+        assert_all_restorable(cluster)
+
+
 def test_member_that_caught_up_from_a_snapshot_starts_a_new_chain() -> None:
     options = {"interval": 20, "snapshot_count": 5, "catch_up_entries": 0}
     with BackedUpCluster(is_shared=False, **options) as cluster:

@@ -23,10 +23,10 @@ T = TypeVar("T")
 # Calls a function after some seconds
 CallLater: TypeAlias = Callable[[float, Callable[[], object]], object]
 
-# After so much work, the rest waits for another turn of the event loop. A write needs several.
-TURN_SECONDS: Final = 0.002
+# The time slice of one event-loop iteration. It is short, because a write needs several of those.
+SLICE_SECONDS: Final = 0.002
 # One step counts as at most this long. If the process is paused meanwhile, for example with its
-# virtual machine, the rest would wait for thousands of turns.
+# virtual machine, the rest would wait for thousands of time slices.
 LONGEST_SECONDS: Final = 0.1
 
 # How often the scheduler checks whether blocked work can continue, and how much of it
@@ -78,10 +78,10 @@ Steps: TypeAlias = Generator[None, None, T]
 
 
 class Scheduler:
-    """The work of one member that does not end with the call of a handler. Clients take turns.
+    """The work of one member that outlasts the call of a handler, served round-robin by client.
 
     Invariants:
-      1. Work waits only while `_on_turn` is scheduled.
+      1. Work waits only while `_run_slice` is scheduled.
       2. Work waits for its reader only while `_poll` is scheduled.
     """
 
@@ -107,32 +107,31 @@ class Scheduler:
         self._tasks: dict[str, deque[_Task]] = {}
         # Those whose clients have to read first
         self._blocked: deque[_Task] = deque()
-        self._poll_seconds = FIRST_POLL_SECONDS
-        # The time that the work has taken, less that of the turns which have passed since then
+        # The time that the work has taken, less that of the time slices which have passed since then
         self._seconds = 0.0
         self._is_scheduled = False
         # Whether `_do` is running
         self._is_working = False
         # Whether calls were the last to work. Then a step precedes the next calls, and otherwise
-        # they precede it, so that neither can take the time of all turns.
+        # they precede it, so that neither can take the time of all slices.
         self._is_step_due = False
 
     def call(self, function: Callable[[T], object], argument: T, client: Client | None) -> None:
-        """Call a function now, or in a later turn if others have just taken long.
+        """Call a function now, or in a later time slice if others have just taken long.
 
         This is for short work of which much can come at the same time. It precedes long work.
         """
-        if self._is_working or self._calls or self._seconds >= TURN_SECONDS:
+        if self._is_working or self._calls or self._seconds >= SLICE_SECONDS:
             waiting = self._calls.setdefault(_address_of(client), deque())
             waiting.append((function, argument, client))
             self._schedule()
         else:
             self._do(function, argument, client)
-            if self._seconds >= TURN_SECONDS:
+            if self._seconds >= SLICE_SECONDS:
                 self._schedule()
 
     def add(self, work: Work, client: Client | None = None) -> None:
-        """Do long work in later turns of the event loop; `client` is None for the member's own."""
+        """Do long work in later time slices; `client` is None for the member's own."""
         self._continue(_Task(work, client))
 
     def _continue(self, task: "_Task") -> None:
@@ -142,23 +141,23 @@ class Scheduler:
     def _schedule(self) -> None:
         if not self._is_scheduled:
             self._is_scheduled = True
-            self.call_later(0.0, self._on_turn)
+            self.call_later(0.0, self._run_slice)
 
-    def _on_turn(self) -> None:
-        self._seconds = max(0.0, self._seconds - TURN_SECONDS)
+    def _run_slice(self) -> None:
+        self._seconds = max(0.0, self._seconds - SLICE_SECONDS)
         try:
             if self._is_step_due:
                 self._do_step()
-            while self._calls and self._seconds < TURN_SECONDS:
+            while self._calls and self._seconds < SLICE_SECONDS:
                 self._is_step_due = True
                 function, argument, client = _next_of(self._calls)
                 self._do(function, argument, client)
-            while self._tasks and self._seconds < TURN_SECONDS:
+            while self._tasks and self._seconds < SLICE_SECONDS:
                 self._do_step()
         finally:
             # Work that fails must not keep the rest from continuing.
             self._is_scheduled = False
-            if self._calls or self._tasks or self._seconds >= TURN_SECONDS:
+            if self._calls or self._tasks or self._seconds >= SLICE_SECONDS:
                 self._schedule()
 
     def _do(self, function: Callable[[T], object], argument: T, client: Client | None) -> None:
@@ -176,7 +175,7 @@ class Scheduler:
             self._seconds += min(self.clock() - began, LONGEST_SECONDS)
 
     def _do_step(self) -> None:
-        if self._tasks and self._seconds < TURN_SECONDS:
+        if self._tasks and self._seconds < SLICE_SECONDS:
             self._is_step_due = False
             task = _next_of(self._tasks)
             self._do(self._step, task, task.client)

@@ -68,13 +68,13 @@ _MAX_STREAMS: Final = 100_000
 # Requests wait while so many cancelled ones are unfinished. Otherwise, a client could start any
 # number of them by cancelling each one at once.
 _MAX_ABANDONED: Final = 1000
-# DATA frames without data, in one turn of the event loop.
+# DATA frames without data, in one event-loop iteration.
 _MAX_EMPTY_FRAMES: Final = 1000
-# Requests of one connection that start in one turn of the event loop.
-_REQUESTS_PER_TURN: Final[StepSize] = 128
-# After input of this size, the rest waits for the next turn, because uvloop can read some megabytes
-# in one turn. Applications add the work that the size does not show.
-_READ_BYTES_PER_TURN: Final[StepSize] = 256 << 10
+# Requests of one connection that start in one event-loop iteration.
+_REQUESTS_PER_ITERATION: Final[StepSize] = 128
+# After input of this size, the rest waits for the next iteration, because uvloop can read megabytes
+# in one. Applications add the work that the size does not show.
+_READ_BYTES_PER_ITERATION: Final[StepSize] = 256 << 10
 # What the work for a frame counts as, and that for the head or the cancellation of a request.
 _FRAME_COST: Final = 64
 _HEAD_COST: Final = 1 << 10
@@ -108,7 +108,7 @@ class Http2Connection:
 
     Invariants:
       1. From `_position` on, `_partial` is empty, or an incomplete preface or frame. With
-         `_has_deferred`, complete frames come first, which wait for the next turn.
+         `_has_deferred`, complete frames come first, which wait for the next iteration.
       2. `_continued` is not empty while a header block is incomplete.
     """
 
@@ -167,7 +167,7 @@ class Http2Connection:
         self._block = bytearray()
         # Data that the connection's window does not have back yet.
         self._received = 0
-        # Requests that were started in this turn of the event loop, and those that wait.
+        # Requests that were started in this event-loop iteration, and those that wait.
         self._started = 0
         self._waiting: deque[Stream] = deque()
         self._reading_paused = False
@@ -192,7 +192,7 @@ class Http2Connection:
         assert call_soon is not None, "HTTP/2 needs an event loop"
         is_secure = transport.get_extra_info("sslcontext") is not None
         self._account = Account(self._connections.budget, self, is_secure=is_secure)
-        self._streams = Streams(self._transport, self._account, call_soon, self._on_turn)
+        self._streams = Streams(self._transport, self._account, call_soon, self._on_iteration)
         self._connections.open.add(self)
         self._transport.write(_GREETING)
         if self._connections.is_closed:
@@ -215,9 +215,9 @@ class Http2Connection:
         """Handle the frames that are complete with this data."""
         if self._ignores_input:
             return
-        self._begin_turn()
+        self._begin_iteration()
         self._read(data)
-        self._end_turn()
+        self._end_iteration()
 
     def _read(self, data: bytes) -> None:
         """Handle complete frames, and keep the rest."""
@@ -235,7 +235,7 @@ class Http2Connection:
             if self._has_preface:
                 position = self._read_frames(data, position)
             if self._has_deferred:
-                # Without a copy, because thousands of turns can follow.
+                # Without a copy, because thousands of iterations can follow.
                 self._partial, self._position = data, position
             elif position < len(data):
                 self._partial, self._position = data[position:], 0
@@ -319,11 +319,11 @@ class Http2Connection:
         self._ignores_input = True
         self._transport.abort()
 
-    # --- the turns of the event loop ---
+    # --- event-loop iterations ---
 
-    def _on_turn(self) -> None:
-        """Start requests that waited for this turn, and send what there is."""
-        self._begin_turn()
+    def _on_iteration(self) -> None:
+        """Start requests that waited for this iteration, and send what there is."""
+        self._begin_iteration()
         try:
             while self._waiting and self._may_start():
                 self._start(self._waiting.popleft())
@@ -331,22 +331,22 @@ class Http2Connection:
             self._crash(error)
         if self._has_deferred and not self._is_held_up() and not self._ignores_input:
             self._read(b"")
-        self._end_turn()
+        self._end_iteration()
 
-    def _begin_turn(self) -> None:
+    def _begin_iteration(self) -> None:
         self._streams.hold()
-        # Again, because answers between two turns count as well.
+        # Again, because answers between two iterations count as well.
         self._started = self._empty_frames = self._streams.read_bytes = 0
 
-    def _end_turn(self) -> None:
-        """Send what there is, and schedule another turn if more could be done."""
+    def _end_iteration(self) -> None:
+        """Send what there is, and schedule another iteration if more could be done."""
         streams = self._streams
         if self._pong and not self._can_hold_pong():
             # Before other frames, because a client measures the time (RFC 9113 6.7).
             streams.send_first(self._pong)
             self._pong = b""
         streams.write()
-        # The limits of the next turn begin here.
+        # The limits of the next iteration begin here.
         self._started = streams.read_bytes = 0
         can_read = self._has_deferred and not self._is_held_up()
         if can_read or (self._waiting and self._may_start()):
@@ -371,10 +371,10 @@ class Http2Connection:
             self._streams.schedule()
 
     def _may_start(self) -> bool:
-        """Whether another request can start in this turn."""
+        """Whether another request can start in this iteration."""
         return (
-            self._started < _REQUESTS_PER_TURN
-            and self._streams.read_bytes < _READ_BYTES_PER_TURN
+            self._started < _REQUESTS_PER_ITERATION
+            and self._streams.read_bytes < _READ_BYTES_PER_ITERATION
             and self._streams.abandoned < _MAX_ABANDONED
             and not self._reads_nothing
         )
@@ -386,7 +386,7 @@ class Http2Connection:
         return account.unsent > 0 and account.budget.is_exhausted
 
     def _submit(self, stream: Stream) -> None:
-        """Start a complete request in this turn, or in one of the next."""
+        """Start a complete request in this iteration, or in one of the next."""
         if self._waiting or not self._may_start():
             self._waiting.append(stream)
         else:
@@ -451,7 +451,7 @@ class Http2Connection:
         """Handle all complete frames; return the position after them. Raises Http2Error."""
         end = len(data)
         while end - position >= HEAD_BYTES:
-            if self._streams.read_bytes >= _READ_BYTES_PER_TURN:
+            if self._streams.read_bytes >= _READ_BYTES_PER_ITERATION:
                 self._has_deferred = True
                 break
             size = data[position] << 16 | data[position + 1] << 8 | data[position + 2]

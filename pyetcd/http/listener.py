@@ -62,7 +62,7 @@ class Listener:
 
     Invariants:
       1. After `close`, no socket, connection or timer is left. Only a client that was connecting
-         at that time is dropped some turns of the event loop later.
+         at that time is dropped some event-loop iterations later.
     """
 
     def __init__(

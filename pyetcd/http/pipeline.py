@@ -62,7 +62,7 @@ class Shared:
     limits: Limits
     # The current Date header line.
     date: bytes
-    # Calls back in the next turn of the event loop; None before the listener starts.
+    # Calls back in the next event-loop iteration; None before the listener starts.
     call_soon: Callable[[Callable[[], None]], object] | None = None
     # Calls back after some seconds; None before the listener starts.
     call_later: Callable[[float, Callable[[], None]], object] | None = None
@@ -103,7 +103,7 @@ class Pipeline:
         # The client reads too slowly.
         self.write_paused = False
         self.reading_paused = False
-        # The rest of the last read is processed in the next turn of the event loop.
+        # The rest of the last read is processed in the next event-loop iteration.
         self._has_deferred = False
         # Seconds since an answer was sent, or the client received a part of one.
         self.stalled_seconds = 0
@@ -274,7 +274,7 @@ class Pipeline:
                 self._pause_reading()
 
     def defer(self, go_on: Callable[[], None]) -> bool:
-        """Pause reading, and call `go_on` in the next turn of the event loop.
+        """Pause reading, and call `go_on` in the next event-loop iteration.
 
         Returns False without an event loop.
         """

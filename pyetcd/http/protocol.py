@@ -19,9 +19,9 @@ from pyetcd.http.request import Request
 from pyetcd.http.response import TOO_MANY_REQUESTS, refusal
 from pyetcd.step_size import StepSize
 
-# Requests of one connection that start in one turn of the event loop. A read can have thousands
+# Requests of one connection that start in one event-loop iteration. A read can have thousands
 # of them, and other clients would have to wait.
-REQUESTS_PER_TURN: StepSize = 8
+REQUESTS_PER_ITERATION: StepSize = 8
 # HTTP/2 begins with a request that HTTP/1.1 does not know, so that old servers refuse it.
 HTTP2_HEAD = b"PRI * HTTP/2.0\r\n\r\n"
 
@@ -184,7 +184,7 @@ class Connection:
         """
         count = 0
         while position < len(data) and not self._ignores_input:
-            if count == REQUESTS_PER_TURN and self._pipeline.defer(
+            if count == REQUESTS_PER_ITERATION and self._pipeline.defer(
                 partial(self._read_deferred, data, position)
             ):
                 self._pipeline.account.charge(len(data))

@@ -1,7 +1,7 @@
 """The streams of an HTTP/2 connection, and how they share it.
 
-All frames of one turn of the event loop are one write. Large answers take turns, one frame each, so
-that they never hold up the small frames of other streams.
+All frames of one event-loop iteration are one write. Large responses are sent round-robin, one
+frame each, so that they never hold up the small frames of other streams.
 """
 
 import asyncio
@@ -35,12 +35,12 @@ from pyetcd.http.outbox import OPEN, Outbox
 from pyetcd.step_size import StepSize
 from raft.transport.addresses import address_text, host_of
 
-# Frames of waiting data in one write. After that, other connections have their turn.
-_FRAMES_PER_TURN: Final[StepSize] = 4
-# Data beyond this size waits for the next turn, even if the client's windows are larger.
-_BYTES_PER_TURN: Final[StepSize] = 16 << 20
-# Streams that are cancelled in one turn, when a client with many of them leaves.
-_CANCELLED_PER_TURN: Final[StepSize] = 200
+# Frames of waiting data in one write. After that, other connections are served.
+_FRAMES_PER_ITERATION: Final[StepSize] = 4
+# Data beyond this size waits for the next iteration, even if the client's windows allow more.
+_BYTES_PER_ITERATION: Final[StepSize] = 16 << 20
+# Streams that are cancelled in one iteration, when a client with many of them leaves.
+_CANCELLED_PER_ITERATION: Final[StepSize] = 200
 
 CallSoon: TypeAlias = Callable[[Callable[[], None]], object]
 
@@ -77,7 +77,7 @@ class Stream(Outbox):
         raise NotImplementedError
 
     def on_end(self) -> None:
-        """Handle the end of the request. This can be some turns of the event loop later."""
+        """Handle the end of the request. This can be some event-loop iterations later."""
         raise NotImplementedError
 
     def on_reset(self) -> bool:
@@ -118,11 +118,11 @@ class Stream(Outbox):
             size > MAX_PAYLOAD
             or size > streams.window
             or size > streams.stream_window + self.window_change
-            or streams.turn_bytes >= _BYTES_PER_TURN
+            or streams.direct_bytes >= _BYTES_PER_ITERATION
             or streams.is_paused
         ):
             return False
-        streams.turn_bytes += size
+        streams.direct_bytes += size
         streams.window -= size
         self.window_change -= size
         streams.send_data(self.id, data)
@@ -197,23 +197,23 @@ class Streams:
         transport: asyncio.Transport,
         account: Account,
         call_soon: CallSoon,
-        on_turn: Callable[[], None],
+        on_iteration: Callable[[], None],
     ) -> None:
-        """`on_turn` is called when there is something to send; it has to call `write`."""
+        """`on_iteration` is called when there is something to send; it has to call `write`."""
         self._transport = transport
         self.account = account
         self._call_soon = call_soon
-        self._on_turn = on_turn
+        self._on_iteration = on_iteration
         self.open: dict[bytes, Stream] = {}
         self.encoder = Encoder()
         # What the client still accepts on the whole connection, and on a new stream.
         self.window = DEFAULT_WINDOW
         self.stream_window = DEFAULT_WINDOW
-        # `stream_window` has changed in this turn.
+        # `stream_window` has changed in this iteration.
         self._has_new_windows = False
         # The client reads too slowly: the socket is full.
         self.is_paused = False
-        # The size of the input of this turn, and what applications add to it.
+        # The size of the input of this iteration, and what applications add to it.
         self.read_bytes = 0
         # Cancelled requests on which the application still works.
         self.abandoned = 0
@@ -221,7 +221,7 @@ class Streams:
         self.reminders: dict[str, Callable[[str], None]] = {}
         self.reminder_seconds = 0
         self.seconds = 0
-        # Streams that can send, in the order of their turns.
+        # Streams that can send, in round-robin order.
         self._ready: deque[Stream] = deque()
         # The frames of the next write.
         self._frames: list[bytes] = []
@@ -231,10 +231,10 @@ class Streams:
         self._data_size = 0
         self._data_at = 0
         # The size of the data that was added to them without waiting.
-        self.turn_bytes = 0
-        # `_run` is going to be called. Only once, because each call does the work of a turn.
+        self.direct_bytes = 0
+        # `_run` is going to be called: only once, because each call does an iteration's work.
         self._is_scheduled = False
-        # `write` is going to be called in this turn.
+        # `write` is going to be called in this iteration.
         self._is_held = False
 
     @property
@@ -289,40 +289,40 @@ class Streams:
         self.schedule()
 
     def add_ready(self, stream: Stream) -> None:
-        """Let a stream with unsent data take its turns."""
+        """Add a stream with queued data to the round robin."""
         self._ready.append(stream)
         self.schedule()
 
     def schedule(self) -> None:
-        """Write in the next turn of the event loop."""
+        """Write in the next event-loop iteration."""
         if not self._is_scheduled and not self._is_held:
             self._is_scheduled = True
             self._call_soon(self._run)
 
     def _run(self) -> None:
         self._is_scheduled = False
-        self._on_turn()
+        self._on_iteration()
 
     def hold(self) -> None:
         """Schedule nothing, because the caller is going to call `write`."""
         self._is_held = True
 
     def write(self) -> None:
-        """Send the frames of this turn, and a part of the waiting data."""
+        """Send the frames of this iteration, and a part of the waiting data."""
         if self._has_new_windows:
             self._has_new_windows = False
             for stream in list(self.open.values()):
                 stream.on_queued()
         count = 0
         ready = self._ready
-        while ready and count < _FRAMES_PER_TURN and self.window > 0 and not self.is_paused:
+        while ready and count < _FRAMES_PER_ITERATION and self.window > 0 and not self.is_paused:
             ready.popleft().send_next()
             count += 1
         if self._frames:
             self._end_data()
             data = b"".join(self._frames)
             self._frames.clear()
-            self.turn_bytes = 0
+            self.direct_bytes = 0
             self._transport.write(data)
             if self.is_paused:
                 self.account.count_socket(self._transport.get_write_buffer_size())
@@ -348,11 +348,11 @@ class Streams:
     def cancel_all(self) -> None:
         """Handle a lost connection. Thousands of streams take several iterations of the loop."""
         # Otherwise, a cycle of references would keep the connection in memory.
-        self._on_turn = _do_nothing
+        self._on_iteration = _do_nothing
         self._ready.clear()
         self._end_data()
         self._frames.clear()
-        for stream in list(islice(self.open.values(), _CANCELLED_PER_TURN)):
+        for stream in list(islice(self.open.values(), _CANCELLED_PER_ITERATION)):
             stream.cancel()
         if self.open:
             self._call_soon(self.cancel_all)

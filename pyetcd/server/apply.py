@@ -16,7 +16,7 @@ from typing import Protocol
 
 import msgpack
 
-from pyetcd.scheduler import TURN_SECONDS, Steps, finish
+from pyetcd.scheduler import SLICE_SECONDS, Steps, finish
 from pyetcd.server.chunks import join, split
 from pyetcd.server.commands import (
     USERS_VERSION,
@@ -193,7 +193,7 @@ class Applier:
     def apply(self, entries: list[Entry]) -> int:
         """Apply entries that change no configuration; return how many.
 
-        After `TURN_SECONDS`, the rest waits for another turn of the event loop, because hundreds of
+        After `SLICE_SECONDS`, the rest waits for another turn of the event loop, because hundreds of
         large deletions can be committed together.
         """
         waiters = self.waiters
@@ -250,7 +250,7 @@ class Applier:
                 check.skip(entry.index)
             else:
                 check.add(entry.index, data, number, text)
-            if began - first > TURN_SECONDS:
+            if began - first > SLICE_SECONDS:
                 break
         if timed is not None:
             kind = timed, not isinstance(result, Exception)

@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pyetcd.scheduler import (
-    TURN_SECONDS,
+    SLICE_SECONDS,
     Reader,
     Scheduler,
     Timer,
@@ -99,7 +99,7 @@ def test_all_work_is_done_in_short_turns(works, calls) -> None:
     for turn in loop.turns:
         # Two long steps never share a turn.
         costs = [works[int(name)][1][at] for name, at in turn if name != "call"]
-        assert sum(costs) <= TURN_SECONDS + max(costs, default=0)
+        assert sum(costs) <= SLICE_SECONDS + max(costs, default=0)
 
 
 def test_clients_take_turns() -> None:
@@ -162,7 +162,7 @@ def test_long_step_is_followed_by_turns_for_others(seconds: float) -> None:
     for number in range(2):
         loop.scheduler.call(loop.do, (number, seconds), None)
     loop.run()
-    assert loop.turns.index([1]) >= seconds / TURN_SECONDS - 1
+    assert loop.turns.index([1]) >= seconds / SLICE_SECONDS - 1
 
 
 def test_work_goes_on_soon_after_a_pause_of_the_process() -> None:

@@ -10,7 +10,7 @@ from pyetcd.scheduler import Scheduler, in_pieces
 def answer_in_pieces(
     scheduler: Scheduler, request: Request, status: int, head: bytes, pieces: Iterator[bytes]
 ) -> None:
-    """Send two pieces now, and the others in later turns of the event loop."""
+    """Send two pieces now, and the others in later time slices."""
     first, second = next(pieces, b""), next(pieces, None)
     if second is None:
         request.respond(status, head, first)
@@ -23,6 +23,6 @@ def answer_in_pieces(
 def send_pieces(
     scheduler: Scheduler, request: Request, stream: Stream, pieces: Iterator[bytes]
 ) -> None:
-    """Send pieces in later turns of the event loop, and then end the answer."""
+    """Send pieces in later time slices, and then end the answer."""
     stream.is_finite = True
     scheduler.add(in_pieces(pieces, stream, stream.write, stream.finish), request)

@@ -5,7 +5,7 @@ the answer is sent soon, because Go's clients have a timeout for it. An event th
 sent together with the head.
 
 Thousands of watchers can wait for one event, so its chunk is formatted once for all of them. In
-each turn of the event loop, only some of the watchers are written to, so that other requests need
+each time slice, only some of the watchers are written to, so that other requests need
 not wait for thousands of writes. Several events for one stream are then sent in one write.
 """
 
@@ -52,12 +52,12 @@ class Watches:
         self._store = store
         self._format_head = format_head
         self._refuse = refuse
-        self.turns = WatcherQueue(scheduler)
+        self.queue = WatcherQueue(scheduler)
         # The last event and its chunk. The next watcher is likely to receive the same event.
         self._framed_event: Event | None = None
         self._framed = b""
-        # The same for an event with long values, which is rendered in pieces. Only for one turn of
-        # the event loop, because they can take a hundred megabytes.
+        # The same for an event with long values, which is rendered in pieces. Only for one
+        # event-loop iteration, because they can take a hundred megabytes.
         self._long_event: Event | None = None
         self._pieces: Iterator[bytes] = iter(())
 
@@ -130,7 +130,7 @@ class _Poll:
       2. `_stream` is None until the head is sent.
       3. `_watcher` is None after the end of the watch. Otherwise each watch would leave a reference
          cycle for the garbage collector, which rarely runs.
-      4. `_event` is the event that waits for the turn of this poll.
+      4. `_event` is the event that waits until this poll is next in the queue.
     """
 
     def __init__(self, watches: Watches, request: Request) -> None:
@@ -149,17 +149,17 @@ class _Poll:
         self._head = head
         self._request.on_disconnect = self.leave
         watches = self._watches
-        watches.scheduler.call_later(HEAD_SECONDS, partial(watches.turns.add, self))
+        watches.scheduler.call_later(HEAD_SECONDS, partial(watches.queue.add, self))
 
     def on_event(self, event: Event) -> None:
-        """Answer, in the next turn of this poll."""
+        """Respond when this poll is next in the queue."""
         assert self._request is not None, "a poll received a second event"
         # The answer does not depend on further events, so a server that stops waits for it.
         self._request.on_disconnect = None
         self._watcher = None
         self._event = event
         if event.is_small:
-            self._watches.turns.add(self)
+            self._watches.queue.add(self)
         else:
             self.send()  # only the first piece
 
@@ -250,7 +250,7 @@ class _Stream:
             return
         self._waiting.append(framed)
         self.waiting_bytes += len(framed)
-        self._watches.turns.add(self)
+        self._watches.queue.add(self)
         if self.waiting_bytes > WAITING_BYTES:
             self.send()
 
@@ -309,7 +309,7 @@ class _Stream:
 
 
 class WatcherQueue:
-    """Writes to a limited number of watchers in each turn of the event loop.
+    """Writes to a limited number of watchers in each time slice.
 
     Invariants:
       1. While watchers wait, `_send_all` works on them.
@@ -322,7 +322,7 @@ class WatcherQueue:
         self._is_sending = False
 
     def add(self, watch: _Poll | _Stream) -> None:
-        """Call `send` of a watch in one of the next turns."""
+        """Call `send` of a watch in one of the next time slices."""
         if watch.is_due:
             return
         watch.is_due = True

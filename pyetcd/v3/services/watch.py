@@ -43,7 +43,7 @@ from pyetcd.v3.store import Change, RangeWatcher, Store
 from pyetcd.v3.store.readers import Reader
 from pyetcd.v3.transport.call import Call
 
-# The past changes that a watch examines in one turn of the event loop
+# The past changes that a watch examines in one step
 HISTORY_LIMIT: Final[StepSize] = 1000
 # What a watch counts towards its client's budget, in addition to its keys
 WATCH_BYTES: Final = 1100
@@ -310,7 +310,7 @@ class WatchStream:
         done()
 
     def continue_later(self, watch: "OneWatch") -> None:
-        """Let a watch catch up in later turns of the event loop."""
+        """Let a watch catch up in later time slices."""
         if not self._is_open:
             return  # `_stop_all` is going to stop it.
         self._late.append(watch)

@@ -67,7 +67,7 @@ _STATUSES: Final = {
 _MESSAGES_PER_STEP: Final[StepSize] = 20
 # A larger response is sent in pieces, as fast as its client reads.
 _WHOLE_BYTES: Final = 256 << 10
-# Larger requests are read in their client's turn, because many can come at once.
+# Larger requests are read through the scheduler, because many can come at once.
 _SMALL_BYTES: Final[StepSize] = 4 << 10
 _BLANKS: Final = re.compile(r"[ \t\r\n]*")
 # Numbers stay as they are written, because converting many digits takes long.

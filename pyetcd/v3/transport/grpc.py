@@ -291,7 +291,7 @@ class GrpcCall(Stream):
             text = f'grpc: Decompressor is not installed for grpc-encoding "{encoding}"'
             raise V3Error(UNIMPLEMENTED, text)
         if self.streams.read_bytes > limit:
-            # Only messages of one stream, because other requests wait for the next turn.
+            # Only messages of one stream, because other requests wait for the next iteration.
             raise V3Error(RESOURCE_EXHAUSTED, "grpc: too many compressed messages at once")
         unpacker = zlib.decompressobj(wbits=zlib.MAX_WBITS | 16)  # gzip
         try:

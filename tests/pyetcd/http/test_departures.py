@@ -5,21 +5,21 @@ from functools import partial
 
 import pytest
 
-from pyetcd.http.departures import CLOSED_PER_TURN, Departures
+from pyetcd.http.departures import CLOSED_PER_ITERATION, Departures
 
 
 def test_connections_are_closed_in_several_turns():
     scheduled: list[Callable[[], None]] = []
     closed: list[int] = []
     departures = Departures(scheduled.append)
-    count = 2 * CLOSED_PER_TURN + 1
+    count = 2 * CLOSED_PER_ITERATION + 1
     later = [it for it in range(count) if departures.add(lambda it=it: closed.append(it))]
-    assert later == [*range(CLOSED_PER_TURN, count)]
+    assert later == [*range(CLOSED_PER_ITERATION, count)]
     turns = []
     while scheduled:
         scheduled.pop()()
         turns.append(len(closed))
-    assert turns[:2] == [CLOSED_PER_TURN, CLOSED_PER_TURN + 1]
+    assert turns[:2] == [CLOSED_PER_ITERATION, CLOSED_PER_ITERATION + 1]
     assert closed == later
     assert not departures.add(closed.clear)
 
@@ -28,7 +28,7 @@ def test_connection_that_cannot_be_closed_keeps_no_other_open():
     scheduled: list[Callable[[], None]] = []
     closed: list[int] = []
     departures = Departures(scheduled.append)
-    for number in range(CLOSED_PER_TURN):
+    for number in range(CLOSED_PER_ITERATION):
         departures.add(partial(closed.append, number))
     departures.add(lambda: 1 / 0)
     departures.add(partial(closed.append, 7))

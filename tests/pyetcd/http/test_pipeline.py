@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from pyetcd.http.outbox import UNREAD_SECONDS
 from pyetcd.http.pipeline import Limits
-from pyetcd.http.protocol import REQUESTS_PER_TURN
+from pyetcd.http.protocol import REQUESTS_PER_ITERATION
 from tests.http import Wire, answer_with, request
 from tests.pyetcd.http.handlers import Later, Streaming, bodies
 
@@ -269,8 +269,8 @@ def test_requests_of_one_read_start_in_several_turns() -> None:
     turns: list[Callable[[], None]] = []
     wire = Wire(answer_with(200))
     wire.listener._shared.call_soon = turns.append
-    wire.send(request() * (2 * REQUESTS_PER_TURN + 1) + b"nonsense\r\n\r\n")
-    for count in (REQUESTS_PER_TURN, 2 * REQUESTS_PER_TURN):
+    wire.send(request() * (2 * REQUESTS_PER_ITERATION + 1) + b"nonsense\r\n\r\n")
+    for count in (REQUESTS_PER_ITERATION, 2 * REQUESTS_PER_ITERATION):
         assert len(wire.responses()) == count
         assert not wire.transport.reading
         (go_on,) = turns
@@ -307,7 +307,7 @@ def test_deferred_requests_are_dropped_with_connection() -> None:
     later = Later()
     wire = Wire(later)
     wire.listener._shared.call_soon = turns.append
-    wire.send(request() * (REQUESTS_PER_TURN + 1))
+    wire.send(request() * (REQUESTS_PER_ITERATION + 1))
     wire.disconnect()
     turns[0]()
-    assert len(later.requests) == REQUESTS_PER_TURN
+    assert len(later.requests) == REQUESTS_PER_ITERATION

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from pyetcd.scheduler import TURN_SECONDS
+from pyetcd.scheduler import SLICE_SECONDS
 from pyetcd.server.apply import SNAPSHOT_FORMAT, decode_head, encode_head
 from pyetcd.server.commands import (
     COMMAND_VERSION,
@@ -84,7 +84,7 @@ def test_result_comes_before_the_next_entry_is_applied():
 
 def test_long_work_leaves_entries_for_another_turn():
     world = World()
-    world.applier.clock = count(step=TURN_SECONDS / 2).__next__
+    world.applier.clock = count(step=SLICE_SECONDS / 2).__next__
     entries = [world.entry(NORMAL, encode(request_id, PUT)) for request_id in range(1, 10)]
     assert world.applier.apply(entries) == 3
     assert world.applier.raft_index == entries[2].index

@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from pyetcd.http import frames as f
-from pyetcd.scheduler import TURN_SECONDS
+from pyetcd.scheduler import SLICE_SECONDS
 from pyetcd.testing import Server
 from pyetcd.v3.messages.message import prefixed
 from pyetcd.v3.messages.rpc import PutRequest, RangeRequest
@@ -121,7 +121,7 @@ def test_large_request_leaves_time_for_others(server: Server, path: str, body: s
         # Each key begins like this in base64.
         wanted = 3 if "limit" in body else KEYS * max(1, body.count(ALL["range_end"]))
         assert answer.count(b'"azA') == wanted or answer.count(b'"ID"') == RENEWALS
-        return (max(meter.turns) - 2 * TURN_SECONDS) / sum(meter.turns)
+        return (max(meter.turns) - 2 * SLICE_SECONDS) / sum(meter.turns)
 
     assert_below(1 / 10, longest_share)
 

@@ -11,7 +11,7 @@ from pyetcd.errors import RaftInternal
 from pyetcd.http import Route, Router
 from pyetcd.http.outbox import AHEAD_BYTES
 from pyetcd.maintenance.backup import NoObserver
-from pyetcd.scheduler import POLL_SECONDS, TURN_SECONDS, Scheduler
+from pyetcd.scheduler import POLL_SECONDS, SLICE_SECONDS, Scheduler
 from pyetcd.server.apply import Applier
 from pyetcd.server.membership import Membership
 from pyetcd.server.proposals import ReadDone
@@ -49,7 +49,7 @@ class World:
             self.state.store.set(f"/{number}", "x" * 200_000, 1)
         self.readers: list[ReadDone] = []
         self.timers: list[tuple[float, Callable[[], object]]] = []
-        self.scheduler = Scheduler(self.call_later, count(step=TURN_SECONDS).__next__)
+        self.scheduler = Scheduler(self.call_later, count(step=SLICE_SECONDS).__next__)
         self.router = Router([Route(b"/", {None: Backups(self, self.state.store).snapshot})])
 
     def read_index(

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from pyetcd.errors import RaftInternal
 from pyetcd.http.form import FORM_BYTES
-from pyetcd.scheduler import TURN_SECONDS
+from pyetcd.scheduler import SLICE_SECONDS
 from pyetcd.server.commands import Command
 from pyetcd.server.waiting import PermissionsChanged
 from pyetcd.v2.commands import (
@@ -419,7 +419,7 @@ def test_requests_are_counted_by_method_and_error_status():
 
 def test_large_values_take_turns():
     client = Client()
-    client.server.scheduler.clock = count(step=TURN_SECONDS).__next__
+    client.server.scheduler.clock = count(step=SLICE_SECONDS).__next__
     wires = [client.begin("PUT", f"/{it}", b"value=" + b"v" * 100_000) for it in range(9)]
     assert len(client.server.commands) == 1
     while client.server.timers:

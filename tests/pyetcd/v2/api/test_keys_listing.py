@@ -7,7 +7,7 @@ from itertools import count, pairwise
 import pytest
 
 from pyetcd.http.outbox import AHEAD_BYTES
-from pyetcd.scheduler import POLL_SECONDS, TURN_SECONDS
+from pyetcd.scheduler import POLL_SECONDS, SLICE_SECONDS
 from tests.cpu_time import assert_below, seconds_of
 from tests.pyetcd.v2.api.direct import NOW, Client
 
@@ -21,7 +21,7 @@ def client_with_many_keys() -> Client:
     for number in range(NODES):
         client.store.set(f"/d/{number}", VALUE.decode(), NOW)
     # Each step needs the time of a turn.
-    client.server.scheduler.clock = count(step=TURN_SECONDS).__next__
+    client.server.scheduler.clock = count(step=SLICE_SECONDS).__next__
     return client
 
 

@@ -7,7 +7,7 @@ from itertools import count
 
 import pytest
 
-from pyetcd.scheduler import TURN_SECONDS
+from pyetcd.scheduler import SLICE_SECONDS
 from pyetcd.v2.api.watch import HEAD_SECONDS, WATCHERS_PER_STEP, Watches
 from pyetcd.v2.store import PathWatcher, Store
 from tests.http import Response, Wire
@@ -253,7 +253,7 @@ def test_watchers_share_the_chunk_of_an_event():
 
 def test_streams_are_written_to_in_several_turns():
     client = Client()
-    client.server.scheduler.clock = count(step=TURN_SECONDS).__next__
+    client.server.scheduler.clock = count(step=SLICE_SECONDS).__next__
     wires = [client.begin("GET", "/?wait=true&stream=true&recursive=true") for _ in range(200)]
     client.put("/a")
     assert client.run_timers() == [0.0]
@@ -277,7 +277,7 @@ def test_streams_of_different_keys_get_their_own_events():
 
 def test_number_of_streams_in_a_turn_is_limited():
     client = Client()
-    client.server.scheduler.clock = count(step=TURN_SECONDS).__next__
+    client.server.scheduler.clock = count(step=SLICE_SECONDS).__next__
     wires = [client.begin("GET", "/k?wait=true&stream=true") for _ in range(300)]
     client.put("/k")
     client.run_timers()
@@ -287,7 +287,7 @@ def test_number_of_streams_in_a_turn_is_limited():
 @pytest.mark.parametrize("stream", ["false", "true"])
 def test_fewer_watches_in_a_turn_receive_a_larger_event(stream: str):
     client = Client()
-    client.server.scheduler.clock = count(step=TURN_SECONDS).__next__
+    client.server.scheduler.clock = count(step=SLICE_SECONDS).__next__
     wires = [client.begin("GET", f"/k?wait=true&stream={stream}") for _ in range(60)]
     client.put("/k", "v" * 100_000)
     counts = []

@@ -1,6 +1,6 @@
 from itertools import count
 
-from pyetcd.scheduler import TURN_SECONDS
+from pyetcd.scheduler import SLICE_SECONDS
 from pyetcd.v3.errors import LEASE_NOT_FOUND, UNKNOWN
 from pyetcd.v3.messages import Message
 from pyetcd.v3.messages.election import (
@@ -65,7 +65,7 @@ def test_thousands_of_observers_are_told_in_several_turns():
     cluster.run(0.1)
     assert {value for observer in observers for value in values(observer)} == {b"one"}
     # Ten answers need the time of a turn.
-    client.member.server.scheduler.clock = count(step=TURN_SECONDS / 10).__next__
+    client.member.server.scheduler.clock = count(step=SLICE_SECONDS / 10).__next__
     turns: list[int] = [0]
 
     def note(_: Message) -> None:

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from pyetcd.scheduler import TURN_SECONDS, Scheduler
+from pyetcd.scheduler import SLICE_SECONDS, Scheduler
 from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.messages.rpc import WatchResponse
 from pyetcd.v3.services.guard import STREAMS_PER_STEP, Guard
@@ -19,7 +19,7 @@ class Server:
 
     def __init__(self) -> None:
         self.callbacks: list[Callable[[], object]] = []
-        self.scheduler = Scheduler(self.call_later, count(step=TURN_SECONDS).__next__)
+        self.scheduler = Scheduler(self.call_later, count(step=SLICE_SECONDS).__next__)
 
     def call_later(self, _: float, callback: Callable[[], object]) -> None:
         self.callbacks.append(callback)

@@ -8,7 +8,7 @@ from weakref import ref
 import pytest
 
 from pyetcd.http import Router
-from pyetcd.scheduler import TURN_SECONDS, Scheduler
+from pyetcd.scheduler import SLICE_SECONDS, Scheduler
 from pyetcd.v3.errors import CANCELED, INVALID_ARGUMENT, LEASE_NOT_FOUND, OK, UNAVAILABLE, V3Error
 from pyetcd.v3.messages import Encoded, Message, Parts
 from pyetcd.v3.messages.kv import KeyValue
@@ -207,7 +207,7 @@ def test_gateway_reads_many_small_parts_in_little_time(service, timers, body):
 
 
 def test_large_requests_of_several_clients_are_read_in_several_turns(service, timers):
-    clock = count(step=TURN_SECONDS).__next__
+    clock = count(step=SLICE_SECONDS).__next__
     gateway = Gateway({"KV.Put": service.put}, Scheduler(timers.call_later, clock), {})
     wires = [Wire(Router(gateway.routes)) for _ in range(3)]
     for wire in wires:

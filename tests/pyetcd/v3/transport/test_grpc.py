@@ -21,7 +21,7 @@ from pyetcd.certificates.tls import Certificates
 from pyetcd.http import frames as f
 from pyetcd.http.budget import CONNECTION_BYTES
 from pyetcd.http.outbox import FOREVER, MAX_BACKLOG_BYTES, RESPONSE_SECONDS, UNREAD_SECONDS
-from pyetcd.scheduler import TURN_SECONDS, Scheduler
+from pyetcd.scheduler import SLICE_SECONDS, Scheduler
 from pyetcd.testing.certificates import Authority
 from pyetcd.v3.errors import CANCELED, OK, OUT_OF_RANGE
 from pyetcd.v3.messages import SERVICES, Message, Outer, Parts
@@ -410,7 +410,7 @@ def open_stream(
     """Return a connection with a request on stream 1."""
     methods = (services or FakeServices()).methods
     # Each step needs the time of a turn.
-    scheduler = Scheduler((timers or Timers()).call_later, count(step=TURN_SECONDS).__next__)
+    scheduler = Scheduler((timers or Timers()).call_later, count(step=SLICE_SECONDS).__next__)
     connection = OneConnection(GrpcServer(methods, scheduler).open)
     connection.receive(f.PREFACE + f.frame(f.SETTINGS, 0, f.CONNECTION, b""))
     connection.receive(head(1, call_of(name), end=False))

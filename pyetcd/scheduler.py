@@ -14,6 +14,7 @@ clients apart by their addresses. When to give up on a client is decided in `htt
 
 from collections import deque
 from collections.abc import Callable, Generator, Iterator
+from functools import partial
 from typing import Any, Final, Protocol, TypeAlias, TypeVar
 
 from pyetcd.step_size import StepSize
@@ -36,6 +37,9 @@ POLL_SECONDS: Final = 0.01
 FIRST_POLL_SECONDS: Final = 0.001
 _FEW_BLOCKED: Final = 32
 _POLLED_AT_ONCE: Final[StepSize] = 1000
+# After so many polls, it checks less often: a stalled watcher can stay for days.
+QUICK_POLLS: Final = 100
+SLOW_POLL_SECONDS: Final = 0.2
 # A cancelled `Timer` stays in the event loop for at most this long.
 _TIMER_SECONDS: Final = 30.0
 
@@ -93,6 +97,7 @@ class Scheduler:
         "_is_working",
         "_poll_seconds",
         "_seconds",
+        "_stalled",
         "_tasks",
         "call_later",
         "clock",
@@ -107,7 +112,8 @@ class Scheduler:
         self._tasks: dict[str, deque[_Task]] = {}
         # Those whose clients have to read first
         self._blocked: deque[_Task] = deque()
-        # The time that the work has taken, less that of the time slices which have passed since then
+        self._stalled: deque[_Task] = deque()
+        # The time that the work has taken, minus the time slices that have passed since
         self._seconds = 0.0
         self._is_scheduled = False
         # Whether `_do` is running
@@ -182,6 +188,7 @@ class Scheduler:
 
     def _step(self, task: "_Task") -> None:
         if task.reader is not None and not task.reader.has_room:
+            task.polls = 0
             self._wait(task)
             return
         for reader in task.work:
@@ -197,30 +204,32 @@ class Scheduler:
         The scheduler polls, because clients are connected in several ways, and none of them has to
         tell. So a change of a connection cannot leave work behind for ever.
         """
-        self._poll_seconds = FIRST_POLL_SECONDS
-        if not self._blocked:
-            self._poll_later()
-        self._blocked.append(task)
+        queue = self._blocked if task.polls < QUICK_POLLS else self._stalled
+        if not queue:
+            self._poll_later(queue)
+        queue.append(task)
 
-    def _poll_later(self) -> None:
-        is_few = len(self._blocked) <= _FEW_BLOCKED
-        self.call_later(self._poll_seconds if is_few else POLL_SECONDS, self._poll)
-        self._poll_seconds = min(2 * self._poll_seconds, POLL_SECONDS)
+    def _poll_later(self, queue: "deque[_Task]") -> None:
+        seconds = POLL_SECONDS if queue is self._blocked else SLOW_POLL_SECONDS
+        self.call_later(seconds, partial(self._poll, queue))
 
-    def _poll(self) -> None:
+    def _poll(self, queue: "deque[_Task]") -> None:
         try:
-            for _ in range(min(len(self._blocked), _POLLED_AT_ONCE)):
-                task = self._blocked.popleft()
+            for _ in range(min(len(queue), _POLLED_AT_ONCE)):
+                task = queue.popleft()
+                task.polls += 1
                 assert task.reader is not None, "a task waits for nobody"
                 if task.reader.has_room:
                     self._poll_seconds = FIRST_POLL_SECONDS
                     self._continue(task)
+                elif task.polls == QUICK_POLLS:
+                    self._wait(task)
                 else:
-                    self._blocked.append(task)
+                    queue.append(task)
         finally:
             # A reader with a bug must not keep the others from continuing.
-            if self._blocked:
-                self._poll_later()
+            if queue:
+                self._poll_later(queue)
 
 
 class Timer:
@@ -270,7 +279,7 @@ def _fire(timer: Timer) -> None:
 class _Task:
     """Long work that is not complete."""
 
-    __slots__ = ("address", "client", "reader", "work")
+    __slots__ = ("address", "client", "polls", "reader", "work")
 
     def __init__(self, work: Work, client: Client | None) -> None:
         self.work = work
@@ -279,6 +288,8 @@ class _Task:
         self.address = _address_of(client)
         # The client that has to read before the next step
         self.reader: Reader | None = None
+        # How often the scheduler has found it without room since the last step
+        self.polls = 0
 
 
 def _address_of(client: Client | None) -> str:

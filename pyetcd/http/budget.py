@@ -25,6 +25,8 @@ REQUEST_BYTES: Final = 1000
 # What each header counts in addition to its name and value
 HEADER_FIELD_BYTES: Final = 100
 
+# Rule 1 does not apply to a connection that holds less, so that ordinary requests always work.
+_GUARANTEED_BYTES: Final = 4 << 20
 # Under rule 2, a connection is closed if it reads less than this per second for so many seconds.
 _SLOW_BYTES: Final = 16 << 10
 SLOW_SECONDS: Final = 3
@@ -57,10 +59,9 @@ class Budget:
       2. `used` exceeds `limit` only within a call of an account.
     """
 
-    def __init__(self, limit: int = DEFAULT_BUDGET_BYTES, request_bytes: int = 0) -> None:
-        """`request_bytes` is the size of the largest request, which rule 1 never refuses."""
+    def __init__(self, limit: int = DEFAULT_BUDGET_BYTES) -> None:
         self.limit = limit
-        self.guaranteed = max(limit // 128, min(request_bytes, limit // 2))
+        self.guaranteed = min(_GUARANTEED_BYTES, limit // 8)
         self.accounts: dict[Account, None] = {}
         self.used = 0
         # Parts of `used`: responses that wait for their clients, and those that are being encoded

@@ -239,7 +239,8 @@ class Http2Connection:
                 self._partial, self._position = data, position
             elif position < len(data):
                 self._partial, self._position = data[position:], 0
-            self._count_input()
+            if self._partial or self._block or self._input_bytes:
+                self._count_input()
         except Http2Error as error:
             self._fail(error)
         except Exception as bug:
@@ -248,9 +249,8 @@ class Http2Connection:
     def _count_input(self) -> None:
         """Charge for input that is kept for later: frames, and an incomplete header block."""
         size = len(self._partial) + len(self._block)
-        if size != self._input_bytes:
-            change, self._input_bytes = size - self._input_bytes, size
-            self._account.charge(change)
+        change, self._input_bytes = size - self._input_bytes, size
+        self._account.charge(change)
 
     def eof_received(self) -> bool:
         """Close the connection; a client that closes its side has left."""
@@ -376,7 +376,7 @@ class Http2Connection:
             self._started < _REQUESTS_PER_ITERATION
             and self._streams.read_bytes < _READ_BYTES_PER_ITERATION
             and self._streams.abandoned < _MAX_ABANDONED
-            and not self._reads_nothing
+            and not (self._account.unsent and self._reads_nothing)
         )
 
     @property

@@ -82,8 +82,7 @@ class Listener:
         """
         self._clock = clock
         self._shared = Shared(handler, on_crash or _report, limits or Limits(), date_line(clock()))
-        limits = self._shared.limits
-        self.budget = Budget(limits.budget_bytes, limits.body_bytes)
+        self.budget = Budget(self._shared.limits.budget_bytes)
         self._connections = Connections(budget=self.budget)
         self._shared.switch_to_http2 = take_http2 or partial(
             self._switch_to_http2, open_stream or _open_none

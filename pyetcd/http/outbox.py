@@ -40,13 +40,14 @@ DELIVERED: Final = 2  # the connection has all data and the status
 ABORTED: Final = 3  # the client has left, or the server has reset the stream
 
 # Events
-_END: Final = 0
-_DRAIN: Final = 1
-_ABORT: Final = 2
+_END: Final = 0  # the producer is done, and data is still queued
+_END_DRAINED: Final = 1  # the producer is done, and nothing is queued
+_DRAIN: Final = 2  # the connection has taken the last queued data
+_ABORT: Final = 3
 
 # An event that is missing in a row is ignored in that state.
 _TRANSITIONS: Final[dict[int, dict[int, int]]] = {
-    OPEN: {_END: ENDING, _ABORT: ABORTED},
+    OPEN: {_END: ENDING, _END_DRAINED: DELIVERED, _ABORT: ABORTED},
     ENDING: {_DRAIN: DELIVERED, _ABORT: ABORTED},
     DELIVERED: {},
     ABORTED: {},
@@ -99,7 +100,11 @@ class Outbox:
         self.reset()
 
     def on_refused(self) -> None:
-        """End the stream with an error, because it exceeds the budget."""
+        """End the stream with an error, because its request exceeds the budget."""
+        self.reset()
+
+    def on_too_large(self) -> None:
+        """End an open stream with an error, because one of its messages exceeds the budget."""
         self.reset()
 
     # --- called by producers ---
@@ -153,8 +158,7 @@ class Outbox:
 
     def end_output(self) -> None:
         """Accept no more data, and call `on_delivered` after the queued data."""
-        if self._advance(_END) and self._queue is None:
-            self._deliver()
+        self._advance(_END_DRAINED if self._queue is None else _END)
 
     def give_up(self, reason: str) -> None:
         """Fail the stream, or reset it if its status is fixed already, and name the client."""
@@ -206,16 +210,11 @@ class Outbox:
     def after_take(self) -> None:
         """Complete a response whose last bytes were taken."""
         if self._queue is None:
-            self._deliver()
+            self._advance(_DRAIN)
 
     def abort(self) -> bool:
         """Discard everything, because the stream is broken; return False if it was over."""
-        if not self._advance(_ABORT):
-            return False
-        size, self.queued_bytes, self._queue = self.queued_bytes, 0, None
-        self.account.add_unsent(-size)
-        self._settle()
-        return True
+        return self._advance(_ABORT)
 
     def tick(self) -> None:
         """Count one second, and give up if the client has read nothing for too long."""
@@ -232,11 +231,21 @@ class Outbox:
                 self.give_up(f"has read nothing for {patience} s")
 
     def _advance(self, event: int) -> bool:
-        """Change the state; return False if the event is ignored."""
+        """Change the state, and clean up in a final one; return False for an ignored event."""
         state = _TRANSITIONS[self.state].get(event)
         if state is None:
             return False
         self.state = state
+        if state != ENDING:
+            account = self.account
+            account.release(self._held_bytes)
+            if account.waiting:
+                account.waiting.pop(self, None)
+            if state == DELIVERED:
+                self.on_delivered()
+            else:
+                size, self.queued_bytes, self._queue = self.queued_bytes, 0, None
+                account.add_unsent(-size)
         return True
 
     def _enqueue(self, data: bytes) -> None:
@@ -247,17 +256,6 @@ class Outbox:
         self.queued_bytes += len(data)
         self.account.add_unsent(len(data))
         self.on_queued()
-
-    def _deliver(self) -> None:
-        if self._advance(_DRAIN):
-            self._settle()
-            self.on_delivered()
-
-    def _settle(self) -> None:
-        account = self.account
-        account.release(self._held_bytes)
-        if account.waiting:
-            account.waiting.pop(self, None)
 
 
 class Assembly:
@@ -291,7 +289,7 @@ class Assembly:
         account, budget = self._outbox.account, self._budget
         if budget.used + size > budget.limit and account.used > budget.limit // 2:
             account.log_refusal(size)
-            self._outbox.on_refused()
+            self._outbox.on_too_large()
         else:
             self._size += size
             account.add_assembling(size)

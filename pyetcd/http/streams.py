@@ -257,9 +257,11 @@ class Streams:
 
     def send(self, data: bytes) -> None:
         """Send a frame with the next write."""
-        self._end_data()
+        if self._data_stream:
+            self._end_data()
         self._frames.append(data)
-        self.schedule()
+        if not self._is_scheduled:
+            self.schedule()
 
     def send_data(self, stream_id: bytes, data: bytes) -> None:
         """Send data with the next write, in one frame with what the stream has just sent."""
@@ -273,7 +275,8 @@ class Streams:
         self._data_size = size
         # Not joined, because thousands of watchers can share the data.
         self._frames.append(data)
-        self.schedule()
+        if not self._is_scheduled:
+            self.schedule()
 
     def _end_data(self) -> None:
         """Complete the frame that more data could have joined."""

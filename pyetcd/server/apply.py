@@ -193,7 +193,7 @@ class Applier:
     def apply(self, entries: list[Entry]) -> int:
         """Apply entries that change no configuration; return how many.
 
-        After `SLICE_SECONDS`, the rest waits for another turn of the event loop, because hundreds of
+        After `SLICE_SECONDS`, the rest waits for another event-loop iteration, because hundreds of
         large deletions can be committed together.
         """
         waiters = self.waiters

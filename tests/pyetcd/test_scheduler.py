@@ -10,7 +10,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pyetcd.scheduler import (
+    POLL_SECONDS,
+    QUICK_POLLS,
     SLICE_SECONDS,
+    SLOW_POLL_SECONDS,
     Reader,
     Scheduler,
     Timer,
@@ -251,6 +254,22 @@ def test_cancelled_timer_leaves_the_event_loop_long_before_it_is_due(is_cancelle
     if is_cancelled:
         timer.cancel()
     assert (sum(timers.run()), fired) == ((30, []) if is_cancelled else (3600, [True]))
+
+
+def test_stalled_client_is_polled_less_often_and_can_still_continue() -> None:
+    timers, client, done = Timers(), Client(), []
+    client.has_room = False
+    work = in_pieces(iter([b"1", b"2"]), client, len, lambda: done.append(True))
+    Scheduler(timers.call_later, float).add(work, client)
+    delays = []
+    for _ in range(1 + QUICK_POLLS + 3):
+        seconds, callback = timers.callbacks.pop()
+        delays.append(seconds)
+        callback()
+    assert delays == [0, *[POLL_SECONDS] * QUICK_POLLS, *[SLOW_POLL_SECONDS] * 3]
+    client.has_room = True
+    timers.run()
+    assert done
 
 
 class Versions:

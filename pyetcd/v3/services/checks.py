@@ -17,7 +17,7 @@ from pyetcd.v3.messages import Message
 from pyetcd.v3.row import Effect, Lifetime, Row, Served, Touches
 from pyetcd.v3.services.guard import Guard
 from pyetcd.v3.services.leader_check import LeaderCheck
-from pyetcd.v3.transport.call import Call, Receiver, StreamMethod, UnaryMethod
+from pyetcd.v3.transport.call import Call, Receiver, StreamMethod, UnaryMethod, charge
 
 # What a client can send on a stream before the member has caught up, and the memory that a message
 # needs besides its content.
@@ -107,8 +107,10 @@ class _WaitingReceiver:
         if self._receiver is not None:
             self._receiver.on_message(request)
         elif self._waiting_bytes < _MAX_WAITING_BYTES:
+            size = _MESSAGE_BYTES + len(request.encode())
+            charge(self._call, size)
             self._messages.append(request)
-            self._waiting_bytes += _MESSAGE_BYTES + len(request.encode())
+            self._waiting_bytes += size
         else:
             raise V3Error(UNAVAILABLE, "etcdserver: too many requests to a member that starts")
 
@@ -128,6 +130,7 @@ class _WaitingReceiver:
         if refused is not None:
             self._call.fail(unavailable(refused))
             return
+        self._call.release(self._waiting_bytes)
         try:
             self._receiver = receiver = self._method(self._call)
             for message in self._messages:

@@ -9,16 +9,18 @@ Do not compile modules with such methods: compiled code does not run `finally` o
 
 from collections.abc import Callable, Coroutine, Generator
 from functools import partial
-from typing import Any, TypeAlias
+from typing import Any, Final, TypeAlias
 
 from pyetcd.v3.errors import CANCELED, V3Error
 from pyetcd.v3.messages import Message
-from pyetcd.v3.transport.call import Call, UnaryMethod
+from pyetcd.v3.transport.call import Call, UnaryMethod, charge
 
 # Resumes the method. Its optional argument becomes the result of the `await`.
 Resume: TypeAlias = Callable[..., None]
 # Returning None means that the method has handed the call to something else, which will end it.
 Running: TypeAlias = Coroutine[Any, Any, Message | None]
+# What a suspended method, such as a waiting lock, counts towards its client's budget
+METHOD_BYTES: Final = 4000
 
 
 class ClientLeft(BaseException):
@@ -27,7 +29,12 @@ class ClientLeft(BaseException):
 
 def as_callback(method: Callable[[Any, Call], Running]) -> UnaryMethod:
     """Return a coroutine method in the form that the transports call."""
-    return lambda request, call: _Runner(method(request, call), call).advance(None)
+
+    def start(request: Any, call: Call) -> None:
+        charge(call, METHOD_BYTES)
+        _Runner(method(request, call), call).advance(None)
+
+    return start
 
 
 async def until(start: Callable[[Resume], object]) -> Any:

@@ -20,7 +20,7 @@ from pyetcd.v3.errors import (
 )
 from pyetcd.v3.machine.clocks import SECOND
 from pyetcd.v3.machine.commands import Revert, Undo
-from pyetcd.v3.machine.past import Changes, Comparison, Reversion, count_examined
+from pyetcd.v3.machine.past import MAX_ITEMS, Changes, Comparison, Reversion, count_examined
 from pyetcd.v3.machine.revision_times import UncertainTime
 from pyetcd.v3.messages import Message
 from pyetcd.v3.messages.history import (
@@ -39,12 +39,14 @@ from pyetcd.v3.services.guard import Guard
 from pyetcd.v3.services.quota import Quota
 from pyetcd.v3.services.waiting import WaitingService
 from pyetcd.v3.store import Store
-from pyetcd.v3.transport.call import Call
+from pyetcd.v3.transport.call import Call, charge
 
 # The keys that one revert changes at most. Nothing else runs meanwhile, for about half a second.
 MAX_REVERTED: Final = 100_000
 # The changes that it examines at most, unless the range has fewer keys
 MAX_EXAMINED: Final = 500_000
+# What each change or key that a request collects counts towards its client's budget
+ITEM_BYTES: Final = 150
 
 
 class HistoryService(WaitingService):
@@ -98,6 +100,8 @@ class HistoryService(WaitingService):
         _check_key(request.key)
         if not request.serializable:
             await self.catch_up(request, call)
+        found = min(request.limit or MAX_ITEMS, MAX_ITEMS, self.store.history.count_since(1))
+        charge(call, ITEM_BYTES * max(found, 0))
         changes = Changes(self.store, self._times, request)
         await self._read_past(request, call, changes.steps())
         return ChangesResponse(self.header(), changes.found, changes.more)
@@ -108,6 +112,10 @@ class HistoryService(WaitingService):
         if not request.serializable:
             await self.catch_up(request, call)
         comparison = Comparison(self.store, self._times, request)
+        first = min(
+            it or self.store.revision for it in (request.from_revision, request.to_revision)
+        )
+        charge(call, ITEM_BYTES * count_examined(self.store, request.key, request.range_end, first))
         await self._read_past(request, call, comparison.steps())
         return CompareResponse(self.header(), comparison.found, comparison.count)
 
@@ -120,6 +128,7 @@ class HistoryService(WaitingService):
         examined = count_examined(self.store, command.key, command.range_end, command.revision)
         if examined > MAX_EXAMINED:
             raise _too_many("too much has changed since")
+        charge(call, ITEM_BYTES * examined)
         await self._read_past(request, call, reversion.steps())
         if request.dry_run or reversion.size == 0:
             response = reversion.response()

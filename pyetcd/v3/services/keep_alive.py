@@ -1,7 +1,7 @@
 """The method LeaseKeepAlive, which is on the hot path."""
 
 from functools import partial
-from typing import TypeAlias
+from typing import Final, TypeAlias
 
 from pyetcd.config import Config
 from pyetcd.server.server import MemberServer
@@ -16,7 +16,10 @@ from pyetcd.v3.services.guard import Guard
 from pyetcd.v3.services.leader_check import LeaderCheck
 from pyetcd.v3.services.service import Service
 from pyetcd.v3.store import Store
-from pyetcd.v3.transport.call import Call
+from pyetcd.v3.transport.call import Call, charge
+
+# What a renewal counts towards its client's budget until it is answered
+RENEWAL_BYTES: Final = 200
 
 
 class KeepAliveService(Service):
@@ -81,7 +84,9 @@ class KeepAlive:
         self._service = service
         self._call = call
         self._client = call.remote_address
+        # The unanswered renewals, and the most that there have been, for which it is charged
         self._waiting = 0
+        self._most_waiting = 0
         # Whether the client has sent all its requests
         self._is_ended = False
         self._is_open = True
@@ -89,6 +94,9 @@ class KeepAlive:
 
     def on_message(self, request: LeaseKeepAliveRequest) -> None:
         self._waiting += 1
+        if self._waiting > self._most_waiting:
+            self._most_waiting = self._waiting
+            charge(self._call, RENEWAL_BYTES)
         self.try_renewal(request)
 
     def try_renewal(self, request: LeaseKeepAliveRequest) -> None:

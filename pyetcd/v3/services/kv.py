@@ -48,7 +48,8 @@ from pyetcd.v3.services.quota import Quota
 from pyetcd.v3.services.service import Service
 from pyetcd.v3.store import Store
 from pyetcd.v3.store.branch import Branch
-from pyetcd.v3.transport.call import Call
+from pyetcd.v3.store.ranges import is_plain
+from pyetcd.v3.transport.call import REFERENCE_BYTES, Call, charge
 
 
 class KVService(Service):
@@ -63,10 +64,17 @@ class KVService(Service):
     def range(self, request: RangeRequest, call: Call) -> None:
         """Read a key or a range."""
         check_range(request)
+        if request.range_end:
+            self._charge_for(request, call)
         if request.serializable:
             call.answer(self._range(request))
         else:
             self.read(request, call, self._range)
+
+    def _charge_for(self, request: RangeRequest, call: Call) -> None:
+        """Charge for a sorted or filtered range, which collects its keys before it responds."""
+        if not is_plain(request):
+            charge(call, REFERENCE_BYTES * self.store.keys.count(request.key, request.range_end))
 
     def _range(self, request: RangeRequest) -> Message:
         return self._range_with(self.header(), request)
@@ -85,6 +93,8 @@ class KVService(Service):
         etcd 3.7 refuses most sort orders and all filters, or sorts each message by itself.
         """
         check_range(request)
+        if request.range_end:
+            self._charge_for(request, call)
         if request.serializable:
             call.answer(self._range_stream(request))
         else:
@@ -121,17 +131,20 @@ class KVService(Service):
                 )
             raise
         if content.has_ranges:
-            steps = self._check_ranges(request, content)
+            steps = self._check_ranges(request, content, call)
             for _ in steps:
                 self.scheduler.add(self._execute_after(steps, request, content, call), call)
                 return
         self._execute(content, request, call)
 
-    def _check_ranges(self, request: TxnRequest, content: TxnContent) -> Iterator[None]:
+    def _check_ranges(self, request: TxnRequest, content: TxnContent, call: Call) -> Iterator[None]:
         """Raise V3Error if a branch reads too much."""
         for branch in (request.success, request.failure):
             ranges = ranges_read(request, branch)
             yield from self.store.check_ranges(ranges, at_once=content.can_write)
+            for it in ranges:
+                if it.range_end:
+                    self._charge_for(it, call)
 
     def _execute_after(
         self, steps: Iterator[None], request: TxnRequest, content: TxnContent, call: Call

@@ -7,6 +7,7 @@ serving requests, and the file is never in memory as a whole.
 import logging
 from collections.abc import Iterator
 from hashlib import sha256
+from typing import Final
 
 from pyetcd.errors import EtcdError
 from pyetcd.http.outbox import SNAPSHOT_SECONDS
@@ -18,10 +19,13 @@ from pyetcd.v3.machine.users import V3Auth
 from pyetcd.v3.messages.maintenance import SnapshotRequest, SnapshotResponse
 from pyetcd.v3.services.guard import Guard
 from pyetcd.v3.store import FrozenStore, Store
-from pyetcd.v3.transport.call import Call
+from pyetcd.v3.transport.call import REFERENCE_BYTES, Call, charge
 from pyetcd.version import CLUSTER_VERSION
 
 log = logging.getLogger(__name__)
+
+# What a download counts towards its client's budget, in addition to the sorted list of all keys
+_ENCODER_BYTES: Final = 1 << 20
 
 
 class SnapshotStream:
@@ -33,6 +37,7 @@ class SnapshotStream:
         self._guard = guard
         self._call = call
         self._frozen: FrozenStore | None = None
+        charge(call, _ENCODER_BYTES + REFERENCE_BYTES * store.key_count)
         call.patience_seconds = SNAPSHOT_SECONDS
         call.on_cancel(self._release)
         server.read_index(self._on_confirmed)

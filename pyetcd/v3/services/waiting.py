@@ -14,9 +14,11 @@ from pyetcd.v3.errors import V3Error, unavailable
 from pyetcd.v3.messages import Message
 from pyetcd.v3.services.coroutines import Resume, until, until_or_cancel
 from pyetcd.v3.services.service import Service
-from pyetcd.v3.transport.call import Call
+from pyetcd.v3.transport.call import Call, charge
 
 _END: Final = object()
+# What work in steps counts towards its client's budget: a page of keys, and up to 1,000 results
+STEPS_BYTES: Final = 200_000
 
 
 class WaitingService(Service):
@@ -33,7 +35,11 @@ class WaitingService(Service):
         await self.wait(request, call, confirmed())
 
     async def in_steps(self, request: Message, call: Call, steps: Iterable[object]) -> None:
-        """Exhaust an iterator, serving other clients between its items."""
+        """Exhaust an iterator, serving other clients between its items.
+
+        A method whose results can outgrow STEPS_BYTES charges its client for them first.
+        """
+        charge(call, STEPS_BYTES)
         is_stopped = False
 
         def work(resume: Resume) -> Work:

@@ -8,9 +8,9 @@ It can also raise `V3Error`.
 """
 
 from collections.abc import Callable, Iterator
-from typing import Any, Protocol, TypeAlias
+from typing import Any, Final, Protocol, TypeAlias
 
-from pyetcd.v3.errors import V3Error
+from pyetcd.v3.errors import TOO_MANY_REQUESTS, V3Error
 from pyetcd.v3.messages import Message
 
 
@@ -50,7 +50,7 @@ class Call(Protocol):
     def hold(self, size: int) -> bool:
         """Charge the client for memory until `release` or the end of the call.
 
-        Returns False if that exceeds its budget; the method then fails with TOO_MANY_REQUESTS.
+        Returns False if that exceeds its budget. Most methods use `charge` instead.
         """
 
     def release(self, size: int) -> None:
@@ -109,3 +109,12 @@ UnaryMethod: TypeAlias = Callable[[Any, Call], None]
 StreamMethod: TypeAlias = Callable[[Call], Receiver]
 # The methods that a server offers, by their names in `METHODS`, such as "KV.Range"
 Methods: TypeAlias = dict[str, UnaryMethod | StreamMethod]
+
+# What a copy of a list counts for each item that exists anyway
+REFERENCE_BYTES: Final = 16
+
+
+def charge(call: Call, size: int) -> None:
+    """Charge a client for memory that its call holds. Raises V3Error if that exceeds its budget."""
+    if not call.hold(size):
+        raise V3Error(*TOO_MANY_REQUESTS)

@@ -10,6 +10,7 @@ from raft import Durations
 _TIMED: Final = 8
 # Clients of so many versions are counted apart, because a client can send any text.
 _MAX_VERSIONS: Final = 100
+_MAX_VERSION_BYTES: Final = 64
 
 
 class CallCounts:
@@ -33,7 +34,9 @@ class CallCounts:
         """Count a call of a client with this version; return what `end` needs."""
         self.started += 1
         versions = self.versions
-        if version not in versions and len(versions) >= _MAX_VERSIONS:
+        if version not in versions and (
+            len(versions) >= _MAX_VERSIONS or len(version) > _MAX_VERSION_BYTES
+        ):
             version = b""
         versions[version] = versions.get(version, 0) + 1
         return perf_counter() if self.started % _TIMED == 1 else 0.0

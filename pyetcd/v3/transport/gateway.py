@@ -32,7 +32,6 @@ from pyetcd.v3.errors import (
     OUT_OF_RANGE,
     PERMISSION_DENIED,
     RESOURCE_EXHAUSTED,
-    TOO_MANY_REQUESTS,
     UNAUTHENTICATED,
     UNAVAILABLE,
     UNIMPLEMENTED,
@@ -42,7 +41,7 @@ from pyetcd.v3.messages import Message, Method, Parts
 from pyetcd.v3.messages.parts import json_steps
 from pyetcd.v3.methods import METHODS
 from pyetcd.v3.row import Json, JsonOrGet, Lifetime, Row
-from pyetcd.v3.transport.call import Methods, Receiver, StreamMethod, UnaryMethod
+from pyetcd.v3.transport.call import Methods, Receiver, StreamMethod, UnaryMethod, charge
 from pyetcd.v3.transport.counts import CallCounts
 from pyetcd.v3.transport.deadline import timeout_seconds
 from pyetcd.v3.transport.json_lines import JsonLines
@@ -404,8 +403,7 @@ def _read_and_begin(
     """Decode a large request, which takes another `size` bytes, and then call its method."""
     try:
         message = call.read(messages)
-        if not call.hold(size):
-            raise V3Error(*TOO_MANY_REQUESTS)
+        charge(call, size)
         yield None
         if call.is_closed:
             return  # The call has timed out.

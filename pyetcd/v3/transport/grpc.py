@@ -31,14 +31,14 @@ from pyetcd.v3.machine.requests import check_fields
 from pyetcd.v3.messages import SERVICES, DecodeError, Encoded, Message, Method, Parts
 from pyetcd.v3.messages.message import PREFIX_BYTES, prefixed
 from pyetcd.v3.messages.parts import binary_steps
-from pyetcd.v3.transport.call import Methods, Receiver, StreamMethod, UnaryMethod
+from pyetcd.v3.transport.call import Methods, Receiver, StreamMethod, UnaryMethod, charge
 from pyetcd.v3.transport.counts import CallCounts
 from pyetcd.v3.transport.deadline import timeout_seconds
 
 # Of a connection. Most use one token.
 _MAX_REMINDERS: Final = 16
 # The charge for each request covers a message of this size.
-_SMALL_BYTES: Final = 256
+_SMALL_BYTES: Final = 512
 # What each piece of a request counts in addition to its size
 _PIECE_BYTES: Final = 50
 # What a message counts in addition to its size: the smallest one takes as long as so many bytes.
@@ -244,6 +244,11 @@ class GrpcCall(Stream):
     def on_refused(self) -> None:
         _stop(self, V3Error(*TOO_MANY_REQUESTS))
 
+    def on_too_large(self) -> None:
+        # Not TOO_MANY_REQUESTS, because a write with such a response has been applied.
+        text = "etcdserver: the response is too large for --quota-connection-bytes"
+        _stop(self, V3Error(RESOURCE_EXHAUSTED, text))
+
     def crash(self, error: Exception) -> None:
         """End the call because of a bug, and raise that for the log."""
         _stop(self, V3Error(INTERNAL, "etcdserver: internal error"))
@@ -277,8 +282,7 @@ class GrpcCall(Stream):
             self.streams.read_bytes += _FIELD_BYTES * fields
             if len(body) > _SMALL_BYTES and not route.method.client_streams:
                 # The decoded request stays in memory until it is answered.
-                if not self.hold(len(body) + _FIELD_BYTES * fields):
-                    raise V3Error(*TOO_MANY_REQUESTS)
+                charge(self, len(body) + _FIELD_BYTES * fields)
             return request.decode(body)
         except DecodeError as error:
             raise V3Error(INTERNAL, f"grpc: error unmarshalling request: {error}") from None
@@ -376,7 +380,7 @@ class UnaryCall(GrpcCall):
         route.counts.received += 1
         route.counts.received_bytes += len(data)
         try:
-            if len(data) != PREFIX_BYTES + _message_size(data[:PREFIX_BYTES]):
+            if len(data) != PREFIX_BYTES + _message_size(data):
                 raise V3Error(INTERNAL, "the request must be one complete message")
             request = self.read_message(route, data)
             cast(UnaryMethod, route.function)(request, self)
@@ -442,8 +446,7 @@ class StreamCall(GrpcCall):
                     received.clear()
                 data = self._read_messages(data)
             if data:
-                if not self.hold(len(data)):
-                    raise V3Error(*TOO_MANY_REQUESTS)
+                charge(self, len(data))
                 received += data
         except V3Error as error:
             _stop(self, error)

@@ -30,7 +30,7 @@ def test_greedy_connection_gets_half_and_the_log_names_it_once(caplog) -> None:
 
 
 def test_greedy_host_with_many_connections_displaces_only_itself(caplog) -> None:
-    budget = Budget(10 * MB, request_bytes=100_000)
+    budget = Budget(10 * MB)
     other = Client(budget, "10.0.0.2:1")
     assert other.account.admit(2 * MB)
     for port in range(300):
@@ -87,7 +87,7 @@ def test_stream_runs_less_far_ahead_while_much_is_unread() -> None:
 @pytest.mark.parametrize("missing", [0, 1])
 def test_request_above_the_budget_is_refused_and_others_are_served(missing: int) -> None:
     later = Later()
-    first = Wire(later, Limits(budget_bytes=MB, body_bytes=200_000))
+    first = Wire(later, Limits(budget_bytes=MB))
     wires = [first, *(Wire(later, listener=first.listener) for _ in range(3))]
     data = request("PUT", "/", bytes(200_000))
     for wire in wires:

@@ -31,6 +31,7 @@ class RecordedCall:
 
     remote_address = "127.0.0.1:1"
     has_left = False
+    budget_bytes = 1 << 40
     patience_seconds = RESPONSE_SECONDS
 
     def __init__(
@@ -41,9 +42,8 @@ class RecordedCall:
         # None while the call is open
         self.ended: str | tuple[int, str] | None = None
         self.buffered_bytes = 0
-        # What the methods hold, and the most that they may
+        # What the methods hold
         self.held_bytes = 0
-        self.budget_bytes = 1 << 40
         self._was_dropped = False
         self._response = response
         self._metadata = metadata

@@ -670,7 +670,7 @@ def test_response_larger_than_the_budget_is_refused() -> None:
     call.send_in_steps(iter([Outer((("responses", 3),), parts)]), lambda: None)
     timers.run()
     messages, trailers = read_everything(connection)
-    assert (len(messages), trailers.endswith(b"too many requests")) == (1, True)
+    assert (len(messages), trailers.endswith(b"--quota-connection-bytes")) == (1, True)
     assert budget.used == CONNECTION_BYTES
 
 

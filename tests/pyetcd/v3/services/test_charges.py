@@ -1,0 +1,79 @@
+"""Methods that collect keys or wait count towards the budget of their client."""
+
+import pytest
+
+from pyetcd.v3.errors import TOO_MANY_REQUESTS, V3Error
+from pyetcd.v3.messages.browse import SearchRequest
+from pyetcd.v3.messages.history import ChangesRequest, CompareRequest, RevertRequest
+from pyetcd.v3.messages.lease import LeaseGrantRequest, LeaseLeasesRequest, LeaseTimeToLiveRequest
+from pyetcd.v3.messages.lock import LockRequest
+from pyetcd.v3.messages.maintenance import SnapshotRequest
+from pyetcd.v3.messages.rpc import (
+    LeaseKeepAliveRequest,
+    PutRequest,
+    RangeRequest,
+    RequestOp,
+    SortTarget,
+    TxnRequest,
+)
+from pyetcd.v3.services.coroutines import METHOD_BYTES
+from pyetcd.v3.services.keep_alive import RENEWAL_BYTES
+from pyetcd.v3.services.waiting import STEPS_BYTES
+from pyetcd.v3.transport.counts import CallCounts
+from tests.pyetcd.server.cluster import SimulatedCluster
+from tests.pyetcd.v3.services.clients import Client, RecordedCall
+
+SORTED = RangeRequest(b"k", b"l", sort_target=SortTarget.MOD)
+STEPS = METHOD_BYTES + STEPS_BYTES
+
+
+@pytest.fixture(scope="module")
+def client() -> Client:
+    cluster = SimulatedCluster(1)
+    client = Client(cluster, cluster.leader)
+    client.ask("Lease.LeaseGrant", LeaseGrantRequest(10_000, 7))
+    for number in range(300):
+        client.store.put(PutRequest(b"k%d" % number, lease=7))
+    return client
+
+
+@pytest.mark.parametrize(
+    ("name", "request_", "budget"),
+    [
+        ("KV.Range", SORTED, 1000),
+        ("KV.RangeStream", SORTED, 1000),
+        ("KV.Txn", TxnRequest(success=[RequestOp(request_range=SORTED)]), 1000),
+        ("Lock.Lock", LockRequest(b"lock", 7), 1000),
+        ("Maintenance.Snapshot", SnapshotRequest(), 100_000),
+        ("Browse.Search", SearchRequest(b"k"), 100_000),
+        ("Lease.LeaseLeases", LeaseLeasesRequest(), METHOD_BYTES),
+        ("Lease.LeaseTimeToLive", LeaseTimeToLiveRequest(7, keys=True), METHOD_BYTES),
+        ("History.Changes", ChangesRequest(b"k", b"l"), STEPS),
+        ("History.Compare", CompareRequest(b"k", b"l", from_revision=1), STEPS),
+        ("History.Revert", RevertRequest(b"k", b"l", revision=1, dry_run=True), STEPS),
+    ],
+)
+def test_request_is_refused_above_the_budget(client, monkeypatch, name, request_, budget):
+    for size, ending in ((budget, TOO_MANY_REQUESTS), (2 << 20, "OK")):
+        monkeypatch.setattr(RecordedCall, "budget_bytes", size)
+        call = client.begin(name, request_)
+        client.cluster.run(0.1)
+        assert call.ended == ending
+
+
+def test_only_unanswered_renewals_count(client):
+    call, requests = client.open("Lease.LeaseKeepAlive")
+    call.budget_bytes = 10 * RENEWAL_BYTES
+    for _ in range(3):
+        client.cluster.run(0.1)
+        for _ in range(10):
+            requests.on_message(LeaseKeepAliveRequest(7))
+    with pytest.raises(V3Error, match="too many requests"):
+        requests.on_message(LeaseKeepAliveRequest(7))
+
+
+def test_long_version_of_a_client_is_not_kept():
+    counts = CallCounts()
+    for version in (b"3.7", bytes(60_000)):
+        counts.begin(version)
+    assert counts.versions == {b"3.7": 1, b"": 1}

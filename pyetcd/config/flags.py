@@ -369,7 +369,7 @@ quota-backend-bytes LIMIT 0
     history. 0 means 2 GiB, and -1 means no limit
 quota-connection-bytes NUMBER 536870912
     memory for what clients hold open: connections, requests, watches and unread responses. One
-    connection can use half of it. At least 16 times --max-request-bytes
+    connection can use three quarters of it. At least 16 times --max-request-bytes
 auto-compaction-mode periodic|revision periodic
     what -auto-compaction-retention counts: time, or revisions
 auto-compaction-retention TEXT

@@ -4,7 +4,7 @@ Each connection has an `Account`. It is charged for the connection itself, for i
 whatever their handlers keep (such as watches), and for response bytes that the client has not read.
 Three rules keep the sum within the budget without letting one client lock out the others:
 
-1. A request is refused if its connection would hold more than is left for everybody else.
+1. A request is refused if its connection would hold over three times what is left for others.
 2. While much is unread, large responses wait, and connections that barely read are closed.
 3. If the budget is still exceeded, the largest connections of the largest host are closed.
 """
@@ -22,7 +22,8 @@ DEFAULT_BUDGET_BYTES: Final = 512 << 20
 CONNECTION_BYTES: Final = 2500
 TLS_CONNECTION_BYTES: Final = 32_000
 REQUEST_BYTES: Final = 1000
-# What each header counts in addition to its name and value
+# What each header counts in addition to its name and value. These count twice, because handlers
+# keep decoded copies, for example of a token.
 HEADER_FIELD_BYTES: Final = 100
 
 # Rule 1 does not apply to a connection that holds less, so that ordinary requests always work.
@@ -162,7 +163,7 @@ class Account:
         budget = self.budget
         if self.used + size > budget.guaranteed:
             held = self.used - self.unsent - self.assembling + size
-            if held > budget.guaranteed and held > budget.limit - budget.used - size:
+            if held > budget.guaranteed and held > 3 * (budget.limit - budget.used - size):
                 self.log_refusal(size)
                 return False
         self.used += size

@@ -208,7 +208,7 @@ class Decoder:
                     pseudo_fields = -1
         self.is_too_large = total > HEADER_BYTES
         self.pseudo_fields = pseudo_fields
-        self.new_bytes = total + (HEADER_FIELD_BYTES - _FIELD_OVERHEAD) * len(headers)
+        self.new_bytes = 2 * total + (HEADER_FIELD_BYTES - 2 * _FIELD_OVERHEAD) * len(headers)
         if is_repeatable:
             self._last_block, self._last_headers = block, headers
         return headers

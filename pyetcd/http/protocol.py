@@ -225,7 +225,8 @@ class Connection:
         limits = self._shared.limits
         request, headers = head.read(data[position:end], limits.head_bytes, self._pipeline)
         self._has_sent_head = True
-        self._head_bytes = REQUEST_BYTES + end - position + HEADER_FIELD_BYTES * len(headers.items)
+        fields = HEADER_FIELD_BYTES * len(headers.items)
+        self._head_bytes = REQUEST_BYTES + 2 * (end - position) + fields
         length = headers.length
         if length > limits.body_bytes:
             raise head.Refused(413)

@@ -6,7 +6,7 @@ per time slice, and only when its client has read enough. So a stalled client co
 kept until its revision is compacted. Watches of past revisions start in the same way.
 """
 
-from collections import deque
+from collections import OrderedDict
 from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Final
@@ -41,12 +41,13 @@ from pyetcd.v3.services.service import Service
 from pyetcd.v3.services.watch_events import Events
 from pyetcd.v3.store import Change, RangeWatcher, Store
 from pyetcd.v3.store.readers import Reader
-from pyetcd.v3.transport.call import Call
+from pyetcd.v3.transport.call import Call, charge
 
 # The past changes that a watch examines in one step
 HISTORY_LIMIT: Final[StepSize] = 1000
-# What a watch counts towards its client's budget, in addition to its keys
-WATCH_BYTES: Final = 1100
+# What a stream of watches counts towards its client's budget, and a watch besides its keys
+STREAM_BYTES: Final = 1200
+WATCH_BYTES: Final = 1400
 # The time between two notifications of progress if none is set, and the shortest time, as in etcd
 DEFAULT_PROGRESS_SECONDS: Final = 600.0
 MIN_PROGRESS_SECONDS: Final = 0.1
@@ -96,6 +97,7 @@ class WatchService(Service):
 
     def watch(self, call: Call) -> "WatchStream":
         """Begin a stream of watches."""
+        charge(call, STREAM_BYTES)
         return WatchStream(self, call)
 
     def header_at(self, revision: int) -> ResponseHeader:
@@ -133,7 +135,7 @@ class WatchStream:
         self._watches: dict[int, OneWatch] = {}
         self._next_id = 0
         # Those that catch up
-        self._late: deque[OneWatch] = deque()
+        self._late: OrderedDict[OneWatch, None] = OrderedDict()
         self._is_catching_up = False
         # Keeps the changes that they need from being discarded, for so many more steps
         self._history: Reader | None = None
@@ -259,9 +261,7 @@ class WatchStream:
         watch = self._watches.pop(watch_id)
         watch.stop()
         self.call.release(_size_of(watch.request))
-        if len(self._late) > 2 * len(self._watches) + WATCHES_PER_STEP:
-            # A stalled client could otherwise pile up cancelled watches here.
-            self._late = deque([it for it in self._late if not it.is_stopped])
+        self._late.pop(watch, None)
 
     def end_revoked(self, watch_id: int, error: V3Error) -> None:
         """Cancel a watch whose user has lost the permission."""
@@ -313,7 +313,7 @@ class WatchStream:
         """Let a watch catch up in later time slices."""
         if not self._is_open:
             return  # `_stop_all` is going to stop it.
-        self._late.append(watch)
+        self._late[watch] = None
         if not self._is_catching_up:
             self._is_catching_up = True
             self._kept_steps = KEPT_STEPS
@@ -344,14 +344,12 @@ class WatchStream:
         for _ in range(WATCHES_PER_STEP):
             if not self._late or self._sent_bytes > _BYTES_PER_STEP or not self.has_room:
                 return
-            watch = self._late.popleft()
+            watch = self._late.popitem(last=False)[0]
             if watch.catch_up():
                 # It has used the time of this step. The changes of a revision stay in memory until
                 # it has all of them, so only one watch at a time is in the middle.
-                if watch.is_within_revision:
-                    self._late.appendleft(watch)
-                else:
-                    self._late.append(watch)
+                self._late[watch] = None
+                self._late.move_to_end(watch, last=not watch.is_within_revision)
                 return
 
     # ---------------------------------------------------------------------------------- progress
@@ -432,13 +430,13 @@ class OneWatch:
         self._is_sending = False
         # Whether its events come from the history right now
         self._is_late = False
-        self.is_stopped = False
+        self._is_stopped = False
 
     @property
     def is_behind(self) -> bool:
         """Whether it has to receive events up to the current revision, or begins after that."""
         return self._store.is_behind(self._watcher) or (
-            self._start_revision > self._store.revision and not self.is_stopped
+            self._start_revision > self._store.revision and not self._is_stopped
         )
 
     @property
@@ -455,14 +453,14 @@ class OneWatch:
 
     def stop(self) -> None:
         """Send no more events."""
-        self.is_stopped = True
+        self._is_stopped = True
         self._store.unwatch(self._watcher)
         # Otherwise, a cycle of references would keep both in memory.
         self._watcher.forget_callbacks()
 
     def continue_later(self) -> None:
         """Send the events since `next_revision`."""
-        if not self.is_stopped:
+        if not self._is_stopped:
             self._store.suspend(self._watcher)
             self._stream.continue_later(self)
 
@@ -471,7 +469,7 @@ class OneWatch:
 
         If there are none, the store notifies the watch of each change from now on.
         """
-        if self.is_stopped:
+        if self._is_stopped:
             return False
         if not self._is_permitted():
             # Look again when this member knows the newest users and roles.
@@ -510,7 +508,7 @@ class OneWatch:
 
     def _on_caught_up(self, unconfirmed: EtcdError | None) -> None:
         refusal = self._check_permission() if unconfirmed is None else None
-        if self.is_stopped:
+        if self._is_stopped:
             return
         if refusal is None:
             self.continue_later()

@@ -57,7 +57,10 @@ class Events:
         parts = map(self._encode, in_pages(changes, _size_of))
         return iter([Parts("events", chain([WatchResponse(header, self._id)], parts))])
 
-    def _encode(self, changes: list[Change]) -> Encoded:
+    def _encode(self, changes: list[Change]) -> Message:
+        if len(changes) == 1:
+            # A large value. Not encoded yet, so that a response that waits holds no copy of it.
+            return WatchResponse(events=[changes[0].event(with_prev_kv=self.with_prev_kv)])
         return Encoded(b"".join([it.encode(with_prev_kv=self.with_prev_kv) for it in changes]))
 
     def _fragments(self, header: ResponseHeader, changes: list[Change]) -> Iterator[Encoded | None]:

@@ -210,7 +210,7 @@ def test_incomplete_requests_are_refused_if_they_use_too_much_memory() -> None:
     with Server(Limits(budget_bytes=1_000_000)) as server, RawClient(server.port) as client:
         client.send(b"".join(head(id, end=False) for id in range(1, 4001, 2)))
         client.receive_until(f.RST_STREAM, 3999)
-        assert 400_000 < server.listener.budget.used <= 500_000
+        assert 700_000 < server.listener.budget.used <= 750_000
         with RawClient(server.port) as other:
             assert ask(other, 1, b"body") == b"body"
 

@@ -16,16 +16,16 @@ def fill(client: Client, size: int = 10_000) -> None:
         pass
 
 
-def test_greedy_connection_gets_half_and_the_log_names_it_once(caplog) -> None:
+def test_greedy_connection_gets_three_quarters_and_the_log_names_it_once(caplog) -> None:
     budget = Budget(10 * MB)
     greedy = Client(budget)
     fill(greedy)
     fill(greedy)
-    assert 4.9 * MB < greedy.account.used <= 5 * MB
+    assert 7.4 * MB < greedy.account.used <= 7.5 * MB
     (line,) = caplog.messages
     assert line.startswith("refused a request of client 10.0.0.1:1 for 10000 more bytes")
     assert line.endswith("--quota-connection-bytes=10000000")
-    assert Client(budget).account.admit(2 * MB)
+    assert Client(budget).account.admit(1_500_000)
     assert not greedy.is_aborted
 
 
@@ -88,7 +88,7 @@ def test_stream_runs_less_far_ahead_while_much_is_unread() -> None:
 def test_request_above_the_budget_is_refused_and_others_are_served(missing: int) -> None:
     later = Later()
     first = Wire(later, Limits(budget_bytes=MB))
-    wires = [first, *(Wire(later, listener=first.listener) for _ in range(3))]
+    wires = [first, *(Wire(later, listener=first.listener) for _ in range(4))]
     data = request("PUT", "/", bytes(200_000))
     for wire in wires:
         wire.send(data[: len(data) - missing])

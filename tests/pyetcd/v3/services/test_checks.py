@@ -16,6 +16,19 @@ class StartingServer:
         self.start = done
 
 
+class Call(list):
+    """Collects the messages that its receiver gets."""
+
+    held_bytes = 0
+
+    def hold(self, size):
+        self.held_bytes += size
+        return True
+
+    def release(self, size):
+        self.held_bytes -= size
+
+
 class Receiver:
     def __init__(self, call):
         self.on_message = call.append
@@ -40,11 +53,13 @@ def fill(receiver, message):
     ],
 )
 def test_waiting_messages_have_a_limit_and_are_delivered(message, most):
-    server, received = StartingServer(), []
+    server, received = StartingServer(), Call()
     receiver = checked_stream(server, METHODS["Watch.Watch"], Receiver)(received)
     count = fill(receiver, message)
     assert most // 2 < count <= most
     assert not received
+    assert received.held_bytes > 1_000_000
     server.is_ready = True
     server.start(None)
+    assert received.held_bytes == 0
     assert received == [message] * count

@@ -20,6 +20,7 @@ from pyetcd.v3.messages.rpc import (
 from pyetcd.v3.services.watch import (
     HISTORY_LIMIT,
     STOPPED_PER_STEP,
+    STREAM_BYTES,
     WATCH_BYTES,
     WATCHES_PER_STEP,
     OneWatch,
@@ -442,7 +443,7 @@ def test_bug_in_sending_an_event_ends_only_that_stream():
 def test_watch_above_the_budget_is_refused_until_another_is_cancelled():
     cluster = SimulatedCluster(1)
     call, requests = Client(cluster, cluster.leader).open("Watch.Watch")
-    call.budget_bytes = 2 * WATCH_BYTES + 100
+    call.budget_bytes = STREAM_BYTES + 2 * WATCH_BYTES + 100
     create(requests, b"b", range_end=b"a")  # invalid, so it keeps nothing
     for _ in range(3):
         create(requests)
@@ -465,8 +466,8 @@ def test_stalled_client_piles_up_no_cancelled_watches_and_holds_no_history():
         create(requests, start_revision=1)
         requests.on_message(WatchRequest(cancel_request=WatchCancelRequest(number)))
     cluster.run(0.1)
-    assert len(requests._late) <= WATCHES_PER_STEP
-    assert (call.held_bytes, client.store.reader_count) == (0, 0)
+    assert not requests._late
+    assert (call.held_bytes, client.store.reader_count) == (STREAM_BYTES, 0)
 
 
 def test_client_that_stalls_within_a_large_response_holds_no_history():

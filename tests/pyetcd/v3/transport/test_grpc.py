@@ -655,7 +655,7 @@ def test_streams_above_the_budget_get_the_error_of_etcd(name: str, part: str) ->
             data = (20_000).to_bytes(5, "big") + bytes(10_000)
             connection.receive(f.frame(f.DATA, 0, f.number(stream), data))
     assert b"etcdserver: too many requests" in connection.take()
-    assert 30 < len(connection.connection._streams.open) < 50
+    assert 30 < len(connection.connection._streams.open) < 70
     for stream in range(1, 203, 2):
         connection.receive(f.frame(f.RST_STREAM, 0, f.number(stream), f.number(8)))
     assert budget.used == CONNECTION_BYTES

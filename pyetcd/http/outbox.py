@@ -64,6 +64,19 @@ class Outbox:
       3. In the states DELIVERED and ABORTED, its account is charged nothing for it.
     """
 
+    __slots__ = (
+        "_held_bytes",
+        "_is_awaited",
+        "_paced_bytes",
+        "_position",
+        "_queue",
+        "_stalled_seconds",
+        "account",
+        "patience_seconds",
+        "queued_bytes",
+        "state",
+    )
+
     def __init__(self, account: Account) -> None:
         self.account = account
         self.state = OPEN

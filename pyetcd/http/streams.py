@@ -54,6 +54,18 @@ class Stream(Outbox):
       2. It is in `Streams._ready` if it has queued data and its own window is open.
     """
 
+    __slots__ = (
+        "_trailers",
+        "headers",
+        "id",
+        "is_abandoned",
+        "is_complete",
+        "is_ready",
+        "received_bytes",
+        "streams",
+        "window_change",
+    )
+
     def __init__(self, streams: "Streams", stream_id: bytes, headers: dict[bytes, bytes]) -> None:
         super().__init__(streams.account)
         self.streams = streams
@@ -267,7 +279,8 @@ class Streams:
         """Send data with the next write, in one frame with what the stream has just sent."""
         size = self._data_size + len(data)
         if stream_id != self._data_stream or size > MAX_PAYLOAD:
-            self._end_data()
+            if self._data_stream:
+                self._end_data()
             self._data_at = len(self._frames)
             self._data_stream = stream_id
             self._frames.append(b"")

@@ -130,6 +130,16 @@ class GrpcServer:
 class GrpcCall(Stream):
     """The responses to one request; it implements `pyetcd.v3.transport.call.Call`."""
 
+    __slots__ = (
+        "_begun_at",
+        "_cancel",
+        "_counts",
+        "_deadline",
+        "_has_ended",
+        "_has_sent_headers",
+        "_scheduler",
+    )
+
     def __init__(
         self,
         streams: Streams,
@@ -176,10 +186,11 @@ class GrpcCall(Stream):
         if not self._has_sent_headers:
             self._has_sent_headers = True
             self.send_headers(_HEADERS)
-        self._counts.sent += 1
-        self._counts.sent_bytes += len(data) - PREFIX_BYTES
+        size, counts = len(data), self._counts
+        counts.sent += 1
+        counts.sent_bytes += size - PREFIX_BYTES
         # One connection can ask for hundreds of lists that this member answers at once.
-        self.streams.read_bytes += len(data)
+        self.streams.read_bytes += size
         self.write_data(data)
 
     def send_in_steps(self, messages: Iterator[Message | None], done: Callable[[], None]) -> None:
@@ -334,6 +345,8 @@ class GrpcCall(Stream):
 class UnaryCall(GrpcCall):
     """A call with one request message."""
 
+    __slots__ = ("_is_running", "_pieces_bytes", "_received", "_received_bytes", "_route")
+
     def __init__(
         self, streams: Streams, stream_id: bytes, headers: dict[bytes, bytes], route: Route
     ) -> None:
@@ -391,7 +404,8 @@ class UnaryCall(GrpcCall):
 
     def answer(self, message: Message) -> None:
         if not isinstance(message, Parts):
-            super().answer(message)
+            self.send(message)
+            self.end()
         elif self._route.method.server_streams:
             self._scheduler.add(in_pieces(message.parts, self, self.send, self.end), self)
         else:
@@ -416,6 +430,8 @@ class UnaryCall(GrpcCall):
 
 class StreamCall(GrpcCall):
     """A call with a stream of request messages."""
+
+    __slots__ = ("_missing_bytes", "_received", "_receiver", "_route")
 
     def __init__(
         self, streams: Streams, stream_id: bytes, headers: dict[bytes, bytes], route: Route

@@ -478,6 +478,7 @@ def test_stream_that_does_not_read_keeps_few_long_events():
     assert client.store.watcher_count == 0
 
 
+@pytest.mark.sources_only("replaces a method")
 @pytest.mark.parametrize("options", ["", "&stream=true"])
 def test_bug_in_sending_an_event_ends_only_that_watch(options: str, monkeypatch):
     client = Client()

@@ -30,16 +30,11 @@ SLICE_SECONDS: Final = 0.002
 # virtual machine, the rest would wait for thousands of time slices.
 LONGEST_SECONDS: Final = 0.1
 
-# How often the scheduler checks whether blocked work can continue, and how much of it
-POLL_SECONDS: Final = 0.01
-# A fast client empties its buffer in far less time, so polls begin with this pause and slow down
-# while nobody reads. With more blocked work than this, quick polls would take too much time.
-FIRST_POLL_SECONDS: Final = 0.001
-_FEW_BLOCKED: Final = 32
+# How often the scheduler polls blocked work: the seconds between polls, and after how many of them
+# it goes on to the next row. A fast client empties its buffer within milliseconds, whereas a
+# stalled watcher can stay for days.
+POLLS: Final = [(0.001, 8), (0.01, 100), (0.2, 0)]
 _POLLED_AT_ONCE: Final[StepSize] = 1000
-# After so many polls, it checks less often: a stalled watcher can stay for days.
-QUICK_POLLS: Final = 100
-SLOW_POLL_SECONDS: Final = 0.2
 # A cancelled `Timer` stays in the event loop for at most this long.
 _TIMER_SECONDS: Final = 30.0
 
@@ -95,9 +90,7 @@ class Scheduler:
         "_is_scheduled",
         "_is_step_due",
         "_is_working",
-        "_poll_seconds",
         "_seconds",
-        "_stalled",
         "_tasks",
         "call_later",
         "clock",
@@ -110,9 +103,8 @@ class Scheduler:
         # Both by the address of their client
         self._calls: dict[str, deque[tuple[Callable[[Any], object], Any, Client | None]]] = {}
         self._tasks: dict[str, deque[_Task]] = {}
-        # Those whose clients have to read first
-        self._blocked: deque[_Task] = deque()
-        self._stalled: deque[_Task] = deque()
+        # Those whose clients have to read first, by their row in POLLS
+        self._blocked: list[deque[_Task]] = [deque() for _ in POLLS]
         # The time that the work has taken, minus the time slices that have passed since
         self._seconds = 0.0
         self._is_scheduled = False
@@ -188,8 +180,7 @@ class Scheduler:
 
     def _step(self, task: "_Task") -> None:
         if task.reader is not None and not task.reader.has_room:
-            task.polls = 0
-            self._wait(task)
+            self._wait(task, 0)
             return
         for reader in task.work:
             task.reader = reader
@@ -198,38 +189,37 @@ class Scheduler:
 
     # ----------------------------------------------------------------------------- slow clients
 
-    def _wait(self, task: "_Task") -> None:
+    def _wait(self, task: "_Task", row: int) -> None:
         """Let a task continue when its client has read enough.
 
         The scheduler polls, because clients are connected in several ways, and none of them has to
         tell. So a change of a connection cannot leave work behind for ever.
         """
-        queue = self._blocked if task.polls < QUICK_POLLS else self._stalled
-        if not queue:
-            self._poll_later(queue)
-        queue.append(task)
+        task.polls = 0
+        if not self._blocked[row]:
+            self._poll_later(row)
+        self._blocked[row].append(task)
 
-    def _poll_later(self, queue: "deque[_Task]") -> None:
-        seconds = POLL_SECONDS if queue is self._blocked else SLOW_POLL_SECONDS
-        self.call_later(seconds, partial(self._poll, queue))
+    def _poll_later(self, row: int) -> None:
+        self.call_later(POLLS[row][0], partial(self._poll, row))
 
-    def _poll(self, queue: "deque[_Task]") -> None:
+    def _poll(self, row: int) -> None:
+        queue = self._blocked[row]
         try:
             for _ in range(min(len(queue), _POLLED_AT_ONCE)):
                 task = queue.popleft()
                 task.polls += 1
                 assert task.reader is not None, "a task waits for nobody"
                 if task.reader.has_room:
-                    self._poll_seconds = FIRST_POLL_SECONDS
                     self._continue(task)
-                elif task.polls == QUICK_POLLS:
-                    self._wait(task)
+                elif task.polls == POLLS[row][1]:
+                    self._wait(task, row + 1)
                 else:
                     queue.append(task)
         finally:
             # A reader with a bug must not keep the others from continuing.
             if queue:
-                self._poll_later(queue)
+                self._poll_later(row)
 
 
 class Timer:
@@ -288,7 +278,7 @@ class _Task:
         self.address = _address_of(client)
         # The client that has to read before the next step
         self.reader: Reader | None = None
-        # How often the scheduler has found it without room since the last step
+        # How often the scheduler has polled it at the current interval
         self.polls = 0
 
 

@@ -10,10 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pyetcd.scheduler import (
-    POLL_SECONDS,
-    QUICK_POLLS,
     SLICE_SECONDS,
-    SLOW_POLL_SECONDS,
     Reader,
     Scheduler,
     Timer,
@@ -256,22 +253,6 @@ def test_cancelled_timer_leaves_the_event_loop_long_before_it_is_due(is_cancelle
     assert (sum(timers.run()), fired) == ((30, []) if is_cancelled else (3600, [True]))
 
 
-def test_stalled_client_is_polled_less_often_and_can_still_continue() -> None:
-    timers, client, done = Timers(), Client(), []
-    client.has_room = False
-    work = in_pieces(iter([b"1", b"2"]), client, len, lambda: done.append(True))
-    Scheduler(timers.call_later, float).add(work, client)
-    delays = []
-    for _ in range(1 + QUICK_POLLS + 3):
-        seconds, callback = timers.callbacks.pop()
-        delays.append(seconds)
-        callback()
-    assert delays == [0, *[POLL_SECONDS] * QUICK_POLLS, *[SLOW_POLL_SECONDS] * 3]
-    client.has_room = True
-    timers.run()
-    assert done
-
-
 class Versions:
     """What the store must keep while somebody reads it."""
 
@@ -318,9 +299,9 @@ def test_fast_reader_is_polled_sooner_than_a_stalled_one() -> None:
 
     loop.scheduler.add(fill_buffer(), client)
     loop.run()
-    for _ in range(5):
+    for _ in range(110):
         loop.look()
     client.has_room = True
     loop.look()
     loop.run()
-    assert pauses == [0.001, 0.002, 0.004, 0.008, 0.01, 0.01, 0.001]
+    assert pauses == [*[0.001] * 8, *[0.01] * 100, *[0.2] * 3, 0.001]

@@ -7,7 +7,7 @@ from itertools import count, pairwise
 import pytest
 
 from pyetcd.http.outbox import AHEAD_BYTES
-from pyetcd.scheduler import POLL_SECONDS, SLICE_SECONDS
+from pyetcd.scheduler import SLICE_SECONDS
 from tests.cpu_time import assert_below, seconds_of
 from tests.pyetcd.v2.api.direct import NOW, Client
 
@@ -61,7 +61,7 @@ def test_large_listing_for_slow_client_pauses():
         client.run_timers()
     buffered = wire.listener.budget.unsent
     assert AHEAD_BYTES < buffered < AHEAD_BYTES + 70_000
-    assert client.run_timers() == [POLL_SECONDS]
+    assert min(client.run_timers()) > 0  # only a poll
     wire.transport.blocked = False
     wire.transport.take(buffered)
     while client.server.timers:

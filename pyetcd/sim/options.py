@@ -9,7 +9,7 @@ from raft.sim import MILLISECOND, Options, draw, read, show
 # More than the largest request, so that none is always refused.
 _LEAST_UNCOMMITTED_BYTES: Final = 20_000
 # Longer than every timeout of a member.
-_LONGEST_STALL_SECONDS: Final = 400
+_LONGEST_STALL_SECONDS: Final = 1_000
 
 
 @dataclass(slots=True)
@@ -72,6 +72,34 @@ def draw_small_steps(seed: int) -> World:
     return replace(world, options=replace(world.options, small_steps=True))
 
 
+def draw_bad_clients(seed: int) -> World:
+    """Return a run with few faults except those of v3 clients.
+
+    It has either tiny steps or large values, so that responses have to wait for their clients.
+    """
+    # Not random, so that a few consecutive seeds cover the combinations.
+    stall_seconds = 40 if seed % 25 else _LONGEST_STALL_SECONDS
+    options = Options(
+        seed,
+        fault_seconds=15,
+        heal_seconds=60 + stall_seconds,
+        snapshot_entries=0,
+        small_steps=seed % 2 == 0,
+        segment_bytes=1 << 20,
+        clients=0,
+        think_us=200 * MILLISECOND,
+    )
+    load = Load(
+        watchers=0,
+        v3_clients=4,
+        value_bytes=0 if options.small_steps else 40_000,
+        bad_clients=True,
+        stall_seconds=float(stall_seconds),
+        outage_seconds=0.0 if seed % 3 else 3.0,
+    )
+    return World(options, load)
+
+
 def draw_world(seed: int) -> World:
     """Return the world of this seed."""
     rng = random.Random(f"etcd {seed}")
@@ -106,7 +134,7 @@ def draw_world(seed: int) -> World:
     )
     if load.v3_clients and load.bad_clients:
         # The longest is rare, because it takes as much CPU time as several runs.
-        stall_seconds = choice((0, 0, 0, 40, 40, 40, 40, _LONGEST_STALL_SECONDS))
+        stall_seconds = choice((0, 0, 0, 0, 0, 40, 40, 40, 40, 40, 40, _LONGEST_STALL_SECONDS))
         load.stall_seconds = float(stall_seconds)
         options = replace(options, heal_seconds=options.heal_seconds + stall_seconds)
     return World(options, load)

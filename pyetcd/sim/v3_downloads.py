@@ -3,9 +3,10 @@
 What it receives must be a gapless prefix of the right response, and all of it if the status is OK.
 """
 
+from functools import partial
 from hashlib import sha256
 from itertools import pairwise
-from typing import Final
+from typing import Final, TypeVar
 
 from pyetcd.sim.actor import Actor
 from pyetcd.sim.v3_history import ALL, V3History
@@ -15,6 +16,8 @@ from pyetcd.v3.errors import V3Error
 from pyetcd.v3.messages.maintenance import SnapshotRequest, SnapshotResponse
 from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse, RangeStreamResponse
 from raft.sim import MILLISECOND, SECOND, Unsafe
+
+T = TypeVar("T")
 
 _DIGEST_BYTES: Final = 32
 
@@ -34,12 +37,16 @@ class V3Downloader(Actor):
             self._rest()
             return
         self.is_busy = True
-        if self._random.random() < 0.3:
-            self._process.disturb_within(50 * MILLISECOND)
-        if self._random.random() < 0.3:
+        if self._random.random() < 0.4:
             self._save_snapshot(channel)
         else:
             self._list(channel)
+
+    def _add(self, parts: list[T], part: T) -> None:
+        """Keep a message. Often, the client has a fault before it gets the next ones."""
+        if not parts and self._random.random() < 0.5:
+            self._process.disturb_within(2 * MILLISECOND)
+        parts.append(part)
 
     def _finish(self, what: str, error: V3Error | None) -> None:
         self._world.count(f"v3 {what} {'failed' if error else 'complete'}")
@@ -53,7 +60,7 @@ class V3Downloader(Actor):
             require_snapshot(parts, is_complete=error is None)
             self._finish("snapshots", error)
 
-        channel.stream("Maintenance.Snapshot", SnapshotRequest(), parts.append, ended)
+        channel.stream("Maintenance.Snapshot", SnapshotRequest(), partial(self._add, parts), ended)
 
     def _list(self, channel: MemberChannel) -> None:
         history, rng = self._history, self._random
@@ -64,7 +71,7 @@ class V3Downloader(Actor):
 
         def received(message: RangeStreamResponse | RangeResponse) -> None:
             part = message if isinstance(message, RangeResponse) else message.range_response
-            parts.append(part or RangeResponse())
+            self._add(parts, part or RangeResponse())
 
         def ended(error: V3Error | None) -> None:
             require_list(history, request, parts, is_complete=error is None)

@@ -133,7 +133,7 @@ class ClientProcess:
             self._outside.trace(f"{self._name} is disconnected")
             self._outside.count("v3 clients disconnected")
             self.disconnect()
-        elif choice < 0.6 and self._long_stall_us:
+        elif choice < 0.7 and self._long_stall_us:
             self._outside.count("v3 clients stalled for long")
             self._stall(self._long_stall_us)
         else:

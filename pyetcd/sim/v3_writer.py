@@ -10,7 +10,7 @@ from pyetcd.sim.v3_process import ClientProcess
 from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest, RequestOp, TxnRequest
 from raft.sim import MILLISECOND, SECOND
 
-_MEAN_US: Final = 300 * MILLISECOND
+_MEAN_US: Final = 400 * MILLISECOND
 # Longer than the member's timeout, so that the client sees that error.
 _PATIENCE_US: Final = 10 * SECOND
 _KEPT_KEYS: Final = 3
@@ -28,28 +28,29 @@ class V3Writer(Actor):
 
     def _act(self) -> None:
         self._keys += 1
-        self._write(attempt=1)
+        self._write(self._keys, attempt=1)
+        # Without waiting, so that the leader has a write whenever it loses its followers.
+        self._rest()
 
     def _key(self, number: int) -> bytes:
         return b"%b%05d" % (self._prefix, max(0, number))
 
-    def _write(self, attempt: int) -> None:
+    def _write(self, number: int, attempt: int) -> None:
         channel = self._process.find()
         if channel is None or self._is_over or attempt > MAX_ATTEMPTS:
-            self._rest()
             return
-        put = PutRequest(self._key(self._keys), b"attempt %d" % attempt)
+        put = PutRequest(self._key(number), b"attempt %d" % attempt)
         # Without the deletion, every read of all keys would take longer and longer.
-        old = DeleteRangeRequest(self._prefix, self._key(self._keys - _KEPT_KEYS))
+        old = DeleteRangeRequest(self._prefix, self._key(number - _KEPT_KEYS))
         request = TxnRequest(
             success=[RequestOp(request_put=put), RequestOp(request_delete_range=old)]
         )
-        channel.ask_once("KV.Txn", request, partial(self._answered, put, attempt), _PATIENCE_US)
+        channel.ask_once(
+            "KV.Txn", request, partial(self._answered, put, number, attempt), _PATIENCE_US
+        )
 
-    def _answered(self, put: PutRequest, attempt: int, response: object) -> None:
+    def _answered(self, put: PutRequest, number: int, attempt: int, response: object) -> None:
         if is_retried("KV.Txn", response):
             self._world.count("v3 writes retried")
             self._history.refuse(put.key, put.value)
-            self._world.clock.after(RETRY_US, partial(self._write, attempt + 1))
-        else:
-            self._rest()
+            self._world.clock.after(RETRY_US, partial(self._write, number, attempt + 1))

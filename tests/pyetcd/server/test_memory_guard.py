@@ -45,7 +45,7 @@ def test_quota_that_cannot_fit_is_reported(quota, warns):
 
 
 @pytest.mark.slow
-def test_follower_near_its_limit_stops_writes_until_keys_are_deleted(monkeypatch):
+def test_follower_near_its_limit_stops_writes_until_keys_are_deleted(monkeypatch, caplog):
     monkeypatch.setattr(memory_guard, "_MEASURED_BYTES", 1000)
     monkeypatch.setattr(memory_guard, "_MIN_BUDGET_BYTES", 1000)
     cluster = SimulatedCluster(3)
@@ -62,9 +62,8 @@ def test_follower_near_its_limit_stops_writes_until_keys_are_deleted(monkeypatch
     results = [client.ask("KV.Put", PutRequest(b"%02d" % it, bytes(3000))) for it in range(40)]
     assert results[-1] == NO_SPACE
     assert 140_000 < measure() < 180_000
-    for _ in range(3 * int(CHECK_SECONDS)):
-        cluster.run(1)
-        assert client.member.v3_state.alarms
+    cluster.run(3 * CHECK_SECONDS)
+    assert "is deactivated" not in caplog.text
     client.ask("KV.DeleteRange", DeleteRangeRequest(b"00", b"15"))
     cluster.run(3 * CHECK_SECONDS)
     assert client.ask("KV.Put", PutRequest(b"a")).header

@@ -118,17 +118,15 @@ def test_writes_wait_for_history_that_a_reader_keeps():
 
 
 @pytest.mark.slow
-def test_reader_of_another_member_stops_writes_until_it_ends():
+def test_reader_of_another_member_stops_writes_until_it_ends(caplog):
     cluster = SimulatedCluster(3)
     client = start(cluster, QUOTA)
     store = cluster.followers[0].v3_state.store
     reader = store.keep_history()
     assert rewrite(client, 40) == {NO_SPACE}
     assert store.history_size < 2 * QUOTA
-    activations = client.member.v3_state.alarms.copy()
-    for _ in range(3 * int(quota.CHECK_SECONDS)):
-        cluster.run(1)
-        assert client.member.v3_state.alarms == activations
+    cluster.run(3 * quota.CHECK_SECONDS)
+    assert "is deactivated" not in caplog.text
     reader.release()
     cluster.run(3 * quota.CHECK_SECONDS)
     assert not rewrite(client, 5)

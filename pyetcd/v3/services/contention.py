@@ -76,7 +76,7 @@ class Contention:
             if found.value != value:
                 await ask(self.txn, replacement(key, created, value, lease), call)
         try:
-            await self._wait_for_older_keys(queue, created)
+            await self._wait_for_older_keys(queue, created, call)
             if call.is_closed:
                 raise ClientLeft
         except ClientLeft:
@@ -89,15 +89,17 @@ class Contention:
             return None
         return Winner(key, created, lease, response.header)
 
-    async def _wait_for_older_keys(self, queue: CandidateQueue, create_revision: int) -> None:
+    async def _wait_for_older_keys(
+        self, queue: CandidateQueue, create_revision: int, call: Call
+    ) -> None:
         server = self.kv.server
         while (older := queue.newest_before(create_revision)) is not None:
-            await until_or_cancel(partial(self._watch_for_deletion, older))
+            await until_or_cancel(partial(self._watch_for_deletion, older, call))
             # If this member lags behind, the lease may have expired, and another may own the lock.
             while await until(server.read_index) is not None:
                 await until(partial(server.call_later, _RETRY_SECONDS))
 
-    def _watch_for_deletion(self, key: bytes, resume: Resume) -> Callable[[], None]:
+    def _watch_for_deletion(self, key: bytes, call: Call, resume: Resume) -> Callable[[], None]:
         """Call `resume` when the key may have been deleted; return what stops the watch."""
 
         def on_changes(revision: int, changes: list[Change]) -> None:
@@ -106,6 +108,7 @@ class Contention:
 
         store = self.kv.store
         watcher = RangeWatcher(key, b"", store.revision + 1, on_changes, resume)
+        watcher.on_error = partial(self.kv.crash_later, call)
         store.watch(watcher, limit=1)
         return partial(store.unwatch, watcher)
 

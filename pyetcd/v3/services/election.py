@@ -111,6 +111,7 @@ class _Observer:
         )
         start = store.revision + 1
         self._watcher = RangeWatcher(key, range_end, start, self._on_changes, self._look_later)
+        self._watcher.on_error = partial(self._kv.crash_later, self._call)
         store.watch(self._watcher, limit=1)
         if found and found[0].mod_revision != self._sent_revision:
             self._sent_revision = found[0].mod_revision

@@ -66,6 +66,10 @@ class Service:
         header.ids = self._encoded_ids
         return header
 
+    def crash_later(self, call: Call, error: Exception) -> None:
+        """End a call because of a bug in its watcher, once the store has applied its write."""
+        self.scheduler.call_later(0.0, partial(call.crash, error))
+
     def write(
         self,
         request: Message,

@@ -192,7 +192,7 @@ class WatchStream:
     def crash(self, error: Exception) -> None:
         """End the stream because of a bug in sending an event, while the store applies a write."""
         self.on_cancel()
-        self.service.scheduler.call_later(0.0, partial(self.call.crash, error))
+        self.service.crash_later(self.call, error)
 
     def _admit(self, request: WatchCreateRequest) -> None:
         """Create a watch if the client has the budget and the permission for it."""

@@ -6,6 +6,8 @@ import pytest
 
 from pyetcd.http.outbox import AHEAD_BYTES
 from pyetcd.v3.errors import NO_LEADER
+from pyetcd.v3.messages.election import LeaderRequest
+from pyetcd.v3.messages.lock import LockRequest
 from pyetcd.v3.messages.rpc import (
     CompactionRequest,
     DeleteRangeRequest,
@@ -438,6 +440,22 @@ def test_bug_in_sending_an_event_ends_only_that_stream():
     assert [type(it) for it in crashes] == [ZeroDivisionError]
     assert revisions(other) == [2, 3]
     assert (client.store.watcher_count, client.store.behind_count) == (1, 0)
+
+
+@pytest.mark.parametrize("name", ["Lock.Lock", "Election.Observe"])
+def test_bug_in_waking_a_waiter_ends_only_its_call(name):
+    cluster = SimulatedCluster(1)
+    client = Client(cluster, cluster.leader)
+    held = client.ask("Lock.Lock", LockRequest(b"a"))
+    call = client.begin(name, LockRequest(b"a") if name == "Lock.Lock" else LeaderRequest(b"a"))
+    cluster.run(0.1)
+    crashes = []
+    call.crash = crashes.append
+    (watcher,) = client.store.watchers
+    watcher.on_changes = lambda *_: 1 / 0
+    assert client.ask("KV.DeleteRange", DeleteRangeRequest(held.key)).deleted == 1
+    cluster.run(0.1)
+    assert [type(it) for it in crashes] == [ZeroDivisionError]
 
 
 def test_watch_above_the_budget_is_refused_until_another_is_cancelled():

@@ -97,7 +97,7 @@ def read_location(
     last, _, v3 = restored.data
     click.echo(
         f"the data is as of {show_with_offset(restored.time)}: revision {v3.store.revision}, log"
-        f" entry {last.index}, with {restored.entries} entries replayed after the full backup",
+        f" entry {last.index}; entries replayed after the full backup: {restored.entries}",
         err=True,
     )
     for problem in restored.problems:

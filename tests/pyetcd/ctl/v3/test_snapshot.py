@@ -342,6 +342,19 @@ def test_restore_without_backup_for_the_moment_fails(
     assert not (directory / "new").exists()
 
 
+def test_restore_names_the_backup_before_a_damaged_one(
+    directory: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    first, second = sorted(directory.iterdir())
+    second.write_bytes(second.read_bytes()[:9000])
+    assert restore(directory, "--data-dir", directory / "new") == 1
+    shown = capsys.readouterr()
+    assert f"{second} is damaged" in shown.err
+    assert f"using the backup before it, {first}" in shown.err
+    assert "restored 2 keys" in shown.out
+    assert restore(directory, "--data-dir", directory / "chosen", "--from", first) == 0
+
+
 def test_restore_of_a_file_needs_no_moment(
     saved: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -13,6 +13,7 @@ from pyetcd.config.backups import BackupConfig
 from pyetcd.maintenance.archive.catalog import Backup, Catalog
 from pyetcd.maintenance.archive.replay import Restored, read_archive
 from pyetcd.maintenance.archive.schedule import ScheduledBackups
+from pyetcd.maintenance.errors import BackupError
 from pyetcd.sim import Load
 from pyetcd.sim.loop import ProcessLoop, running
 from pyetcd.sim.member import SimulatedMember
@@ -28,6 +29,8 @@ class Storage:
     def __init__(self) -> None:
         self.content: dict[str, bytes] = {}
         self.is_down = False
+        self.uploads = 0
+        self.room_for_backups = math.inf
 
     def __str__(self) -> str:
         return "memory"
@@ -56,6 +59,9 @@ class Storage:
             yield Path(file.name)
 
     def upload(self, name: str, size: int, reserve: int) -> "_Upload":
+        if name.endswith(".db") and len(self.files()) >= self.room_for_backups:
+            raise BackupError("the disk is full")
+        self.uploads += 1
         return _Upload(self, name)
 
     def delete(self, name: str) -> None:
@@ -149,7 +155,7 @@ class BackedUpCluster(SimulatedCluster):
         super().__init__(servers, load=Load(snapshot_count=snapshot_count), **options)
         self.storage = storage or Storage()
         self.storages = {it: self.storage if is_shared else Storage() for it in self.servers}
-        self._config = BackupConfig(Path(), interval, max_files, 7, 4, changes)
+        self.config = BackupConfig(Path(), interval, max_files, 7, 4, changes)
         self._backups: dict[SimulatedMember, ScheduledBackups] = {}
         # For full backups, and for changes
         self.workers: dict[SimulatedMember, list[_Worker]] = {}
@@ -201,7 +207,7 @@ class BackedUpCluster(SimulatedCluster):
                 new_worker = iter(self.workers[member]).__next__
                 with running(_TaskLoop(self.world, member.process)):
                     backups = ScheduledBackups(
-                        self._config, member.server, member.v3_state, storage, new_worker
+                        self.config, member.server, member.v3_state, storage, new_worker
                     )
                     backups.start()
                 self._backups[member] = backups

@@ -28,7 +28,7 @@ def test_members_that_share_a_location_save_and_ship_once() -> None:
         assert_all_restorable(cluster)
         slots = [it.name.time // 5 for it in cluster.storage.backups]
         assert len(slots) == len(set(slots)) >= 3
-        assert len(cluster.storage.changes) <= 11 + 2 * len(slots)
+        assert cluster.storage.uploads <= 11 + 4 * len(slots)
         for member in cluster.running():
             assert cluster.metric(member, FULL) > cluster.now - 10
             assert cluster.metric(member, COVERED) > cluster.now - 2
@@ -189,6 +189,19 @@ def test_old_backups_are_deleted_with_their_changes() -> None:
         stems = [it.name.stem for it in cluster.storage.backups]
         assert len(stems) == 2
         assert set(cluster.storage.folders("changes")) <= set(stems)
+
+
+def test_lower_limit_makes_room_on_a_full_disk() -> None:
+    with BackedUpCluster(1, interval=2) as cluster:
+        cluster.write(5)
+        cluster.storage.room_for_backups = 3
+        cluster.kill(cluster.leader)
+        cluster.config = cluster.config._replace(max_files=1)
+        restarted_at = cluster.storage.backups[-1].name.time
+        cluster.restart()
+        cluster.run(8)
+        assert cluster.metric(cluster.leader, "failures_total") == 1
+        assert cluster.metric(cluster.leader, FULL) > restarted_at
 
 
 def test_disabled_continuous_backup_ships_nothing() -> None:

@@ -387,13 +387,15 @@ class Core:
     def evict(self, raft_index: int) -> None:
         """Remove entries up to raft_index from memory, although no snapshot contains them yet.
 
-        Only entries that are applied and durable leave, and a leader keeps those that a responsive
-        follower lacks. If one of them is needed later after all, `needs_snapshot` becomes true.
+        Only entries that are applied and durable leave. A leader keeps those that a follower lacks,
+        if it is responsive or catching up from a snapshot. If an evicted entry is needed after all,
+        `needs_snapshot` becomes true.
         """
         log, role = self.log, self._elections.role
         raft_index = min(raft_index, self.applied_index, log.stable_index)
         if isinstance(role, Leader):
-            raft_index = min([raft_index, *role.active_match_indexes()])
+            catching_up = role.catch_up_indexes().values()
+            raft_index = min([raft_index, *catching_up, *role.active_match_indexes()])
         if raft_index <= log.base.index:
             return
         kept_bytes = log.size_since(max(raft_index, self.snapshot_index))

@@ -56,6 +56,26 @@ def test_leader_keeps_what_a_responsive_follower_lacks():
     assert log_bytes(leader) < 1.1 * KEPT_BYTES
 
 
+def test_leader_keeps_the_log_for_a_silent_follower_that_has_its_snapshot():
+    cluster = SimulatedCluster(3)
+    leader, behind = cluster.leader, cluster.followers[0]
+    core = leader.server.node.core
+    cluster.isolate(behind)
+    cluster.run(2)
+    write(cluster, 10)
+    cluster.heal()
+    while not core.catch_up_indexes():
+        cluster.run(0.0002)
+    # The follower falls silent after the snapshot has arrived, but before it has this entry.
+    propose(leader, PutRequest(b"later"))
+    while core.status().followers[behind.server.member_id].state.value == "snapshot":
+        cluster.run(0.0002)
+    cluster.isolate(behind)
+    cluster.run(2)
+    write(cluster, 10)
+    assert core.log.base.index <= core.snapshot_index
+
+
 def test_evicted_entries_count_towards_the_next_snapshot(monkeypatch):
     monkeypatch.setattr(snapshots, "MAX_LOG_BYTES", 3 * KEPT_BYTES)
     cluster = SimulatedCluster(1)

@@ -274,7 +274,7 @@ class Outbox:
 class Assembly:
     """A large message that is encoded completely before it is sent, since its size comes first.
 
-    When such messages take an eighth of the budget, they are completed one at a time. Otherwise,
+    When such messages take a 16th of the budget, they are completed one at a time. Otherwise,
     hundreds of half-finished ones could fill it.
     """
 
@@ -291,7 +291,7 @@ class Assembly:
             return True
         if not self._outbox.has_room:
             return False
-        if budget.assembling <= budget.limit // 8:
+        if budget.assembling <= budget.limit // 16:
             return True
         if budget.assembler is None:
             budget.assembler = self

@@ -166,7 +166,7 @@ def test_producer_that_does_not_wait_is_stopped_at_the_limit() -> None:
 
 
 def test_large_messages_are_completed_one_at_a_time_when_memory_is_short() -> None:
-    budget = Budget(8_000_000)
+    budget = Budget(16_000_000)
     assemblies = [Assembly(Recorded(Client(budget).account)) for _ in range(20)]
     runs = {it: it.run(map(it.add, [100_000] * 10)) for it in assemblies}
     peak = 0

@@ -156,6 +156,8 @@ class Decoder:
         # Clients often send the last block again. It means the same until the table changes.
         self._last_block = b""
         self._last_headers: dict[bytes, bytes] = {}
+        # The last of these that `is_request` has accepted
+        self._valid_headers: dict[bytes, bytes] | None = None
 
     def decode(self, block: bytes) -> dict[bytes, bytes]:
         """Return the headers of a complete block. Raises HeaderError.
@@ -209,13 +211,18 @@ class Decoder:
         self.is_too_large = total > HEADER_BYTES
         self.pseudo_fields = pseudo_fields
         self.new_bytes = 2 * total + (HEADER_FIELD_BYTES - 2 * _FIELD_OVERHEAD) * len(headers)
-        if is_repeatable:
+        # Not a large one, because every idle connection would keep it outside of its budget.
+        if is_repeatable and total <= TABLE_BYTES and end <= TABLE_BYTES:
             self._last_block, self._last_headers = block, headers
+        else:
+            self._last_block = b""
         return headers
 
     def is_request(self, headers: dict[bytes, bytes]) -> bool:
         """Tell whether the last headers are those of a valid request (RFC 9113 8.2 and 8.3)."""
-        return (
+        if headers is self._valid_headers:
+            return True
+        is_valid = (
             self.pseudo_fields == (4 if b":authority" in headers else 3)
             and b":method" in headers
             and b":scheme" in headers
@@ -223,6 +230,9 @@ class Decoder:
             and headers.get(b"te", b"trailers") == b"trailers"
             and not (self.has_forbidden_names and any(map(_is_forbidden, headers)))
         )
+        if is_valid and headers is self._last_headers:
+            self._valid_headers = headers
+        return is_valid
 
     def _field(self, index: i64) -> Field:
         if 0 < index <= _STATIC_COUNT:

@@ -57,3 +57,23 @@ def test_any_bytes_are_headers_or_an_error(blocks: list[bytes]) -> None:
             headers = decoder.decode(block)
             assert sum(map(len, (*headers, *headers.values()))) <= HEADER_BYTES
             assert decoder._table_bytes <= 4096
+
+
+def test_only_small_blocks_are_remembered() -> None:
+    decoder = Decoder()
+    for count, is_remembered in ((1, True), (200, False)):
+        block = b"".join(b"\x00\x04n%03d\x01v" % number for number in range(count))
+        assert (decoder.decode(block) is decoder.decode(block)) == is_remembered
+
+
+def test_repeated_invalid_request_stays_invalid() -> None:
+    decoder = Decoder()
+    blocks = [b"\x83\x86\x84"] * 2 + [b"\x83\x86"] * 2
+    assert [decoder.is_request(decoder.decode(it)) for it in blocks] == [True, True, False, False]
+
+
+def test_remembered_block_does_not_inherit_the_verdict_on_a_large_one() -> None:
+    decoder = Decoder()
+    for block in (b"\x83\x86\x84", b"\x83" * 3000, b"\x83\x86\x84"):
+        decoder.decode(block)
+    assert (decoder.is_too_large, decoder.pseudo_fields) == (False, 3)

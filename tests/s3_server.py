@@ -80,9 +80,10 @@ def s3_server(
     command += ["-master.telemetry=false", "-master.peers=none", "-master.volumeSizeLimitMB=64"]
     command += ["-volume.max=20", "-volume.minFreeSpace=0", "-filer.localSocket=filer.sock"]
     command += ["-s3", "-s3.config=s3.json", "-s3.iam=false", "-s3.localSocket=s3.sock"]
-    command += [f"-s3.port={port}", "-s3.port.iceberg=0", f"-s3.port.grpc={free_port()}"]
-    for part in ("master", "volume", "filer"):
-        command += [f"-{part}.port={free_port()}", f"-{part}.port.grpc={free_port()}"]
+    grpc_ports = {part: free_port() for part in ("master", "volume", "filer", "s3")}
+    command += [f"-{part}.port.grpc={number}" for part, number in grpc_ports.items()]
+    command += [f"-{part}.port={free_port()}" for part in ("master", "volume", "filer")]
+    command += [f"-s3.port={port}", "-s3.port.iceberg=0"]
     url = f"http://127.0.0.1:{port}"
     with (
         pytest.MonkeyPatch.context() as patch,
@@ -95,3 +96,5 @@ def s3_server(
                 yield url
             finally:
                 server.kill()
+                for part, number in grpc_ports.items():
+                    Path(f"/tmp/seaweedfs-{part}-grpc-{number}.sock").unlink(missing_ok=True)

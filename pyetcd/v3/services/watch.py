@@ -143,6 +143,8 @@ class WatchStream:
         self._sent_bytes = 0
         # Whether a large response is being encoded. All events of the stream wait for it.
         self._is_sending = False
+        # Follows that response if its watch is cancelled meanwhile, so that no events come later.
+        self._cancellation: WatchResponse | None = None
         self._progress_timer: Timer | None = None
         # The last revision of which all watches have received all events; 0 after a new watch.
         # Otherwise, each of a thousand requests for progress would examine all watches.
@@ -253,9 +255,13 @@ class WatchStream:
 
     def _cancel(self, request: WatchCancelRequest) -> None:
         if request.watch_id in self._watches:
+            is_sending = self._watches[request.watch_id].is_sending
             self._remove(request.watch_id)
-            header = self.service.header()
-            self.call.send(WatchResponse(header, request.watch_id, canceled=True))
+            response = WatchResponse(self.service.header(), request.watch_id, canceled=True)
+            if is_sending:
+                self._cancellation = response
+            else:
+                self.call.send(response)
 
     def _remove(self, watch_id: int) -> None:
         watch = self._watches.pop(watch_id)
@@ -307,6 +313,9 @@ class WatchStream:
 
     def _on_sent(self, done: Callable[[], None]) -> None:
         self._is_sending = False
+        cancellation, self._cancellation = self._cancellation, None
+        if cancellation is not None and self._is_open:
+            self.call.send(cancellation)
         done()
 
     def continue_later(self, watch: "OneWatch") -> None:
@@ -427,7 +436,7 @@ class OneWatch:
             stream.crash,
         )
         # Whether it sends a large response, after which it catches up again
-        self._is_sending = False
+        self.is_sending = False
         # Whether its events come from the history right now
         self._is_late = False
         self._is_stopped = False
@@ -482,7 +491,7 @@ class OneWatch:
             self._stream.end_compacted(self._id)
             return False
         self._is_late = False
-        return not is_complete and not self._is_sending
+        return not is_complete and not self.is_sending
 
     def _is_ready(self) -> bool:
         """Tell whether it can send more events now."""
@@ -527,7 +536,7 @@ class OneWatch:
         stream = self._stream
         # Watchers that are up to date share the encoded form of a single change, however large.
         if (len(changes) > 1 or self._is_late) and events.are_large(changes):
-            self._is_sending = True
+            self.is_sending = True
             self._store.suspend(self._watcher)
             header = stream.service.header_at(revision)
             stream.send_large(events.large_responses(header, changes), self._on_sent)
@@ -539,7 +548,7 @@ class OneWatch:
             )
 
     def _on_sent(self) -> None:
-        self._is_sending = False
+        self.is_sending = False
         self.continue_later()
 
 

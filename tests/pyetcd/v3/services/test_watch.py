@@ -503,3 +503,18 @@ def test_client_that_stalls_within_a_large_response_holds_no_history():
     waiting[0]()
     cluster.run(0.1)
     assert (len(waiting), client.store.reader_count) == (1, 0)
+
+
+def test_no_events_follow_the_cancellation_of_a_watch_within_a_large_response():
+    cluster = SimulatedCluster(1)
+    client = Client(cluster, cluster.leader)
+    client.store.put(PutRequest(b"a", bytes(2 * PAGE_BYTES)))
+    call, requests = client.open("Watch.Watch")
+    send_in_steps, waiting = call.send_in_steps, []
+    call.send_in_steps = lambda *arguments: waiting.append(arguments)
+    create(requests, start_revision=1)
+    cluster.run(0.1)
+    call.take()
+    requests.on_message(WatchRequest(cancel_request=WatchCancelRequest(0)))
+    send_in_steps(*waiting.pop())
+    assert [(len(it.events), it.canceled) for it in call.take()] == [(1, False), (0, True)]

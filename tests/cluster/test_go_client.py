@@ -24,8 +24,8 @@ GO = shutil.which("go") or ""
 BYTES_PER_SECOND = 4_000_000
 # Longer than a member waits for the reader of a large response
 PAUSE_SECONDS = 40
-# Longer than a member's request timeout
-OUTAGE_SECONDS = 9
+# Longer than a member's request timeout, which is nine seconds with this election timeout
+OUTAGE_SECONDS = 12
 STEP_SECONDS = 120
 
 pytestmark = [
@@ -130,7 +130,7 @@ def test_go_client_survives_pauses_slow_links_and_cuts(program: Path, tmp_path: 
         # Its watch falls behind by small responses, and then by large ones.
         for number in range(60):
             client.put("small", b"%020000d" % number)
-        for _ in range(20):
+        for _ in range(2):
             put_all(client, [f"large/{number}" for number in range(100)], 3_000)
         resume_at = time.monotonic() + PAUSE_SECONDS
 

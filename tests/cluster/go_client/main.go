@@ -41,7 +41,8 @@ func main() {
 	endpoints := os.Args[1:]
 	client := connect(endpoints...)
 	watched.Store(get(client, "none").Header.Revision)
-	go watch(client)
+	// On its own connections, because downloads would enlarge the flow-control window.
+	go watch(connect(endpoints...))
 
 	running, stop := context.WithCancel(context.Background())
 	var workers sync.WaitGroup

@@ -22,8 +22,8 @@ from tests.cluster.processes import OTHER_SERVER, Cluster, wait_for
 
 GO = shutil.which("go") or ""
 BYTES_PER_SECOND = 4_000_000
-# Longer than a member waits for the reader of a large response
-PAUSE_SECONDS = 40
+# Even without the outage, longer than the 30 seconds that a member waits for the reader of a list
+PAUSE_SECONDS = 48
 # Longer than a member's request timeout, which is nine seconds with this election timeout
 OUTAGE_SECONDS = 12
 STEP_SECONDS = 120

@@ -8,7 +8,6 @@ another file system goes to `WAL-DIR/set-aside/NUMBER`.
 
 import errno
 import logging
-import shutil
 from pathlib import Path
 from typing import Final
 
@@ -35,6 +34,8 @@ def require_space(storage: raft.StorageConfig) -> None:
     largest = max((it.stat().st_size for it in _files(storage.snapshot_path)), default=0)
     # A member writes a new snapshot before it deletes the previous one.
     needed = 2 * largest + _SEGMENTS * storage.segment_bytes
+    import shutil  # It loads compression libraries, which would slow down every start.
+
     free = shutil.disk_usage(storage.directory).free
     if free < needed:
         raise BootstrapError(

@@ -25,7 +25,7 @@ V3: Final = {
     ),
     "undelete": ("v3.history", "Set a deleted key to its last value, with its lease."),
     "diff": ("v3.past", "Show what has changed between two moments, by whom and when."),
-    "revert": ("v3.past", "Give keys the values that they had at a moment, in one change."),
+    "revert": ("v3.past", "Restore keys to an earlier time in one atomic change."),
     "watch": (
         "v3.watch",
         "Print all changes of a key until Ctrl-C, and run a program for each of them.",

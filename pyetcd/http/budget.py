@@ -68,7 +68,7 @@ class Budget:
         # Parts of `used`: responses that wait for their clients, and those that are being encoded
         self.unsent = 0
         self.assembling = 0
-        # The response that may go on encoding while the others wait; see `outbox.Assembly`
+        # The response that may go on encoding while the others wait; see `assembly.py`
         self.assembler: object = None
         # The account with the most unsent bytes at the last tick
         self._largest: Account | None = None

@@ -103,7 +103,7 @@ async def revert(
     dry_run: bool,
     without_lease: bool,
 ) -> None:
-    """Restore keys to their values at an earlier time, in one atomic change.
+    """Restore keys to an earlier time in one atomic change.
 
     Keys that did not exist then are deleted. Keys that running programs have put with a lease are
     left alone. The last line of the output is a command that undoes the revert.

@@ -11,9 +11,10 @@ from collections.abc import Callable, Iterator
 from typing import Final, cast
 from urllib.parse import quote
 
+from pyetcd.http.assembly import Assembly
 from pyetcd.http.frames import PROTOCOL_ERROR
 from pyetcd.http.hpack import Field
-from pyetcd.http.outbox import ABORTED, OPEN, Assembly
+from pyetcd.http.outbox import ABORTED, OPEN
 from pyetcd.http.streams import Stream, Streams
 from pyetcd.scheduler import Scheduler, Timer, Work, in_pieces
 from pyetcd.v3.errors import (

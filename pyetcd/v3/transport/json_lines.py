@@ -8,7 +8,8 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 from pyetcd.http import Request, Stream, chunk
-from pyetcd.http.outbox import AHEAD_BYTES, Assembly
+from pyetcd.http.assembly import Assembly
+from pyetcd.http.outbox import AHEAD_BYTES
 from pyetcd.scheduler import Scheduler, Work
 from pyetcd.step_size import StepSize
 from pyetcd.v3.messages import Encoded, Message

@@ -4,6 +4,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from pyetcd.http.assembly import Assembly
 from pyetcd.http.budget import CONNECTION_BYTES, Account, Budget
 from pyetcd.http.outbox import (
     ABORTED,
@@ -15,7 +16,6 @@ from pyetcd.http.outbox import (
     OPEN,
     RESPONSE_SECONDS,
     UNREAD_SECONDS,
-    Assembly,
     Outbox,
 )
 

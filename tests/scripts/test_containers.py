@@ -1,5 +1,6 @@
 """The manifests of docs/containers.md start members of one cluster each."""
 
+import re
 import shlex
 from pathlib import Path
 
@@ -7,6 +8,7 @@ import pytest
 import yaml
 
 from pyetcd.config import parse
+from pyetcd.server.memory_guard import memory_needed
 from tests.docs.page import blocks
 
 PAGE = (Path(__file__).parents[2] / "docs" / "containers.md").read_text()
@@ -35,3 +37,26 @@ def test_manifest_starts_three_members_that_know_each_other(members):
     assert sorted(urls[0]) == sorted(config.name for config in configs)
     assert len({config.initial_cluster_token for config in configs}) == 1
     assert not any("localhost" in url for config in configs for url in config.advertise_client_urls)
+
+
+def objects(kind):
+    return [it for it in yaml.safe_load_all(KUBERNETES) if it["kind"] == kind]
+
+
+def test_service_for_clients_has_only_ready_pods():
+    services = {it["metadata"]["name"]: it["spec"] for it in objects("Service")}
+    (name,) = re.findall(r"reach the cluster at `http://([\w-]+):2379`", PAGE)
+    assert "publishNotReadyAddresses" not in services[name]
+    assert services[objects("StatefulSet")[0]["spec"]["serviceName"]]["publishNotReadyAddresses"]
+
+
+def test_pod_meets_the_restricted_level_and_requests_the_memory_of_the_formula():
+    pod = objects("StatefulSet")[0]["spec"]["template"]["spec"]
+    (container,) = pod["containers"]
+    assert pod["securityContext"]["runAsNonRoot"]
+    assert pod["securityContext"]["seccompProfile"] == {"type": "RuntimeDefault"}
+    assert container["securityContext"]["allowPrivilegeEscalation"] is False
+    assert container["securityContext"]["capabilities"] == {"drop": ["ALL"]}
+    needed = memory_needed(parse(members_of_kubernetes()[0][0][1:], {}))
+    memory = {it["memory"] for it in container["resources"].values()}
+    assert memory == {f"{needed / 2**30:g}Gi"}

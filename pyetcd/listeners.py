@@ -11,15 +11,19 @@ from typing import Final, NamedTuple, cast
 
 from pyetcd import pages, ui
 from pyetcd.authentication.passwords import Bcrypt
+from pyetcd.bootstrap.remote import Get
 from pyetcd.certificates.tls import Certificates
 from pyetcd.config import Config
 from pyetcd.http import Handler, Limits, Listener, Router, cors, not_found
 from pyetcd.http.ports import Port, bind, bind_urls, serve
+from pyetcd.monitoring.cluster_health import ClusterHealth
 from pyetcd.monitoring.health_checks import HealthChecks
 from pyetcd.monitoring.metric import Collect
 from pyetcd.monitoring.metrics import server_metrics
 from pyetcd.monitoring.pages import Pages
 from pyetcd.monitoring.prometheus import MetricsPage
+from pyetcd.monitoring.report import Reporter
+from pyetcd.monitoring.tolerance import tolerance_metrics
 from pyetcd.pages import Ports
 from pyetcd.parsers.urls import address, is_secure
 from pyetcd.server.server import MemberServer
@@ -72,8 +76,9 @@ class Listeners:
         server: MemberServer,
         v2: V2State,
         v3: V3State,
-        collect_certificates: Collect,
+        member_metrics: Collect,
         wrap_methods: Callable[[Methods], Methods],
+        get_from_peer: Get,
     ) -> None:
         """Raises OSError if the key of `-auth-token` cannot be read."""
         self._config = config
@@ -84,11 +89,15 @@ class Listeners:
         v2_access = v2_api.open_access if config.enable_v2 else str
         self._v3_api = v3_api = V3Api(server, v3, config, passwords, v2_access, wrap_methods)
         health = HealthChecks(server, v3.alarm_names)
-        collectors = health.metrics, v2_api.metrics, v3_api.metrics, collect_certificates
+        self._reporter = Reporter(server, v3.alarm_names, member_metrics)
+        self._cluster_health = ClusterHealth(server, self._reporter, get_from_peer)
+        tolerance = partial(tolerance_metrics, server)
+        collectors = health.metrics, tolerance, v2_api.metrics, v3_api.metrics, member_metrics
         metrics_page = MetricsPage(server.call_later, partial(server_metrics, server), *collectors)
         handlers: dict[str, object] = {
             "info": Pages(server),
             "health": health,
+            "cluster_health": self._cluster_health,
             "metrics": metrics_page,
         }
         routes = [*v3_api.routes]
@@ -147,6 +156,7 @@ class Listeners:
         for url in config.listen_metrics_urls:
             log.info("serving metrics and health checks on %s", url)
         self._v3_api.start()
+        self._reporter.start()
         self._announcing = asyncio.create_task(self._announce())
 
     async def _announce(self) -> None:
@@ -169,5 +179,6 @@ class Listeners:
         """Drop all connections."""
         if self._announcing is not None:
             self._announcing.cancel()
+        self._cluster_health.stop()
         for listener in (self._clients, self._metrics, self._peers):
             await listener.close(grace_seconds=0)

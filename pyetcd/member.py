@@ -199,8 +199,9 @@ class RunningMember:
         has_seen_leader = any(entry.term > first_term for entry in recovered.entries)
         self._may_be_founder = not identity.joined and not has_seen_leader
         self._backups = _scheduled_backups(config, self.server, v3)
+        get = (network or bootstrap.real_network(certificates.peers.client)).get
         self._listeners = Listeners(
-            config, self.server, v2, v3, self._metrics, environment.wrap_methods
+            config, self.server, v2, v3, self._metrics, environment.wrap_methods, get
         )
         if (limit := environment.memory_limit) is not None:
             if warning := quota_warning(config, limit):

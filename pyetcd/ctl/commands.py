@@ -35,6 +35,7 @@ V3: Final = {
     "elect": ("v3.lock", "Take part in an election with a value, and lead until Ctrl-C."),
     "mirror": ("v3.mirror", "Copy all keys and then all changes to another cluster, until Ctrl-C."),
     "make-mirror": ("v3.mirror", ""),
+    "health": ("v3.health", "Tell whether the cluster is healthy, and what to do if it is not."),
     "endpoint": ("v3.endpoint", "Show the state of each endpoint."),
     "defrag": (
         "v3.endpoint",

@@ -12,7 +12,7 @@ import click
 
 from pyetcd.ctl.settings import Exit, Failed
 from pyetcd.ctl.v3.connection import describe
-from pyetcd.ctl.v3.endpoint import size_text
+from pyetcd.parsers.sizes import size_text
 
 # Between two lines about long work in a file
 LINE_SECONDS: Final = 5.0

@@ -19,8 +19,8 @@ from pyetcd.ctl.restore import restore
 from pyetcd.ctl.settings import Settings, pass_settings
 from pyetcd.ctl.v3.connection import Exit as Exit3
 from pyetcd.ctl.v3.connection import bad_arguments, connect, failure, find, receive
-from pyetcd.ctl.v3.endpoint import size_text
 from pyetcd.ctl.v3.output import Plain, show_report
+from pyetcd.parsers.sizes import size_text
 from pyetcd.system.process import interrupted_by_signals
 from pyetcd.v3.messages.maintenance import (
     SnapshotRequest,

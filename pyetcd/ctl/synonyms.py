@@ -45,7 +45,6 @@ V3_COMMANDS: Final = {
     **dict.fromkeys(("undo", "rollback"), "revert KEY --to MOMENT"),
     "login": "--user=NAME COMMAND",
     "config": "options",
-    "health": "endpoint health",
     "status": "endpoint status",
     "save": "snapshot save",
     "restore": "snapshot restore",

@@ -4,7 +4,10 @@
 `health_checks.py` has `/health`, `/livez` and `/readyz`. `metrics.py` has a member's own metrics;
 each API adds its own. `metric.py` says what a metric is. `prometheus.py` and `exposition.py` write
 them in the text format of Prometheus, also for the proxy. `alerts.yaml` and `dashboard.py` are for
-the users of these metrics. `activity.py` has the counters of an API that the web page shows.
+the users of these metrics. `activity.py` has the counters of an API that the web UI shows.
+
+`cluster_health.py` serves `/health/cluster`: it collects each member's `report.py`, and
+`verdict.py` judges them. `tolerance.py` counts how many more members can fail.
 
 Relies on `pyetcd.server` and `pyetcd.http`. `pyetcd/pages.py` has the table of paths.
 """

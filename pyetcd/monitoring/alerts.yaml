@@ -47,8 +47,9 @@ groups:
         annotations:
           summary: "{{ $value | humanize }} writes through {{ $labels.instance }} have failed in 15 minutes"
       - alert: etcdHighNumberOfFailedGRPCRequests
+        # Locks and elections report ordinary results, such as an election without a leader, as Unknown.
         expr: >-
-          sum by (job, instance, grpc_service, grpc_method) (rate(grpc_server_handled_total{grpc_code=~"Unknown|DeadlineExceeded|ResourceExhausted|Internal|Unavailable|DataLoss"}[5m]))
+          sum by (job, instance, grpc_service, grpc_method) (rate(grpc_server_handled_total{grpc_service!~"v3lockpb.Lock|v3electionpb.Election", grpc_code=~"Unknown|DeadlineExceeded|ResourceExhausted|Internal|Unavailable|DataLoss"}[5m]))
           / sum by (job, instance, grpc_service, grpc_method) (rate(grpc_server_handled_total{job=~".*etcd.*"}[5m]))
           > 0.05
         for: 10m
@@ -56,10 +57,11 @@ groups:
         annotations:
           summary: "{{ $value | humanizePercentage }} of the calls of {{ $labels.grpc_method }} fail on {{ $labels.instance }}"
       - alert: etcdGRPCRequestsSlow
-        # Password checks are slow on purpose, and so can be searches and reverts (the pyetcd services).
+        # Locks and campaigns wait on purpose, and so do password checks. Searches and reverts (the pyetcd
+        # services), hashes and leadership transfers are slow on a healthy cluster, too.
         expr: >-
           histogram_quantile(0.99, sum by (job, instance, grpc_service, grpc_method, le)
-          (rate(grpc_server_handling_seconds_bucket{job=~".*etcd.*", grpc_type="unary", grpc_service!~"pyetcd.*", grpc_method!="Authenticate"}[5m])))
+          (rate(grpc_server_handling_seconds_bucket{job=~".*etcd.*", grpc_type="unary", grpc_service!~"pyetcd.*", grpc_method!~"Lock|Campaign|Authenticate|UserAdd|UserChangePassword|Hash|HashKV|MoveLeader"}[5m])))
           > 0.15
         for: 10m
         labels: { severity: warning }
@@ -84,11 +86,21 @@ groups:
           summary: "the alarm {{ $labels.alarm_type }} is active, so writes are refused"
   - name: pyetcd
     rules:
+      - alert: NoFailureTolerance
+        # The leader's value is exact. Clusters of one or two members never tolerate a failure.
+        expr: >-
+          (max by (job) (pyetcd_server_failure_tolerance and on (job, instance) etcd_server_is_leader == 1)
+          or max by (job) (pyetcd_server_failure_tolerance)) == 0
+          and on (job) max by (job) (pyetcd_server_voters) > 2
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "one more failure stops writes in {{ $labels.job }}; pyetcdctl health names the cause"
       - alert: DiskFull
         expr: etcd_wal_no_space == 1
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} has no space for its log, and refuses writes"
+          summary: "{{ $labels.instance }} has no space for its log, so it does not count towards the quorum; writes stop if too few members have space"
       - alert: BackupMissing
         expr: time() - pyetcd_backup_last_success_timestamp_seconds > 2 * pyetcd_backup_interval_seconds
         for: 10m

@@ -29,7 +29,11 @@ PANELS: Final = (
     Panel(
         "Members that run",
         "short",
-        {"run": "sum(up{$of})", "have a leader": "sum(etcd_server_has_leader{$of})"},
+        {
+            "run": "sum(up{$of})",
+            "have a leader": "sum(etcd_server_has_leader{$of})",
+            "may still fail": "max(pyetcd_server_failure_tolerance{$of})",
+        },
         "Clients can write while more than half of the members run and have a leader.",
     ),
     Panel(

@@ -307,7 +307,9 @@ class Leader:
     def describe_followers(self) -> dict[int, FollowerStatus]:
         """Return the progress of all other servers for monitoring."""
         return {
-            server_id: FollowerStatus(it.match_index, it.next_index, it.state, it.recent_active)
+            server_id: FollowerStatus(
+                it.match_index, it.next_index, it.state, it.recent_active, it.lacks_room
+            )
             for server_id, it in self.progress.items()
             if server_id != self.state.config.server_id
         }

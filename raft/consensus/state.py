@@ -230,6 +230,7 @@ class FollowerStatus:
     next_index: int
     state: ProgressState
     recent_active: bool  # whether the leader has heard from it within the last election timeout
+    lacks_room: bool = False  # whether its disk is full
 
 
 @dataclass(slots=True)

@@ -37,6 +37,7 @@ from pyetcd.ctl.v3.output import (
     text,
 )
 from pyetcd.parsers.go_duration import to_text
+from pyetcd.parsers.sizes import size_text
 from pyetcd.v3.messages import Message, maintenance
 from pyetcd.v3.messages.cluster import MemberListRequest
 from pyetcd.v3.messages.maintenance import AlarmType, DowngradeInfo, StatusResponse
@@ -51,7 +52,6 @@ _HEALTH_KEY: Final = b"health"
 _NO_PERMISSION: Final = "etcdserver: permission denied"
 # At the same time
 _MAX_CHECKS: Final = 16
-_UNITS: Final = ("B", "kB", "MB", "GB", "TB")
 
 
 @click.group("endpoint", cls=GoGroup)
@@ -268,14 +268,6 @@ def check_data_dir(path: Path) -> None:
 
 
 COMMANDS: Final = (endpoint, defrag)
-
-
-def size_text(size_bytes: int) -> str:
-    """Return a size with a unit, such as 5.3 kB."""
-    amount, unit = float(size_bytes), 0
-    while amount >= 1000:
-        amount, unit = amount / 1000, unit + 1
-    return f"{amount:.{1 if unit and round(amount, 1) < 10 else 0}f} {_UNITS[unit]}"
 
 
 def _report(

@@ -70,6 +70,13 @@ CAUSES: dict[str, dict[str, str]] = {
         f"etcd_server_quota_backend_bytes{{{OF}}}": "200x60",
     },
     "etcdAlarmActive": {f'etcd_debugging_server_alarms{{{OF},alarm_type="NOSPACE"}}': "1x60"},
+    # Only the leader knows that a connected follower hangs.
+    "NoFailureTolerance": {
+        f"pyetcd_server_failure_tolerance{{{OF}}}": "0x60",
+        'pyetcd_server_failure_tolerance{job="etcd",instance="b"}': "1x60",
+        f"etcd_server_is_leader{{{OF}}}": "1x60",
+        f"pyetcd_server_voters{{{OF}}}": "3x60",
+    },
     "DiskFull": {f"etcd_wal_no_space{{{OF}}}": "1x60"},
     "BackupMissing": {
         f"pyetcd_backup_last_success_timestamp_seconds{{{OF}}}": "0x60",
@@ -88,6 +95,18 @@ CAUSES: dict[str, dict[str, str]] = {
     "ProxyDropsRequests": {f"etcd_proxy_dropped_total{{{OF}}}": "0+1x60"},
 }
 
+LOCK = f'{OF},grpc_service="v3lockpb.Lock",grpc_method="Lock",grpc_type="unary"'
+LEADER = f'{OF},grpc_service="v3electionpb.Election",grpc_method="Leader",grpc_type="unary"'
+# A single member whose clients wait for locks, and look for the leader of an empty election
+HARMLESS = {
+    f"pyetcd_server_failure_tolerance{{{OF}}}": "0x60",
+    f"pyetcd_server_voters{{{OF}}}": "1x60",
+    f'grpc_server_handled_total{{{LEADER},grpc_code="Unknown"}}': "0+9x60",
+    f'grpc_server_handling_seconds_bucket{{{LOCK},le="0.1"}}': "0x60",
+    f'grpc_server_handling_seconds_bucket{{{LOCK},le="4"}}': "0+9x60",
+    f'grpc_server_handling_seconds_bucket{{{LOCK},le="+Inf"}}': "0+9x60",
+}
+
 
 @pytest.mark.slow
 @needs_prometheus
@@ -97,6 +116,7 @@ def test_each_alert_fires_for_its_cause_only(tmp_path: Path) -> None:
     both = {"etcdMembersDown", "etcdInsufficientMembers"}
     causes = [({name}, series) for name, series in CAUSES.items()]
     causes.append((both, {f"up{{{OF}}}": "0x60", 'up{job="etcd",instance="b"}': "1x60"}))
+    causes.append((set(), HARMLESS))
     assert set().union(*(fired for fired, _ in causes)) == names
     tests = [
         {

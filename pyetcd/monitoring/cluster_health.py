@@ -1,0 +1,115 @@
+"""Serves `/health/cluster`: collects the reports of all members, and responds with the verdict.
+
+The reports travel over the peer ports, so a client only has to reach one member. Nothing here needs
+a quorum, which is also why the page is public: nobody can log in without one.
+"""
+
+import asyncio
+import json
+from typing import Final
+
+from pyetcd.bootstrap.remote import Get, Unreachable, probe_seconds
+from pyetcd.http import Request
+from pyetcd.http.json_body import JSON_HEAD
+from pyetcd.monitoring.report import Report, Reporter
+from pyetcd.monitoring.verdict import Observed, judge
+from pyetcd.server.membership import Member
+from pyetcd.server.server import MemberServer
+
+# How long a member may take to report, unless the election timeout is longer
+REPORT_SECONDS: Final = 2.0
+# The pause between two rounds, so that clients cannot flood the peers through this page
+_PAUSE_SECONDS: Final = 0.25
+
+
+class ClusterHealth:
+    """The handlers for the verdict, and for the report of this member."""
+
+    def __init__(self, server: MemberServer, reporter: Reporter, get: Get) -> None:
+        """`get` sends requests to peer URLs."""
+        self._server = server
+        self._reporter = reporter
+        self._get = get
+        self._waiting: list[Request] = []
+        self._task: asyncio.Task[None] | None = None
+
+    def report(self, request: Request) -> None:
+        """Respond to `/report` on the peer port."""
+        request.respond(200, JSON_HEAD, self._reporter.report().encode())
+
+    def verdict(self, request: Request) -> None:
+        """Respond to `/health/cluster`. Concurrent requests share one round of reports."""
+        self._waiting.append(request)
+        if self._task is None or self._task.done():
+            self._task = asyncio.create_task(self._serve())
+
+    def stop(self) -> None:
+        """Abandon the current round."""
+        if self._task is not None:
+            self._task.cancel()
+
+    async def _serve(self) -> None:
+        while self._waiting:
+            waiting, self._waiting = self._waiting, []
+            try:
+                page = await self._page()
+            except Exception as bug:
+                for request in waiting:
+                    request.crash(bug)
+            else:
+                for request in waiting:
+                    request.respond(200, JSON_HEAD, page)
+            await asyncio.sleep(_PAUSE_SECONDS)
+
+    async def _page(self) -> bytes:
+        server = self._server
+        members = server.cluster.in_order()
+        others = [it for it in members if it.id != server.member_id]
+        observed = await asyncio.gather(*map(self._observe, others))
+        own = self._reporter.report()
+        # A member that is joining is not in its own list yet.
+        is_learner = server.is_learner or len(others) == len(members)
+        observed.append(Observed(own.id, server.name, is_learner, own))
+        verdict = judge(own, sorted(observed, key=lambda it: it.label))
+        content = verdict._asdict() | {
+            "issues": [it._asdict() for it in verdict.issues],
+            "facts": dict(verdict.facts),
+            "member": server.name,
+            "member_id": f"{server.member_id:x}",
+        }
+        return json.dumps(content).encode()
+
+    async def _observe(self, member: Member) -> Observed:
+        server = self._server
+        silent = Observed(member.id, member.name, member.is_learner)
+        if not member.peer_urls or not server.transport.is_connected(member.id):
+            return silent
+        # One of its URLs may drop packets, so all are tried at once.
+        attempts = [asyncio.create_task(self._ask(silent, url)) for url in member.peer_urls]
+        try:
+            async with asyncio.timeout(probe_seconds(server.config, REPORT_SECONDS)):
+                for attempt in asyncio.as_completed(attempts):
+                    if (found := await attempt) != silent:
+                        return found
+        except TimeoutError:
+            pass
+        finally:
+            for task in attempts:
+                task.cancel()
+        return silent
+
+    async def _ask(self, silent: Observed, url: str) -> Observed:
+        """Return `silent` with what the member at a peer URL says."""
+        clock = self._server.wall_clock
+        sent = clock() / 1e9
+        try:
+            answer = await self._get(f"{url}/report")
+        except Unreachable:
+            return silent
+        if answer.status == 404:
+            return silent._replace(is_outdated=True)
+        report = Report.decode(answer.body)
+        if report is None or report.id != silent.id:
+            return silent
+        ahead = report.now - clock() / 1e9, report.now - sent
+        return silent._replace(report=report, clock_ahead=ahead)

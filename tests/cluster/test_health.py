@@ -1,0 +1,90 @@
+"""`pyetcdctl health` and the failure tolerance, while real members fail."""
+
+import json
+import re
+import sys
+from urllib.request import urlopen
+
+import pytest
+
+from pyetcd.ctl.main import run
+from pyetcd.testing import Cluster as InProcessCluster
+from tests.cluster.processes import Cluster, wait_for
+from tests.releases.sources import RELEASES, extract
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+def health(capsys):
+    def wait(url, summary, *flags):
+        """Wait for a verdict, and return the exit code with the output."""
+
+        def look():
+            capsys.readouterr()
+            code = run(["--endpoints", url, "--dial-timeout=100ms", "health", *flags])
+            printed = "".join(capsys.readouterr())
+            return (code, printed) if summary in printed else None
+
+        return wait_for(look, 40, summary)
+
+    return wait
+
+
+def tolerance(url):
+    with urlopen(f"{url}/metrics") as page:
+        return int(re.search(r"\npyetcd_server_failure_tolerance (\S+)", page.read().decode())[1])
+
+
+def test_verdict_follows_failures_without_a_login(tmp_path, health):
+    with Cluster(tmp_path) as cluster:
+        leader, (hung, killed) = cluster.leader(), cluster.followers()
+        url = leader.client_url
+        for command in ("user add root:secret", "auth enable"):
+            assert run(["--endpoints", url, *command.split()]) == 0
+        code, printed = health(url, "All 3 members are up; writes continue if 1 fails")
+        # The disk of a busy machine may really be slow.
+        assert (code, printed[:7]) == (0, "HEALTHY") or "is slow" in printed
+        assert tolerance(url) == 1
+
+        hung.pause()
+        code, printed = health(killed.client_url, "WARNING: 2 of 3 members are up; one more")
+        assert code == 1
+        assert f"{hung.name} is down or unreachable" in printed
+        assert tolerance(url) == 0
+
+        killed.kill()
+        code, printed = health(url, "1 of 3 members is up", "-w", "json")
+        assert (code, json.loads(printed)["issues"][0]["check"]) == (2, "no_quorum")
+        assert tolerance(url) == -1
+
+        leader.kill()
+        assert health(url, "the health of the cluster is unknown")[0] == 3
+
+
+def test_members_of_release_1_1_are_up_and_lead_to_a_member_with_a_verdict(tmp_path, health):
+    sources = extract(RELEASES["1.1.0"], tmp_path)
+    if sources is None:
+        pytest.skip("needs the history of git")
+    cluster = Cluster(tmp_path)
+    *old, new = cluster.members
+    for member in old:
+        member.command = [sys.executable, "-m", "pyetcd"]
+        member.environment["PYTHONPATH"] = str(sources)
+    # It never campaigns, so the leader is of the earlier release.
+    new.flags += ["--election-timeout=20000"]
+    with cluster:
+        code, printed = health(old[0].client_url, "an earlier release on infra0, infra1")
+        assert code == 1
+        assert "All 3 members are up; writes continue if 1 fails" in printed
+        next(it for it in cluster.followers() if it in old).kill()
+        health(new.client_url, "2 of 3 members are up; one more failure")
+
+
+def test_reports_travel_over_tls_and_have_certificates_and_backups(tmp_path, health):
+    with InProcessCluster(3, f"--backup-dir={tmp_path}", tls=True) as cluster:
+        member = cluster.members[0]
+        _, printed = health(member.url, " s ago", f"--cacert={member.ca_file}")
+        assert "All 3 members are up" in printed
+        assert not re.search("did not report|earlier release", printed)
+        assert re.search("Certificate: +expires in", printed)

@@ -1,0 +1,143 @@
+"""The verdict names each problem, and stays silent about a healthy cluster."""
+
+import json
+import random
+from dataclasses import asdict, replace
+
+import pytest
+
+from pyetcd.monitoring.report import Report
+from pyetcd.monitoring.verdict import Observed, judge
+
+NOW = 1e9
+DAY = 86400.0
+
+
+def members(size=3, down=(), leader=1, **last):
+    """Return members whose last one has other values in its report."""
+    up = [id for id in range(1, size + 1) if id not in down]
+    usual = Report(version="1.2.0", now=NOW, term=2, leader=leader, responsive=up)
+    reports = {id: replace(usual, id=id, **(last if id == size else {})) for id in up}
+    return [Observed(id, f"m{id}", report=reports.get(id)) for id in range(1, size + 1)]
+
+
+def verdict(observed):
+    return judge(next(it.report for it in observed if it.report), observed)
+
+
+def checks(observed):
+    return [it.check for it in verdict(observed).issues]
+
+
+@pytest.mark.parametrize(
+    ("observed", "status", "tolerance", "summary"),
+    [
+        (members(1), "healthy", 0, "The only member is up; writes stop if it fails."),
+        (members(2), "healthy", 0, "Both members are up; one more failure stops writes."),
+        (members(3), "healthy", 1, "All 3 members are up; writes continue if 1 fails."),
+        (members(4), "healthy", 1, "All 4 members are up; writes continue if 1 fails."),
+        (members(5), "healthy", 2, "All 5 members are up; writes continue if 2 fail."),
+        (members(3, [3]), "warning", 0, "2 of 3 members are up; one more failure stops writes."),
+        (members(5, [4, 5]), "warning", 0, "3 of 5 members are up; one more failure stops"),
+        (members(3, [2, 3]), "critical", -1, "1 of 3 members is up; writes have stopped"),
+        (members(4, [3, 4], 0), "critical", -1, "2 of 4 members are up; writes have stopped"),
+        (members(3, leader=0), "critical", -1, "All 3 members are up, but writes have stopped"),
+        (members(3, full=[3]), "warning", 0, "All 3 members are up; one more failure"),
+        (members(3, [2], full=[3]), "critical", -1, "2 of 3 members are up, but writes have"),
+        (members(1, alarms=["NOSPACE"]), "critical", 0, "The only member is up, but the alarm"),
+    ],
+)
+def test_summary_and_tolerance(observed, status, tolerance, summary):
+    found = verdict(observed)
+    assert (found.status, found.failure_tolerance) == (status, tolerance)
+    assert found.summary.startswith(summary)
+    assert bool(found.issues) == (status != "healthy")
+
+
+BACKUPS = {"backup_interval": 3600.0, "backup_time": NOW - 60, "changes_interval": 3.0}
+
+
+@pytest.mark.parametrize(
+    ("check", "fine", "wrong"),
+    [
+        ("quota", {"quota_bytes": 100, "data_bytes": 80}, {"data_bytes": 81}),
+        ("memory", {"memory_bytes": 71}, {"memory_limit": 100}),
+        ("slow_disk", {"disk_seconds": 0.09}, {"disk_seconds": 0.11}),
+        (
+            "certificate",
+            {"certificate": "a", "certificate_expiry": NOW + 15 * DAY},
+            {"now": NOW + 2 * DAY},
+        ),
+        ("backup", {"backup_interval": 60.0, "backup_time": NOW - 119}, {"now": NOW + 2}),
+        ("backup", {"backup_interval": 60.0}, {"backup_failures": 1}),
+        ("backup", {"backup_interval": 60.0}, {"uptime": 601.0}),
+        ("backup", BACKUPS | {"changes_time": NOW - 5}, {"changes_time": NOW - 70}),
+        ("mixed_versions", {}, {"version": "1.3.0"}),
+        ("not_ready", {}, {"problem": "it is catching up"}),
+        ("disconnected", {}, {"responsive": [1, 3]}),
+    ],
+)
+def test_each_check_has_its_own_cause(check, fine, wrong):
+    assert checks(members(**fine)) == []
+    assert checks(members(**(fine | wrong))) == [check]
+
+
+def test_expired_certificate_is_critical():
+    found = verdict(members(certificate="ca.pem", certificate_expiry=NOW - 3 * DAY))
+    assert found.status == "critical"
+    assert found.issues[0].text == "The certificate ca.pem of m3 expired 3 days ago."
+
+
+def test_learner_that_is_down_needs_attention_but_costs_no_tolerance():
+    observed = [*members(), Observed(4, "", is_learner=True)]
+    assert checks(observed) == ["member_down"]
+    assert verdict(observed).failure_tolerance == 1
+
+
+def test_leader_decides_who_is_up_and_who_is_behind():
+    leader, *others = members()
+    leader.report.responsive, leader.report.lagging = [1, 2], [2]
+    assert verdict([*others, leader]).failure_tolerance == 0
+    assert checks([*others, leader]) == ["member_behind", "member_down"]
+
+
+def test_member_that_the_leader_hears_is_up_without_a_report():
+    *others, last = members()
+    observed = [*others, last._replace(report=None)]
+    assert (verdict(observed).failure_tolerance, checks(observed)) == (1, ["no_report"])
+
+
+def test_skew_is_blamed_on_the_odd_clock_even_if_that_one_judges():
+    own, *others = members()
+    (issue,) = verdict([own, *(it._replace(clock_ahead=(30, 30.1)) for it in others)]).issues
+    assert issue.text.startswith("The clock of m1 is 30 s behind")
+    assert checks([own, *(it._replace(clock_ahead=(-0.1, 5)) for it in others)]) == []
+
+
+def test_damaged_reports_are_refused_or_judged_without_an_error():
+    rng, first, (*others, last) = random.Random(1), members()[0].report, members()
+    assert Report.decode(first.encode()) == first
+    values = [
+        None,
+        True,
+        -1,
+        2**63,
+        2**70,
+        1e308,
+        float("nan"),
+        -1.5,
+        "x",
+        [],
+        [1],
+        ["x"],
+        [[]],
+        {},
+    ]
+    refused = 0
+    for _ in range(1000):
+        fields = asdict(last.report)
+        fields[rng.choice([*fields, "unknown"])] = rng.choice(values)
+        report = Report.decode(json.dumps(fields).encode()[: rng.choice([9999] * 9 + [50])])
+        refused += report is None
+        assert verdict([*others, last._replace(report=report)]).summary
+    assert 0 < refused < 1000

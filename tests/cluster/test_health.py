@@ -47,7 +47,7 @@ def test_verdict_follows_failures_without_a_login(tmp_path, health):
         assert (code, printed[:7]) == (0, "HEALTHY") or "is slow" in printed
         assert tolerance(url) == 1
 
-        hung.pause()
+        hung.stop()
         code, printed = health(killed.client_url, "WARNING: 2 of 3 members are up; one more")
         assert code == 1
         assert f"{hung.name} is down or unreachable" in printed

@@ -196,8 +196,8 @@ def is_set(variable):
 
 
 def description():
-    """Return the README without pictures and links to files, which an index of packages lacks."""
-    text = Path("README.md").read_text("utf-8")
+    """Return the README for a package index, which cannot show the repository's other files."""
+    text = Path("README.md").read_text("utf-8").partition("\n## Documentation")[0]
     text = re.sub(r"!\[[^]]*\]\([^)]*\)\n*", "", text)
     return re.sub(r"\[([^]]+)\]\((?!http)[^)]*\)", r"\1", text)
 

@@ -36,6 +36,10 @@ def make_wheel(source: Path, directory: Path, **variables: str) -> Path:
     options = ["--no-deps", "--no-build-isolation", "--wheel-dir", directory]
     pip("wheel", *options, source, **variables)
     (path,) = directory.iterdir()
+    with zipfile.ZipFile(path) as wheel:
+        files = {name.partition(".dist-info/")[2]: name for name in wheel.namelist()}
+        assert wheel.read(files["licenses/LICENSE"]) == (ROOT / "LICENSE").read_bytes()
+        assert len(wheel.read(files["METADATA"]).partition(b"\n\n")[2]) > 200  # the description
     return path
 
 

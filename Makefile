@@ -11,6 +11,7 @@ BIN := .venv/bin
 RUNTIME := .venv/runtime.stamp
 TOOLS := .venv/tools.stamp
 PYTEST := $(BIN)/python -m pytest
+SITE := .venv/site.stamp
 WHEEL := build/wheel/installed.stamp
 CONDA := build/conda/installed.stamp
 SEAWEEDFS := build/seaweedfs/installed.stamp
@@ -25,7 +26,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: setup check lint fix test test-slow test-slow-cluster test-slow-pyetcd test-slow-others test-pure
 .PHONY: test-wheel test-conda seaweedfs wheel release golden sim sim-pyetcd sim-ci soak faults
-.PHONY: mutants bench run start kill docs messages ci clean
+.PHONY: mutants bench run start kill docs site site-serve messages ci clean
 
 # PYTHONPATH, because .venv may hold a copy of the sources.
 run: $(RUNTIME)
@@ -164,6 +165,15 @@ bench: $(WHEEL)
 docs: $(TOOLS)
 	$(BIN)/python scripts/config_docs.py
 
+# Builds the manual as a site in build/site. Its search needs a web server, which `make site-serve` starts.
+# Ruff formats the signatures in the API reference.
+MKDOCS := PATH="$(CURDIR)/$(BIN):$$PATH" mkdocs
+site: $(SITE)
+	$(MKDOCS) build --config-file scripts/site/mkdocs.yml
+
+site-serve: $(SITE)
+	$(MKDOCS) serve --config-file scripts/site/mkdocs.yml
+
 # Generates pyetcd/v3/messages from pyetcd/v3/proto.
 messages: $(TOOLS)
 	$(BIN)/python scripts/v3_messages.py
@@ -190,6 +200,10 @@ $(RUNTIME): pyproject.toml
 $(TOOLS): $(RUNTIME)
 	@echo "installing the tools for developers into .venv: a minute or two"
 	@$(BIN)/python $(PIP) --editable '.[dev]'
+	@touch $@
+
+$(SITE): $(RUNTIME)
+	@$(BIN)/python $(PIP) --editable '.[site]'
 	@touch $@
 
 $(CONDA): pyproject.toml

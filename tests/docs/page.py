@@ -1,14 +1,15 @@
 """Runs the code blocks of a page as a reader would, and compares the output.
 
 A block of `sh` runs in the reader's own terminal, and every command in it must succeed. If its
-first line is `# terminal NAME`, it runs in that terminal, and the reader does not wait for its
+first line is `# In terminal NAME:`, it runs in that terminal, and the reader does not wait for its
 end. With `, after Ctrl-C`, the reader first interrupts the program that runs there; with
-`: press Ctrl-C`, that is all. A line that begins with `# terminals a, b` names several terminals.
-A block of `python` runs in one `python -m asyncio`, and may not raise.
+`: press Ctrl-C`, that is all. `# In terminals a, b` names several terminals. The manuals of earlier
+releases write `# terminal NAME`. A block of `python` runs in one `python -m asyncio`, and may not
+raise.
 
 A block of `text` has lines that the block before it printed. If its first line is
-`# terminal NAME`, the reader waits until that terminal shows them. `…` stands for any text, and
-each time of day for any other.
+`# Output in terminal NAME:`, the reader waits until that terminal shows them. `…` stands for any
+text, and each time of day for any other.
 
 All terminals share a network namespace, so that the ports on the page are free.
 """
@@ -26,7 +27,9 @@ from pathlib import Path
 from typing import Final
 
 _BLOCK: Final = re.compile(r"^```(\w+)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
-_TERMINAL: Final = re.compile(r"# terminals? (\w+(?:, \w+)*?)(, after Ctrl-C|: press Ctrl-C)?\n")
+_TERMINAL: Final = re.compile(
+    r"# (?:In |Output in )?terminals? (\w+(?:, \w+)*?)(, after Ctrl-C|: press Ctrl-C)?:?\n"
+)
 _TIME: Final = re.compile(r"\d{4}-\d\d-\d\dT[\d:.]+Z")
 # Longer than any command of a page takes, including the wait for a healthy cluster.
 _SECONDS: Final = 40.0

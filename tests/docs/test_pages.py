@@ -69,11 +69,16 @@ def reader(tmp_path: Path):
 def test_commands_of_readme_print_what_it_shows(reader: Reader) -> None:
     # Without make, because it could install into the checkout's environment.
     script = f"{sys.executable} {ROOT / 'scripts' / 'local_cluster.py'}"
-    # .ci/run runs the command that installs pyetcd.
-    page = README[README.index("```sh\n# terminal cluster") :]
+    page = README.partition("## Quick start")[2]
     page = page.replace("\nmake run\n", f"\n{script}\n").replace(". .venv/bin/activate\n", "")
     page = re.sub(r"\nmake (kill|start) MEMBER=", rf"\n{script} \1 ", page)
     reader.read(page)
+
+
+def test_example_test_of_readme_passes(etcd: Server) -> None:
+    names: dict[str, Callable[[Server], None]] = {}
+    exec(next(it.text for it in blocks(README) if it.language == "python"), names)
+    names["test_session_expires"](etcd)
 
 
 @pytest.mark.slow
@@ -412,9 +417,10 @@ def test_user_of_the_image_is_a_number() -> None:
     assert f"--uid {user} --gid {group} pyetcd" in text
 
 
-def test_readme_leads_to_every_page() -> None:
-    pages = {f"(docs/{path.name})" for path in (ROOT / "docs").glob("*.md")}
-    assert {page for page in pages if page not in README} == set()
+def test_index_leads_to_every_page() -> None:
+    index = (ROOT / "docs" / "index.md").read_text()
+    pages = {path.name for path in (ROOT / "docs").glob("*.md")}
+    assert {page for page in pages if f"({page})" not in index} == {"index.md"}
 
 
 def test_api_page_lists_all_errors_that_the_server_raises() -> None:

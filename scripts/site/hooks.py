@@ -1,0 +1,75 @@
+"""Adds the pages that are not in `docs` to the site: the API reference, and repository files.
+
+The manual links to source files and to pages such as the README with relative paths, so that it is
+readable as plain Markdown. The site gets a copy of each such file below `repository/`.
+"""
+
+import os
+import re
+from collections.abc import Iterator
+from pathlib import Path
+
+from mkdocs.config.defaults import MkDocsConfig
+from mkdocs.structure.files import File, Files
+from mkdocs.structure.pages import Page
+
+ROOT = Path(__file__).resolve().parents[2]
+DOCS = ROOT / "docs"
+COPIES = "repository/"
+LINK = re.compile(r"(?<=\]\()(?!\w+:)[^)#\s]+")
+# Each page's title, and the modules whose public names it describes
+API = {
+    "api/client.md": ("Python client API", ["pyetcd.client"]),
+    "api/testing.md": ("Test fixtures API", ["pyetcd.pytest_plugin", "pyetcd.testing"]),
+    "api/raft.md": ("Raft library API", ["raft", "raft.objects", "raft.testing"]),
+}
+
+
+def on_files(files: Files, config: MkDocsConfig) -> Files:
+    for uri, (title, modules) in API.items():
+        sections = "".join(f"\n::: {module}\n" for module in modules)
+        # Otherwise, the many short entries would push the manual out of the search results.
+        content = f"---\nsearch:\n  boost: 0.2\n---\n# {title}\n{sections}"
+        files.append(File.generated(config, uri, content=content))
+    for path in linked_files():
+        files.append(File.generated(config, uri_of(path), content=page_for(path)))
+    return files
+
+
+def on_page_markdown(markdown: str, page: Page, **_: object) -> str:
+    """Point the links of a page to the places that their targets have in the site."""
+    uri = page.file.src_uri
+    source = ROOT / uri.removeprefix(COPIES) if uri.startswith(COPIES) else DOCS / uri
+    if not source.exists():
+        return markdown
+
+    def relocate(link: re.Match[str]) -> str:
+        return os.path.relpath(uri_of((source.parent / link[0]).resolve()), Path(uri).parent)
+
+    return LINK.sub(relocate, markdown)
+
+
+def linked_files() -> Iterator[Path]:
+    """Yield the files outside `docs` that the manual links to, directly or through other pages."""
+    pages = [*DOCS.glob("*.md")]
+    seen = set(pages)
+    for page in pages:
+        for link in LINK.findall(page.read_text()):
+            target = (page.parent / link).resolve()
+            if target not in seen and target.is_file() and not target.is_relative_to(DOCS):
+                seen.add(target)
+                pages += [target] if target.suffix == ".md" else []
+                yield target
+
+
+def uri_of(path: Path) -> str:
+    if path.is_relative_to(DOCS):
+        return path.relative_to(DOCS).as_posix()
+    return f"{COPIES}{path.relative_to(ROOT).as_posix().removesuffix('.md')}.md"
+
+
+def page_for(path: Path) -> str:
+    if path.suffix == ".md":
+        return path.read_text()
+    code = f"````{path.suffix[1:] or 'text'}\n{path.read_text()}````\n"
+    return f"---\nsearch:\n  exclude: true\n---\n# `{path.relative_to(ROOT)}`\n\n{code}"

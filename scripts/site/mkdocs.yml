@@ -1,0 +1,94 @@
+# `make site` builds the manual into build/site, and fails on a broken link.
+site_name: pyetcd
+docs_dir: ../../docs
+site_dir: ../../build/site
+strict: true
+use_directory_urls: false
+hooks: [hooks.py]
+
+validation:
+  omitted_files: warn
+  absolute_links: warn
+  unrecognized_links: warn
+  anchors: warn
+
+theme:
+  name: material
+  font: false # The site loads nothing from other hosts.
+  features: [content.code.copy, navigation.sections, search.highlight]
+  palette:
+    - { media: "(prefers-color-scheme: light)", scheme: default, primary: indigo }
+    - { media: "(prefers-color-scheme: dark)", scheme: slate, primary: indigo }
+
+plugins:
+  - search:
+      # Also split at the punctuation in flags, paths and metric names.
+      separator: '[\s\-_,:=/.()\[\]"`]+'
+      pipeline: [stemmer, stopWordFilter, trimmer]
+  - mkdocstrings:
+      handlers:
+        python:
+          paths: [../..]
+          options:
+            docstring_style: null
+            filters: ["!^_"]
+            inherited_members: true
+            members_order: source
+            merge_init_into_class: true
+            separate_signature: true
+            show_if_no_docstring: true
+            show_root_heading: true
+            show_signature_annotations: true
+            show_source: false
+
+markdown_extensions:
+  - pymdownx.highlight
+  - pymdownx.superfences
+  - toc:
+      permalink: true
+      # The same anchors as on code hosting sites
+      slugify: !!python/object/apply:pymdownx.slugs.slugify { kwds: { case: lower } }
+
+not_in_nav: /repository/
+nav:
+  - index.md
+  - Tutorials:
+      - Quick start: repository/README.md
+      - testing.md
+      - v3-api.md
+      - learn-raft.md
+      - more-raft.md
+  - How-to guides:
+      - install.md
+      - operations.md
+      - containers.md
+      - tls.md
+      - users.md
+      - members.md
+      - upgrades.md
+      - backups.md
+      - recovery.md
+      - monitoring.md
+      - migration.md
+      - ui.md
+      - python-client.md
+      - raft-library.md
+  - Reference:
+      - configuration.md
+      - pyetcdctl.md
+      - limits.md
+      - errors.md
+      - compatibility.md
+      - v2-api.md
+      - api/client.md
+      - api/testing.md
+      - api/raft.md
+      - repository/CHANGELOG.md
+  - Explanation:
+      - how-it-works.md
+      - data-model.md
+      - security.md
+      - performance.md
+      - decisions.md
+      - repository/ARCHITECTURE.md
+      - repository/CONTRIBUTING.md

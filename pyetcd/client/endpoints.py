@@ -259,7 +259,7 @@ class Endpoints:
             if self._trace is not None:
                 path = socket_path(endpoint, url)
                 base = url.removesuffix(request.target)
-                command = request.curl(f"--unix-socket {path} {base}" if path else base)
+                command = request.curl(base, path or "")
                 self._trace(f"cURL Command: {command}")
             headers = self._headers(request, url)
             if is_careful and request.prefers_leader:

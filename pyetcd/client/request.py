@@ -2,6 +2,7 @@
 
 import json
 import re
+import shlex
 from collections.abc import Iterable, Mapping
 from typing import Any, Final, NamedTuple
 
@@ -41,12 +42,18 @@ class Request(NamedTuple):
         """Whether the client may send the request twice."""
         return self.idempotent or self.method == "GET"
 
-    def curl(self, base: str) -> str:
+    def curl(self, base: str, unix_socket: str = "") -> str:
         """Return a command line that sends this request to an endpoint."""
-        line = f"curl -X {self.method} {base}{self.target}"
+        url = base + self.target
+        # Ordinary URLs stay unquoted, as etcdctl prints them.
+        url = url if re.fullmatch(r"[\w@%+=:,./?&~\[\]-]*", url) else shlex.quote(url)
+        socket = f"--unix-socket {shlex.quote(unix_socket)} " if unix_socket else ""
+        line = f"curl -X {self.method} {socket}{url}"
         if self.body:
             text = HIDDEN if self.secret else self.body.decode(errors="replace")
-            line += f" -d {json.dumps(text, ensure_ascii=False)}"
+            # Double quotes, as etcdctl prints them, do not stop a shell from expanding these.
+            expands = any(sign in text for sign in "$`!")
+            line += f" -d {shlex.quote(text) if expands else json.dumps(text, ensure_ascii=False)}"
         return line
 
 

@@ -339,13 +339,14 @@ def _read_arguments(
 def _read_file(path: str, flags: set[str], environ: Mapping[str, str]) -> Settings:
     """Return the settings of a file. As in etcd, it replaces all flags and variables."""
     # Imported here, so that a member without such a file starts faster.
-    from pyetcd.config.config_file import FileError, parse_file
+    from pyetcd.config.config_file import MAX_FILE_BYTES, FileError, parse_file
 
     settings = _defaults()
     settings.is_file = True
     settings.note(logging.INFO, f"loaded server configuration from {path}")
     try:
-        found = list(parse_file(Path(path).read_bytes()))
+        with Path(path).open("rb") as file:
+            found = list(parse_file(file.read(MAX_FILE_BYTES + 1)))
     except OSError as error:
         reason = (error.strerror or str(error)).lower()
         raise ConfigError(f"-config-file {path}: {reason}; check the path") from None

@@ -41,6 +41,7 @@ _NAMES: Final = {
 _EMPTY: Final = ("", "~", "null", "Null", "NULL")
 # Numbers such as 1e4 and 1.5e9
 _YAML_NUMBER: Final = re.compile(r"[1-9][0-9_]*(\.[0-9]+)?([eE]\+?[0-9]{1,2})?")
+MAX_FILE_BYTES: Final = 16 << 20
 # A small file can have billions of values, because aliases can contain aliases.
 _MAX_VALUES: Final = 1_000_000
 # So many unknown settings are logged one by one.
@@ -66,6 +67,8 @@ class Setting(NamedTuple):
 
 def parse_file(content: bytes) -> Iterator[Setting]:
     """Yield the settings of a file that have a value. Raises FileError."""
+    if len(content) > MAX_FILE_BYTES:
+        raise FileError(f"it is larger than {MAX_FILE_BYTES >> 20} MiB; check the path")
     # People copy blanks from web pages that do not break the line.
     content = content.replace("\N{NO-BREAK SPACE}".encode(), b" ")
     try:

@@ -2,8 +2,10 @@
 
 import os
 import posixpath
+import re
 from collections.abc import Iterable, Mapping
-from typing import Any, Final
+from contextlib import aclosing
+from typing import Final
 from urllib.parse import quote
 
 import click
@@ -12,16 +14,14 @@ from click.shell_completion import CompletionItem
 
 from pyetcd.client.errors import ClientError
 from pyetcd.client.request import Request, json_object
-from pyetcd.client.v3.wire import prefix_end
 from pyetcd.ctl.settings import Failed, Settings
 from pyetcd.ctl.v3.arguments import encoded, selected
 from pyetcd.ctl.v3.connection import ClusterClient, connect_directly, find_now, run_directly
-from pyetcd.step_size import StepSize
+from pyetcd.ctl.v3.listing import child_name, children
 from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse, SortOrder
 
+_CONTROL: Final = re.compile(r"[\x00-\x1f\x7f-\x9f\ud800-\udfff]")
 _MAX_KEYS: Final = 200
-# In one answer, of which most can be in one folder
-_PAGE_KEYS: Final[StepSize] = 50
 # A shell waits for the proposals.
 _SECONDS: Final = 1.0
 
@@ -65,36 +65,29 @@ def proposals(ctx: click.Context, param: click.Parameter, word: str) -> list[Com
         return []
     # Bash replaces only what follows the last of these characters.
     begin = max((word.rfind(it) + 1 for it in os.environ.get("COMP_BREAKS", "")), default=0)
+    # Shells receive proposals as lines, so a line break could forge one. A dash would start a flag.
     return [
-        CompletionItem(name[begin:], help=text)
+        CompletionItem(name[begin:], help=text if text and text.isprintable() else None)
         for name, text in found.items()
-        if name.startswith(word)
+        if name.startswith(word) and not name.startswith("-") and not _CONTROL.search(name)
     ]
 
 
 async def _v3_keys(cluster: ClusterClient, word: str) -> Iterable[str]:
     """Return the keys and folders in the folder of a word."""
-    start, end = selected(encoded(word), b"", True, False)
-    # A name has at least one character, so "/" at the beginning of a key is part of the first name.
-    first_slash = encoded(word).rfind(b"/") + 2
-    found: dict[bytes, None] = {}
-
-    async def read(start: bytes, **options: Any) -> bool:
-        """Add what a range has; return whether there is more."""
-        request = RangeRequest(start, end, serializable=True, keys_only=True, **options)
-        answer = await cluster.call(request, RangeResponse)
-        for kv in answer.kvs:
-            slash = kv.key.find(b"/", first_slash)
-            found[kv.key if slash < 0 else kv.key[: slash + 1]] = None
-        return answer.more
-
-    while await read(start, limit=_PAGE_KEYS):
-        last = [*found][-1]
-        start = prefix_end(last) if last.endswith(b"/") else last + b"\0"
-        if len(found) >= _MAX_KEYS:
-            # The shell types what all proposals have in common, so the last one must be among them.
-            await read(start, limit=1, sort_order=SortOrder.DESCEND)
-            break
+    prefix = encoded(word)
+    found: list[bytes] = []
+    async with aclosing(children(cluster, prefix, serializable=True)) as names:
+        async for name in names:
+            found.append(name)
+            if len(found) == _MAX_KEYS:
+                break
+    if len(found) == _MAX_KEYS:
+        # The shell types what all proposals have in common, so the last one must be among them.
+        request = RangeRequest(*selected(prefix, b"", True, False), 1, sort_order=SortOrder.DESCEND)
+        request.serializable = request.keys_only = True
+        last = await cluster.call(request, RangeResponse)
+        found += [child_name(prefix, kv.key) for kv in last.kvs]
     return [key.decode(errors="surrogateescape") for key in found]
 
 

@@ -14,24 +14,44 @@ _SHELLS: Final = ("bash", "zsh", "fish", "powershell")
 _SOURCES: Final = {
     "bash": r"""%(complete_func)s() {
     local IFS=$'\n' line=${COMP_LINE:0:COMP_POINT} word=${COMP_WORDS[COMP_CWORD]}
-    local breaks="" type value
+    local breaks=":=" type value quote="" start at character
+    # The quoting of a proposal depends on which quote is still open at the cursor.
+    for ((at = 0; at < ${#line}; at++)); do
+        character=${line:at:1}
+        if [[ $character == \\ && $quote != \' ]]; then
+            at=$((at + 1))
+        elif [[ $character == "$quote" ]]; then
+            quote=""
+        elif [[ ! $quote && $character == [\"\'] ]]; then
+            quote=$character start=$at
+        fi
+    done
+    if [[ $quote ]]; then
+        # In the middle of a word, bash would replace only what follows the quote.
+        [[ ${line:start-1:1} == [[:space:]=] ]] || return
+        breaks=""
+    fi
     # The cursor is behind a blank, where a word begins.
     [[ $word ]] || line+="''"
-    [[ $word == [\"\']* ]] || breaks=":="
     while IFS=, read -r type value; do
         case $type in
             dir) compopt -o dirnames ;;
             file) compopt -o default ;;
             plain)
                 [[ $value == */ ]] && compopt -o nospace
-                case $word in
-                    \'*) value=${value//\'/\'\\\'\'} ;;
-                    \"*)
+                case $quote in
+                    \') value=${value//\'/\'\\\'\'} ;;
+                    \")
                         value=${value//\\/\\\\}
                         value=${value//\"/\\\"}
-                        value=${value//\$/\\\$} ;;
+                        value=${value//\$/\\\$}
+                        value=${value//\`/\\\`}
+                        value=${value//\!/\"\\\!\"} ;;
                     *) printf -v value %%q "$value" ;;
                 esac
+                # Bash takes a quote at either end of a proposal for the opening or closing one.
+                [[ $quote && $value == *"$quote" ]] && value+=$quote
+                [[ $quote && $value == "$quote"* ]] && value=$quote$value
                 COMPREPLY+=("$value") ;;
         esac
     done < <(COMP_BREAKS=$breaks COMP_WORDS=$line COMP_CWORD=-1 \
@@ -90,8 +110,13 @@ Register-ArgumentCompleter -Native -CommandName {name} -ScriptBlock {{
     try {{
         & {name} | Where-Object {{ $_.StartsWith("plain,") }} | ForEach-Object {{
             $found = $_.Substring(6)
+            $typed = $found
+            if ($found -cnotmatch '^(--?[a-z][a-z-]*|[A-Za-z/_][A-Za-z0-9/_.:-]*)$') {{
+                $escaper = [System.Management.Automation.Language.CodeGeneration]
+                $typed = "'" + $escaper::EscapeSingleQuotedStringContent($found) + "'"
+            }}
             [System.Management.Automation.CompletionResult]::new(
-                $found, $found, "ParameterValue", $found)
+                $typed, $found, "ParameterValue", $found)
         }}
     }} finally {{
         Remove-Item env:COMP_WORDS, env:COMP_CWORD, env:{variable}

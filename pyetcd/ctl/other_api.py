@@ -4,13 +4,13 @@ Both APIs have commands such as `get`, but separate keys. The notes go to stderr
 code.
 """
 
-import shlex
 from collections.abc import Sequence
 from typing import Final
 from urllib.parse import quote
 
 from pyetcd.client.errors import ClientError
 from pyetcd.client.request import Request, json_object
+from pyetcd.ctl import shell
 from pyetcd.ctl.settings import Settings, is_v2_selected
 from pyetcd.ctl.v3.arguments import encoded, selected
 from pyetcd.ctl.v3.connection import ClusterClient, connect_directly
@@ -44,14 +44,14 @@ async def note_on_v2(cluster: ClusterClient, key: bytes, command: str) -> str:
         return ""
     if node.get("dir"):
         command = {"get": "ls", "rm": "rm --recursive"}[command]
-    typed = f"ETCDCTL_API=2 pyetcdctl {command} {shlex.quote(path)}"
+    typed = f"ETCDCTL_API=2 pyetcdctl {command} {shell.quote(path)}"
     return f"Note: the v2 API, which has separate keys, has {path}; type: {typed}"
 
 
 def v3_command(command: str, key: str) -> str:
     """Return what to type for a key of the v3 API, instead of a command of the v2 API."""
     api = "ETCDCTL_API=3 " if is_v2_selected() else ""
-    return f"{api}pyetcdctl {_V3_COMMANDS[command].format(shlex.quote(key))}"
+    return f"{api}pyetcdctl {_V3_COMMANDS[command].format(shell.quote(key))}"
 
 
 async def note_on_v3(settings: Settings, endpoints: Sequence[str], command: str, name: str) -> str:

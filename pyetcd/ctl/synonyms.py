@@ -38,8 +38,7 @@ V2_COMMANDS: Final = {
 V3_COMMANDS: Final = {
     **dict.fromkeys(("delete", "remove", "unset"), "del KEY"),
     **dict.fromkeys(("create", "add", "write"), "put KEY VALUE"),
-    **dict.fromkeys(("keys", "list"), 'get "" --prefix --keys-only'),
-    **dict.fromkeys(("find", "tree"), 'get "" --prefix --keys-only'),
+    **dict.fromkeys(("keys", "find", "tree"), 'list FOLDER, or get "" --prefix --keys-only'),
     "copy": "cp KEY NEW_KEY",
     **dict.fromkeys(("move", "rename"), "mv KEY NEW_KEY"),
     **dict.fromkeys(("undo", "rollback"), "revert KEY --to MOMENT"),

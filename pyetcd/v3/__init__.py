@@ -5,6 +5,7 @@
     metrics.py       the metrics of etcd 3
     compaction.py    automatic compaction of old revisions
     leader_clock.py  replicates the leader's wall clock, which gives revisions their timestamps
+    key_files/       the YAML and JSON files of export and import
     services/        the methods: request -> command or read -> response
     transport/       gRPC over HTTP/2, and the JSON gateway over HTTP/1.1
     machine/         the replicated state machine, which applies commands on every member

@@ -22,7 +22,7 @@ from pyetcd.v3.machine.permissions import (
     may_txn,
     root_only,
 )
-from pyetcd.v3.messages import browse, history, maintenance, rpc
+from pyetcd.v3.messages import browse, history, key_file, maintenance, rpc
 from pyetcd.v3.messages.candidates import CandidatesRequest, CandidatesResponse
 from pyetcd.v3.messages.slow_requests import SlowRequestsRequest, SlowRequestsResponse
 from pyetcd.v3.row import (
@@ -205,6 +205,10 @@ METHODS: Final = by_name(
         Json(rpc.RangeRequest, rpc.RangeResponse, "/ui/keys/history"),
         "browse.history",
         may_range,        KEYS,    READS,            LEARNERS_IF_STALE, FINITE),
+    Row("KeyFile.Parse",
+        Json(key_file.ParseFileRequest, key_file.ParseFileResponse, "/ui/keys/parse"),
+        "key_file.parse",
+        any_user,         KEYS,    READS,            LEARNERS,          FINITE),
     # Any user may call these, because their responses contain only the keys that the user may read.
     Row("Browse.Children",
         Json(browse.ChildrenRequest, browse.ChildrenResponse, "/ui/keys/children"),

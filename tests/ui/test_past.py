@@ -27,14 +27,14 @@ def test_folder_goes_back_to_a_moment_and_forth(etcd, page):
     put(etcd, "/shop/new", "y")
     delete(etcd, "/shop/old")
     page.goto(f"{etcd.url}/ui/#/keys//shop/")
-    page.get_by_text("Go back to a moment").click()
-    page.get_by_label("Moment").fill(f"{right:%Y-%m-%dT%H:%M:%S}")
-    page.get_by_role("button", name="Show what has changed since").click()
+    page.get_by_text("Revert to an earlier time").click()
+    page.get_by_label("Time", exact=True).fill(f"{right:%Y-%m-%dT%H:%M:%S}")
+    page.get_by_role("button", name="Preview revert").click()
     page.get_by_text("3 keys changed since revision").wait_for()
     assert page.locator(".versions summary", has_text=TIME).count() == 3
     page.get_by_text("/shop/price").click()
     assert page.locator(".removed, .added").all_inner_texts() == ["- 10", "+ 0"]
-    page.get_by_role("button", name="Go back").click()
+    page.get_by_role("button", name="Restore 2 keys, delete 1").click()
     page.get_by_text("2 keys restored, 1 key deleted.").wait_for()
     assert [get(etcd, f"/shop/{key}") for key in ("price", "old", "new")] == ["10", "x", None]
     page.get_by_role("button", name="Undo").click()
@@ -44,19 +44,19 @@ def test_folder_goes_back_to_a_moment_and_forth(etcd, page):
         "the keys as they were before",
     )
     page.wait_for_function("!document.querySelector('.versions summary')")
-    # Undo keeps a later change by somebody else.
+    # Redo keeps a later change by somebody else.
     put(etcd, "/shop/price", "5")
-    page.get_by_role("button", name="Undo").click()
-    page.get_by_text("/shop/price was left out: it has been changed since.").wait_for()
+    page.get_by_role("button", name="Redo").click()
+    page.get_by_text("/shop/price is left out: it has been changed since.").wait_for()
     assert [get(etcd, f"/shop/{key}") for key in ("price", "old", "new")] == ["5", "x", None]
 
 
 def test_moment_before_the_history_is_explained(etcd, page):
     put(etcd, "/shop/price", "10")
     page.goto(f"{etcd.url}/ui/#/keys//shop/")
-    page.get_by_text("Go back to a moment").click()
-    page.get_by_label("Moment").fill("2020-01-01T12:00:00")
-    page.get_by_role("button", name="Show what has changed since").click()
+    page.get_by_text("Revert to an earlier time").click()
+    page.get_by_label("Time", exact=True).fill("2020-01-01T12:00:00")
+    page.get_by_role("button", name="Preview revert").click()
     page.get_by_text("The history begins on").wait_for()
 
 

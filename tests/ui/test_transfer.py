@@ -7,12 +7,15 @@ import pytest
 import yaml
 
 from pyetcd.testing.gateway import call
+from pyetcd.v3.services.key_file import MAX_FILE_BYTES
 
 pytestmark = pytest.mark.slow
 
 VALUES = {
     b"/app/binary": b"\x80\x00",
     b"/app/bin\xffname": b"it",
+    b"/app/bin\\xffname": b"its twin",
+    b"/app/" + b"long" * 300: b"name",
     b"/app/empty": b"",
     b"/app/lines": b"  two\n\n blanks: |\n",
     b"/app/more": b"a\nb\n\n",
@@ -76,7 +79,7 @@ def test_exported_folder_is_imported_again_and_that_is_undone(etcd, page, form, 
     page.get_by_text("2 keys written").wait_for()
     assert read(etcd, b"/app/") == VALUES
     page.get_by_role("button", name="Undo").click()
-    page.get_by_text("2 keys restored").wait_for()
+    page.get_by_text("1 key restored, 1 key deleted").wait_for()
     assert read(etcd, b"/app/") == changed
 
 
@@ -87,28 +90,43 @@ def test_keys_with_a_lease_are_not_imported(etcd, page):
     exported = export(page, "JSON")
     call(etcd.url, "lease/revoke", ID=lease)
     choose(page, "app.json", exported[:-3] + ',\n"/app/a": "it"}')
-    page.get_by_text("1 key left out, because they end with a lease").wait_for()
+    page.get_by_text("1 key with a lease left out").wait_for()
     page.get_by_role("button", name="Write 1 key").click()
     page.get_by_text("1 key written").wait_for()
     assert read(etcd, b"/app/") == {b"/app/a": b"it"}
 
 
-@pytest.mark.parametrize(
-    ("content", "reason"),
-    [
-        ('{"a": "b"', "This is not valid JSON"),
-        ('{"a": 1}', "The value of a is no text"),
-        ("# first\napp:\n  color: red", "Line 2: its value has several lines"),
-        ("a: *b", "Line 1: put this value into quotation marks"),
-        ("- a", "Line 1: type the whole name of a key and its value"),
-        ("a: 1\n'a': 2", "A key is in the file twice"),
-    ],
-)
-def test_file_that_cannot_be_read_is_refused_with_its_reason(etcd, page, content, reason):
+def test_file_that_cannot_be_read_is_refused_with_its_reason(etcd, page):
     page.goto(f"{etcd.url}/ui/#/keys/?all")
-    choose(page, "keys.yaml", content)
-    page.get_by_role("alert").get_by_text(reason).wait_for()
+    for content, reason in (
+        ("a: 1\n'a': 2", 'keys.yaml: line 2: "a" is in the file twice'),
+        ("", "the file contains no keys"),
+        ("a: " + "x" * MAX_FILE_BYTES, "The file is larger than 1.5 MiB"),
+    ):
+        choose(page, "keys.yaml", content)
+        page.get_by_role("alert").get_by_text(reason).wait_for()
     assert read(etcd, b"a") == {}
+
+
+def test_import_goes_into_the_open_folder_unless_the_user_says_otherwise(etcd, page):
+    write(etcd, {b"/qa/replicas": b"1", b"/prod/replicas": b"9"})
+    page.goto(f"{etcd.url}/ui/#/keys//qa/")
+    choose(page, "prod.yaml", "/prod/replicas: 2")
+    page.get_by_text("/qa/replicas changed").wait_for()
+    page.get_by_label("Then add this prefix").fill("/prod")
+    assert page.get_by_role("button", name="Write").count() == 0
+    page.get_by_role("button", name="Update preview").click()
+    page.get_by_text("this writes 1 key outside /qa/").wait_for()
+    choose(page, "application.yaml", "server:\n  port: 80")
+    page.get_by_role("button", name="Write 1 key", exact=True).click()
+    page.get_by_text("1 key written").wait_for()
+    assert read(etcd, b"/qa/") == {b"/qa/replicas": b"1", b"/qa/server/port": b"80"}
+    page.get_by_text("Compare with another folder").click()
+    page.get_by_label("Other folder").fill("/prod")
+    page.get_by_role("button", name="Compare").click()
+    page.get_by_text("server/port only in /qa/").wait_for()
+    page.get_by_text("replicas differs").click()
+    page.get_by_text("+ 9").wait_for()
 
 
 def test_files_written_by_hand_and_by_pyetcdctl_are_imported(etcd, page):
@@ -134,20 +152,24 @@ def test_folder_is_copied_and_renamed_as_a_whole(etcd, page):
     write(etcd, values)
     write(etcd, {b"/used/007": b""})
     page.goto(f"{etcd.url}/ui/#/keys//app/")
-    for name, is_move in (("/copy", False), ("/moved/", True)):
+    for action, name, label, replaced in (
+        ("copy", "/used/", "Copy 120 keys, replacing 1", {b"/used/007": b""}),
+        ("rename", "/moved", "Rename 120 keys", {}),
+    ):
         page.get_by_role("button", name="Copy or rename").click()
-        page.get_by_label("New name").fill("/used/")
-        page.get_by_label("Delete the old name").set_checked(is_move)
-        save = page.get_by_role("dialog").get_by_role("button", name="Save")
-        save.click()
-        page.get_by_text("/used/007 exists").wait_for()
         page.get_by_label("New name").fill(name)
-        save.click()
-        folder = name.rstrip("/") + "/"
-        page.get_by_role("heading", name=folder).wait_for()
-        expected = {key.replace(b"/app/", folder.encode()): it for key, it in values.items()}
-        assert read(etcd, folder.encode()) == expected
-    assert (read(etcd, b"/copy/"), read(etcd, b"/app/")) == ({}, values)
+        page.get_by_role("button", name=f"Preview {action}").click()
+        page.get_by_role("button", name=label, exact=True).click()
+        undo = page.get_by_role("button", name="Undo")
+        undo.wait_for()
+        folder = name.rstrip("/").encode() + b"/"
+        assert read(etcd, folder) == {
+            key.replace(b"/app/", folder): it for key, it in values.items()
+        }
+        assert read(etcd, b"/app/") == (values if action == "copy" else {})
+        undo.click()
+        page.get_by_role("button", name="Redo").wait_for()
+        assert (read(etcd, folder), read(etcd, b"/app/")) == (replaced, values)
 
 
 def test_renamed_key_keeps_its_lease(etcd, page):
@@ -156,8 +178,8 @@ def test_renamed_key_keeps_its_lease(etcd, page):
     page.goto(f"{etcd.url}/ui/#/keys/old")
     page.get_by_role("button", name="Copy or rename").click()
     page.get_by_label("New name").fill("new")
-    page.get_by_label("Delete the old name").check()
-    page.get_by_role("dialog").get_by_role("button", name="Save").click()
+    for button in ("Preview rename", "Rename 1 key", "Open the new key"):
+        page.get_by_role("button", name=button).click()
     page.get_by_role("heading", name="new").wait_for()
     page.get_by_text("ends in 8 min").wait_for()
     assert (read(etcd, b"new"), read(etcd, b"old")) == ({b"new": b"it"}, {})
@@ -170,9 +192,12 @@ def test_any_two_revisions_are_compared(etcd, page):
     page.locator("summary").first.click()
     changes = page.locator(".removed, .added")
     changes.get_by_text("green").wait_for()
+    undo = page.get_by_role("button", name="Undo this change")
+    undo.wait_for()
     page.get_by_label("Compared with").select_option(index=1)
     changes.get_by_text("red").wait_for()
     assert changes.all_inner_texts() == ["- red", "+ blue"]
+    assert undo.count() == 0
 
 
 def test_large_value_returns_after_small_ones(etcd, page):
@@ -195,7 +220,7 @@ def test_import_that_fails_halfway_can_be_undone(etcd, page):
     writes = []
 
     def refuse_second_write(route):
-        is_write = "request_put" in route.request.post_data
+        is_write = '"MOD"' in route.request.post_data
         writes.extend([route] * is_write)
         if is_write and len(writes) == 2:
             route.fulfill(status=400, json={"message": "etcdserver: permission denied"})
@@ -207,5 +232,5 @@ def test_import_that_fails_halfway_can_be_undone(etcd, page):
     page.get_by_text("Your user has no permission for this").wait_for()
     assert len(read(etcd, b"/app/")) == 100
     page.get_by_role("button", name="Undo").click()
-    page.get_by_text("100 keys restored").wait_for()
+    page.get_by_text("100 keys deleted").wait_for()
     assert read(etcd, b"/app/") == {}

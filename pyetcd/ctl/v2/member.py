@@ -6,6 +6,7 @@ import click
 
 from pyetcd.client.v2 import Client, ClientError
 from pyetcd.ctl.grammar import GoGroup
+from pyetcd.ctl.shell import in_quotes
 from pyetcd.ctl.v2.connection import NO_ARGUMENTS, client_command, describe, refuse
 from pyetcd.parsers.urls import parse_urls
 
@@ -56,8 +57,8 @@ async def add(client: Client, name: str, url: str) -> None:
         for each in await client.members.list()
         for peer_url in each.peer_urls
     )
-    click.echo(f'\nETCD_NAME="{name}"')
-    click.echo(f'ETCD_INITIAL_CLUSTER="{cluster}"')
+    click.echo(f"\nETCD_NAME={in_quotes(name)}")
+    click.echo(f"ETCD_INITIAL_CLUSTER={in_quotes(cluster)}")
     click.echo('ETCD_INITIAL_CLUSTER_STATE="existing"')
 
 

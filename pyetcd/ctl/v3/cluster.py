@@ -8,6 +8,7 @@ import click
 from pyetcd.client.errors import ClientError
 from pyetcd.ctl.grammar import GoCommand, GoGroup, arguments, string, switch
 from pyetcd.ctl.settings import Settings, pass_settings
+from pyetcd.ctl.shell import in_quotes
 from pyetcd.ctl.v3.arguments import member_id
 from pyetcd.ctl.v3.command import cluster_command
 from pyetcd.ctl.v3.connection import (
@@ -125,9 +126,9 @@ def add(settings: Settings, args: tuple[str, ...], peer_urls: str, learner: bool
             f"Member {added.ID:16x} added{' as learner' if added.isLearner else ''}"
             f" to cluster {_cluster_id(answer.header)}",
             "",
-            f'ETCD_NAME="{args[0]}"',
-            f'ETCD_INITIAL_CLUSTER="{",".join(initial)}"',
-            f'ETCD_INITIAL_ADVERTISE_PEER_URLS="{",".join(added.peerURLs)}"',
+            f"ETCD_NAME={in_quotes(args[0])}",
+            f"ETCD_INITIAL_CLUSTER={in_quotes(','.join(initial))}",
+            f"ETCD_INITIAL_ADVERTISE_PEER_URLS={in_quotes(','.join(added.peerURLs))}",
             'ETCD_INITIAL_CLUSTER_STATE="existing"',
         ]
         _show(settings, answer, lines)

@@ -1,149 +1,143 @@
-"""The commands cp, mv and export, which etcdctl does not have."""
+"""The commands cp and mv, which etcdctl does not have."""
 
-import os
-from pathlib import Path
-from typing import Final
+from collections.abc import Iterator
+from typing import Any, Final
 
 import click
 
-from pyetcd.ctl.grammar import GoCommand, arguments, switch
-from pyetcd.ctl.settings import Settings, pass_settings
-from pyetcd.ctl.v3.arguments import encoded, selected
+from pyetcd.ctl.grammar import GoCommand, switch
+from pyetcd.ctl.v3.arguments import encoded
+from pyetcd.ctl.v3.bulk import Batch, Planned, apply, preview, preview_flags
 from pyetcd.ctl.v3.command import cluster_command
-from pyetcd.ctl.v3.connection import ClusterClient, bad_arguments, failure, with_cluster
-from pyetcd.ctl.v3.key_files import to_text
+from pyetcd.ctl.v3.connection import ClusterClient, bad_arguments, failure
 from pyetcd.ctl.v3.keys import PREFIX
 from pyetcd.ctl.v3.output import quoted
-from pyetcd.ctl.v3.transactions import change, counted, parts
+from pyetcd.ctl.v3.transactions import parts, read_keys
+from pyetcd.parsers.folder import as_folder
 from pyetcd.v3.messages import rpc
+from pyetcd.v3.messages.kv import KeyValue
 
 _OVERWRITE: Final = switch("--overwrite", text="also replace existing keys")
+_LITERAL: Final = switch("--literal", text="use both names as typed, without regard to folders")
 _WRONG: Final = "{} command needs the old and the new name"
 
 
 @click.command("cp", cls=GoCommand)
 @PREFIX
 @_OVERWRITE
-@cluster_command("<key> <new_key>", _WRONG.format("cp"))
-async def copy(cluster: ClusterClient, old: str, new: str, prefix: bool, overwrite: bool) -> None:
+@_LITERAL
+@preview_flags
+@cluster_command("<key> <new_key>", _WRONG.format("cp"), limited=False)
+async def copy(cluster: ClusterClient, old: str, new: str, **flags: Any) -> None:
     """Copy a key with its lease, or a folder: cp --prefix /app/ /backup/.
 
-    Up to 4,000 keys with 1 MiB are one change.
+    Up to 4,000 keys with 1 MiB are copied atomically. A command that undoes the change is printed
+    on stderr.
     """
-    await _copy(cluster, old, new, prefix=prefix, overwrite=overwrite)
+    await _copy(cluster, encoded(old), encoded(new), is_move=False, **flags)
 
 
 @click.command("mv", cls=GoCommand)
 @PREFIX
 @_OVERWRITE
-@cluster_command("<key> <new_key>", _WRONG.format("mv"))
-async def move(cluster: ClusterClient, old: str, new: str, prefix: bool, overwrite: bool) -> None:
+@_LITERAL
+@preview_flags
+@cluster_command("<key> <new_key>", _WRONG.format("mv"), limited=False)
+async def move(cluster: ClusterClient, old: str, new: str, **flags: Any) -> None:
     """Rename a key, or a folder: mv --prefix /app/ /old/. See cp."""
-    await _copy(cluster, old, new, prefix=prefix, overwrite=overwrite, is_move=True)
-
-
-@click.command("export", cls=GoCommand)
-@PREFIX
-@arguments("<key> [file]")
-@pass_settings
-def export(settings: Settings, /, args: tuple[str, ...], prefix: bool) -> None:
-    """Write keys to a file, as YAML or JSON.
-
-    It is YAML if the name of the file ends with .yaml or .yml. Without a file, the keys are printed
-    as JSON. For a folder: export --prefix /app/ app.yaml.
-    """
-    if not 1 <= len(args) <= 2:
-        raise bad_arguments("export command needs one key, and optionally a file")
-    name = args[1] if len(args) == 2 else "-"
-
-    async def action(cluster: ClusterClient) -> None:
-        answer = await read_keys(cluster, encoded(args[0]), prefix=prefix)
-        content = to_text(answer.kvs, as_yaml=name.endswith((".yaml", ".yml")))
-        try:
-            _write(name, content)
-        except OSError as error:
-            raise bad_arguments(f"cannot write {name}: {error.strerror}") from error
-
-    with_cluster(settings, action)
-
-
-def _write(name: str, content: str) -> None:
-    """Write a file. If the disk is full, an earlier export with this name stays complete."""
-    path = Path(name)
-    # /dev/stdout is a link, too, and may stand for a file to which a shell appends.
-    if name == "-" or path.is_symlink() or (path.exists() and not path.is_file()):
-        with click.open_file(name, "w", encoding="utf-8") as file:
-            file.write(content)
-        return
-    unfinished = path.with_name(f"{path.name}.{os.getpid()}.tmp")
-    try:
-        unfinished.write_text(content, encoding="utf-8")
-        if path.exists():
-            unfinished.chmod(path.stat().st_mode & 0o777)
-        unfinished.replace(path)
-    finally:
-        unfinished.unlink(missing_ok=True)
+    await _copy(cluster, encoded(old), encoded(new), is_move=True, **flags)
 
 
 async def _copy(
     cluster: ClusterClient,
-    old: str,
-    new: str,
+    source: bytes,
+    target: bytes,
     *,
+    is_move: bool,
     prefix: bool,
     overwrite: bool,
-    is_move: bool = False,
+    literal: bool,
+    dry_run: bool,
+    with_diff: bool,
 ) -> None:
-    source, target = encoded(old), encoded(new)
-    if source == target or (is_move and prefix and target.startswith(source)):
+    found = await read_keys(cluster, source, prefix=prefix)
+    kvs, revision = found.kvs, (found.header or rpc.ResponseHeader()).revision
+    if not literal:
+        target = _target_prefix(source, target, kvs) if prefix else _target_key(source, target)
+    copies = [
+        KeyValue(target + it.key[len(source) :], value=it.value, lease=it.lease) for it in kvs
+    ]
+    if source == target or (is_move and any(kvs[0].key <= it.key <= kvs[-1].key for it in copies)):
+        raise bad_arguments(f"{quoted(target)} is the same as {quoted(source)}, or overlaps it")
+    if is_move and prefix and target.startswith(source):
         raise bad_arguments(f"{quoted(target)} is the same as {quoted(source)}, or inside")
-    answer = await read_keys(cluster, source, prefix=prefix)
-    for part in parts(answer.kvs):
-        names = [target + kv.key[len(source) :] for kv in part]
-        puts = [
-            rpc.PutRequest(name, kv.value, kv.lease) for name, kv in zip(names, part, strict=True)
-        ]
-        operations = [rpc.RequestOp(request_put=put) for put in puts]
-        conditions = [] if overwrite else [_changed_before(names[0], names[-1], 1)]
+    existing: dict[bytes, KeyValue] = {}
+    if dry_run or with_diff or not overwrite:
+        request = rpc.RangeRequest(copies[0].key, copies[-1].key + b"\0", revision=revision)
+        request.keys_only = not with_diff
+        existing = {kv.key: kv for kv in (await cluster.call(request, rpc.RangeResponse)).kvs}
+    if not overwrite and (taken := next((it for it in copies if it.key in existing), None)):
+        hint = "to replace existing keys, add --overwrite"
+        raise failure(f"{quoted(taken.key)} exists already", hint=hint)
+    if dry_run or with_diff:
+        plan = [Planned(it.key, existing.get(it.key), it) for it in copies]
+        plan += [Planned(it.key, it, None) for it in kvs] if is_move else []
+        preview(cluster.settings, plan, with_diff=with_diff)
+        return
+    batches = [*_batches(kvs, copies, revision, is_move=is_move, overwrite=overwrite)]
+    where = f"from {quoted(source)} to {quoted(target)}"
+    await apply(cluster, batches, "moved" if is_move else "copied", where)
+
+
+def _target_key(source: bytes, target: bytes) -> bytes:
+    """Return the new name of a key. As with files, a key that goes to a folder keeps its name."""
+    return target + source.rpartition(b"/")[2] if target.endswith(b"/") else target
+
+
+def _target_prefix(source: bytes, target: bytes, kvs: list[KeyValue]) -> bytes:
+    """Return what replaces the prefix, so that a folder becomes a folder. Raises Failed."""
+    if source.endswith(b"/"):
+        return as_folder(target)
+    folder = as_folder(source)
+    if folder == source:
+        return target
+    neighbors = [kv.key for kv in kvs if kv.key != source and not kv.key.startswith(folder)]
+    if not neighbors:
+        # The rest of each name brings its own slash.
+        return target.removesuffix(b"/") if kvs[-1].key != source else _target_key(source, target)
+    example = f"{quoted(neighbors[0])} to {quoted(target + neighbors[0][len(source) :])}"
+    if len(neighbors) < len(kvs):
+        hint = f"use {quoted(folder)} for only the folder, or add --literal for every match"
+        raise bad_arguments(f"the prefix {quoted(source)} would also take {example}", hint)
+    click.echo(f"Warning: the prefix is not a folder, so this takes {example}", err=True)
+    return target
+
+
+def _batches(
+    kvs: list[KeyValue], copies: list[KeyValue], revision: int, *, is_move: bool, overwrite: bool
+) -> Iterator[Batch]:
+    """Divide a copy into transactions that fail if the keys have changed after a revision."""
+    originals = iter(kvs)
+    for part in parts(copies):
+        batch = Batch([rpc.PutRequest(it.key, it.value, it.lease) for it in part])
+        if not overwrite:
+            batch.conditions.append(_unchanged(part[0].key, part[-1].key, revision))
         if is_move:
-            first, last = part[0].key, part[-1].key
-            revision = answer.header.revision if answer.header else 0
-            conditions.append(_changed_before(first, last, revision + 1))
-            deletion = rpc.DeleteRangeRequest(first, last + b"\0")
-            operations.append(rpc.RequestOp(request_delete_range=deletion))
-        if not await change(cluster, operations, conditions):
-            there = rpc.RangeRequest(names[0], names[-1] + b"\0", limit=1, keys_only=True)
-            if not overwrite and (found := (await cluster.call(there, rpc.RangeResponse)).kvs):
-                hint = "to replace existing keys, add --overwrite"
-                raise failure(f"{quoted(found[0].key)} exists already", hint=hint)
-            raise failure("somebody has changed the keys meanwhile; try again")
-        # After each change, so that the user sees what is done if the next one fails.
-        click.echo(f"{'moved' if is_move else 'copied'} {counted(len(part))}")
+            old = [next(originals).key for _ in part]
+            batch.conditions.append(_unchanged(old[0], old[-1], revision))
+            batch.deletions.append(rpc.DeleteRangeRequest(old[0], old[-1] + b"\0"))
+        yield batch
 
 
-async def read_keys(cluster: ClusterClient, key: bytes, *, prefix: bool) -> rpc.RangeResponse:
-    """Return a key, or all keys with a prefix. Raises Failed if there is none."""
-    answer = await cluster.call(
-        rpc.RangeRequest(*selected(key, b"", prefix, False)), rpc.RangeResponse
-    )
-    if not answer.kvs:
-        hint = "" if prefix else "for a folder, add --prefix"
-        raise failure(f"there is no key {quoted(key)}", hint=hint)
-    return answer
-
-
-def _changed_before(first: bytes, last: bytes, revision: int) -> rpc.Compare:
-    """Return the condition that all keys from the first to the last one are older.
-
-    Before revision 1, there are no keys.
-    """
+def _unchanged(first: bytes, last: bytes, revision: int) -> rpc.Compare:
+    """Return the condition that no key from the first to the last is newer than a revision."""
     return rpc.Compare(
         rpc.CompareResult.LESS,
         rpc.CompareTarget.MOD,
         first,
-        mod_revision=revision,
+        mod_revision=revision + 1,
         range_end=last + b"\0",
     )
 
 
-COMMANDS: Final = (copy, move, export)
+COMMANDS: Final = (copy, move)

@@ -7,11 +7,14 @@ import click
 
 from pyetcd.client.errors import NotEtcd, Refused
 from pyetcd.ctl.grammar import GoCommand, number, past_time, switch
+from pyetcd.ctl.shell import key_command
 from pyetcd.ctl.v3.arguments import encoded, selected
 from pyetcd.ctl.v3.command import cluster_command
 from pyetcd.ctl.v3.connection import ClusterClient, failure, receive
+from pyetcd.ctl.v3.differences import value_diff
 from pyetcd.ctl.v3.moment import EXAMPLES, find_revision, not_offered, origin_text
-from pyetcd.ctl.v3.output import show, text
+from pyetcd.ctl.v3.output import key_text, show, text
+from pyetcd.ctl.v3.transactions import read_each
 from pyetcd.v3.messages import rpc
 from pyetcd.v3.messages.history import Change, ChangesRequest, ChangesResponse
 from pyetcd.v3.messages.kv import Event, EventType, KeyValue
@@ -23,9 +26,16 @@ from pyetcd.v3.messages.lease import LeaseTimeToLiveRequest, LeaseTimeToLiveResp
 @past_time("--from", "start", text=f"only show changes after this moment: {EXAMPLES}")
 @past_time("--to", "end", text="only show changes up to this moment")
 @number("--limit", text="maximum number of changes, the newest ones")
+@switch("--diff", "with_diff", text="show the changed lines instead of whole values")
 @cluster_command("<key>", "history command needs one key")
 async def history(
-    cluster: ClusterClient, name: str, prefix: bool, start: str, end: str, limit: int
+    cluster: ClusterClient,
+    name: str,
+    prefix: bool,
+    start: str,
+    end: str,
+    limit: int,
+    with_diff: bool,
 ) -> None:
     """Print who has changed a key, when, and how, as far as the cluster has kept it.
 
@@ -48,7 +58,10 @@ async def history(
             Change(event.type, event.kv or KeyValue()) for event in await changes(cluster, key)
         ]
         found = found[-limit:]
-    lines = (_line(it, cluster.settings.hex, has_key=prefix) for it in found)
+    if with_diff:
+        lines = [line async for line in _diff_lines(cluster, found)]
+    else:
+        lines = [_line(it, cluster.settings.hex, has_key=prefix) for it in found]
     show(cluster.settings, ChangesResponse(events=found), lines)
 
 
@@ -69,9 +82,30 @@ async def _newest_changes(cluster: ClusterClient, request: ChangesRequest) -> As
         request.limit = max(left, 0)
 
 
+async def _diff_lines(cluster: ClusterClient, found: list[Change]) -> AsyncIterator[str]:
+    """Yield each change, followed by its differences from the previous value of its key."""
+    as_hex = cluster.settings.hex
+    previous: dict[bytes, KeyValue | None] = {}
+    for change in found:
+        kv = change.kv
+        action = f"{'PUT' if kv.version else 'DELETE'} {key_text(kv.key, as_hex)}"
+        yield f"{kv.mod_revision}  {origin_text(change)}  {action}"
+        if kv.key not in previous and kv.version != 1:
+            try:
+                previous |= await read_each(cluster, [kv.key], kv.mod_revision - 1)
+            except Refused as error:
+                if "compacted" not in str(error):
+                    raise
+                yield "  its previous value has been compacted"
+        after = kv if kv.version else None
+        for line in value_diff(previous.get(kv.key), after, as_hex=as_hex):
+            yield line
+        previous[kv.key] = after
+
+
 def _line(change: Change, as_hex: bool, *, has_key: bool) -> str:
     kv = change.kv
-    key = f" {text(kv.key, as_hex)}" if has_key else ""
+    key = f" {key_text(kv.key, as_hex)}" if has_key else ""
     what = f"PUT{key} {text(kv.value, as_hex)}" if kv.version else f"DELETE{key}"
     return f"{kv.mod_revision}  {origin_text(change)}  {what}"
 
@@ -100,7 +134,7 @@ async def undelete(cluster: ClusterClient, name: str, without_lease: bool) -> No
     put = rpc.RequestOp(request_put=rpc.PutRequest(key, puts[-1].value, lease))
     answer = await cluster.call(rpc.TxnRequest([is_missing], [put]), rpc.TxnResponse)
     if not answer.succeeded:
-        raise failure(f"{name} exists; see its older values with: history {name}")
+        raise failure(f"{name} exists; see its older values with: {key_command('history', name)}")
     show(cluster.settings, answer, ["OK"])
 
 

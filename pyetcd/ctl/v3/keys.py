@@ -1,14 +1,26 @@
 """The commands get, put, del and compaction."""
 
+import sys
 import time
 from collections.abc import Iterable
+from contextlib import suppress
 from typing import Any, Final
 
 import click
 
-from pyetcd.ctl.grammar import GoCommand, arguments, number, past_time, string, switch
+from pyetcd.client.errors import ClientError
+from pyetcd.ctl.grammar import (
+    GoCommand,
+    arguments,
+    number,
+    parse_duration,
+    past_time,
+    string,
+    switch,
+)
 from pyetcd.ctl.settings import Settings, pass_settings, read_value
-from pyetcd.ctl.v3.arguments import encoded, integer, key_range
+from pyetcd.ctl.shell import in_quotes, key_command
+from pyetcd.ctl.v3.arguments import encoded, integer, key_range, selected
 from pyetcd.ctl.v3.command import cluster_command
 from pyetcd.ctl.v3.connection import ClusterClient, Exit, bad_arguments, failure, with_cluster
 from pyetcd.ctl.v3.output import (
@@ -19,10 +31,16 @@ from pyetcd.ctl.v3.output import (
     show,
     show_json,
     show_keys,
+    text,
 )
 from pyetcd.v3.messages import rpc
 from pyetcd.v3.messages.kv import KeyValue
-from pyetcd.v3.messages.lease import LeaseTimeToLiveRequest, LeaseTimeToLiveResponse
+from pyetcd.v3.messages.lease import (
+    LeaseGrantRequest,
+    LeaseGrantResponse,
+    LeaseTimeToLiveRequest,
+    LeaseTimeToLiveResponse,
+)
 
 PREFIX: Final = switch("--prefix", text="select all keys with this prefix")
 FROM_KEY: Final = switch("--from-key", text="select all keys from this one on")
@@ -103,9 +121,21 @@ def get(
         else:
             show(settings, answer, lines, fields=answer_fields(answer, ttls))
         if not answer.kvs and not answer.count:
+            if sys.stderr.isatty() and not request.range_end:
+                await _note_folder(cluster, request.key)
             await note_missing(cluster, request.key, "get", args)
 
     with_cluster(settings, action)
+
+
+async def _note_folder(cluster: ClusterClient, key: bytes) -> None:
+    """Say on stderr if a missing key is a folder."""
+    folder = key.removesuffix(b"/") + b"/"
+    request = rpc.RangeRequest(*selected(folder, b"", True, False), limit=1, keys_only=True)
+    with suppress(ClientError):
+        if (await cluster.call(request, rpc.RangeResponse)).kvs:
+            command = key_command("pyetcdctl list", text(folder))
+            click.echo(f"Note: this is a folder; add --prefix, or run: {command}", err=True)
 
 
 async def read_ttls(cluster: ClusterClient, kvs: Iterable[KeyValue]) -> dict[int, int]:
@@ -146,8 +176,7 @@ def range_request(
         ("ModRev", min_mod_rev, max_mod_rev),
     ):
         if 0 < most < least:
-            text = f"getMin{name}(={least}) > getMax{name}(={most})"
-            raise failure(text, Exit.BAD_FEATURE)
+            raise failure(f"getMin{name}(={least}) > getMax{name}(={most})", Exit.BAD_FEATURE)
     if order.upper() not in _ORDERS:
         raise failure(f"bad sort order {order}", Exit.BAD_FEATURE)
     if sort_by.upper() not in _TARGETS:
@@ -180,23 +209,37 @@ def is_serializable(consistency: str) -> bool:
 
 @click.command("put", cls=GoCommand)
 @click.option("--lease", default="0", help="ID of the lease with which the key ends")
+@click.option("--ttl", metavar="SECONDS", help="expire the key after this time, such as 60 or 5m")
 @switch("--prev-kv", text="also print the previous value")
 @switch("--ignore-value", text="keep the value; change only the lease")
 @switch("--ignore-lease", text="keep the lease; change only the value")
 @arguments("<key> <value>")
 @pass_settings
-def put(settings: Settings, /, args: tuple[str, ...], **flags: Any) -> None:
+def put(settings: Settings, /, args: tuple[str, ...], ttl: str | None, **flags: Any) -> None:
     """Set a key.
 
     Reads the value from stdin if it is missing. If the value begins with a dash, write two dashes
     before the key: put -- KEY VALUE.
     """
+    seconds = 0 if ttl is None else _ttl_seconds(ttl)
     request = put_request(args, **flags)
+    if seconds and (request.lease or request.ignore_lease):
+        raise bad_arguments("--ttl creates a lease, so it excludes --lease and --ignore-lease")
 
     async def action(cluster: ClusterClient) -> None:
+        if seconds:
+            # If the put fails, the lease expires without keys.
+            request.lease = (await cluster.call(LeaseGrantRequest(seconds), LeaseGrantResponse)).ID
         show_keys(settings, await cluster.call(request, rpc.PutResponse))
 
     with_cluster(settings, action)
+
+
+def _ttl_seconds(ttl: str) -> int:
+    seconds = parse_duration(f"{ttl}s" if ttl.isdigit() else ttl)
+    if seconds is None or seconds < 1 or seconds % 1:
+        raise bad_arguments(f"invalid TTL {quoted(ttl)}: expected whole seconds, such as 60 or 5m")
+    return int(seconds)
 
 
 def put_request(
@@ -214,7 +257,7 @@ def put_request(
     if len(args) > 2:
         # etcdctl ignores the other words, and stores a part of the value.
         raise bad_arguments(
-            f"put takes a key and a value; write quotes: {quoted(' '.join(args[1:]))}"
+            f"put takes a key and a value; write quotes: {in_quotes(' '.join(args[1:]))}"
         )
     try:
         lease_id = integer(lease, 16)
@@ -283,8 +326,8 @@ async def note_missing(
     from pyetcd.ctl.other_api import note_on_v2
 
     if len(args) == 2:
-        text = "Note: two words select the keys from the first one up to the second one."
-        click.echo(f"{text} For one key with a space, write: {quoted(' '.join(args))}", err=True)
+        note = "Note: two words select the keys from the first one up to the second one."
+        click.echo(f"{note} For one key with a space, write: {in_quotes(' '.join(args))}", err=True)
     if note := await note_on_v2(cluster, key, command):
         click.echo(note, err=True)
 

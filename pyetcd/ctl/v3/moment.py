@@ -13,6 +13,8 @@ from pyetcd.parsers.moment import parse_moment, seconds_ago, show_moment, show_w
 from pyetcd.v3.messages.history import Change, MomentRequest, MomentResponse
 
 EXAMPLES: Final = '14:30, "yesterday 14:30", 2026-05-01T12:00, "10 minutes ago" or a revision'
+# The arguments of `not_offered` for diff and revert
+NO_PAST: Final = ("cannot do this", "it needs a cluster of pyetcd whose members all know it")
 _TOLERATED_SKEW_SECONDS: Final = 5
 _REVISION: Final = re.compile(r"(?:rev(?:ision)?\s+)?([1-9]\d{,17})")
 

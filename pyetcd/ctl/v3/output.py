@@ -5,6 +5,7 @@ from the message.
 """
 
 import binascii
+import re
 import sys
 import unicodedata
 from collections.abc import Iterable, Mapping, Sequence
@@ -47,6 +48,8 @@ class LeaseId(Id):
     digits = 16
 
 
+# Control characters, line separators, and characters that change the writing direction
+_MISLEADING: Final = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069]")
 _ESCAPES: Final = {
     '"': '\\"',
     "\\": "\\\\",
@@ -110,18 +113,13 @@ def _width(text: str) -> int:
 def show_table(titles: Sequence[str], rows: Sequence[Sequence[str]]) -> None:
     """Print a table with centered titles, and cells that are aligned to the right.
 
-    If it is too wide for the terminal, each row is a list of titles with their cells.
+    If it is too wide for the terminal, rows become columns, as many side by side as fit.
     """
     widths = [max(map(_width, column)) for column in zip(titles, *rows, strict=True)]
     line = "+".join(["", *("-" * (width + 2) for width in widths), ""])
     # Some terminals do not tell their size.
     if sys.stdout.isatty() and 0 < get_terminal_size().columns < len(line):
-        longest = max(map(len, titles))
-        lists = (
-            [f"{title:{longest}}  {cell}" for title, cell in zip(titles, row, strict=True)]
-            for row in rows
-        )
-        click.echo("\n\n".join(map("\n".join, lists)))
+        click.echo(_transposed(titles, rows, get_terminal_size().columns))
         return
     centered = []
     for title, width in zip(titles, widths, strict=True):
@@ -133,6 +131,21 @@ def show_table(titles: Sequence[str], rows: Sequence[Sequence[str]]) -> None:
         click.echo(_row([" " * (width - _width(cell)) + cell for cell, width in cells]))
     if rows:
         click.echo(line)
+
+
+def _transposed(titles: Sequence[str], rows: Sequence[Sequence[str]], columns: int) -> str:
+    def extended(lines: Sequence[str], row: Sequence[str]) -> list[str]:
+        width = max(map(_width, lines)) + 2
+        pairs = zip(lines, row, strict=True)
+        return [line + " " * (width - _width(line)) + cell for line, cell in pairs]
+
+    blocks: list[list[str]] = []
+    for row in rows:
+        if blocks and max(map(_width, wider := extended(blocks[-1], row))) <= columns:
+            blocks[-1] = wider
+        else:
+            blocks.append(extended(titles, row))
+    return "\n\n".join("\n".join(line.rstrip() for line in block) for block in blocks)
 
 
 def show_rows(form: str, titles: Sequence[str], rows: Sequence[Sequence[str]]) -> None:
@@ -234,6 +247,12 @@ def text(data: bytes, as_hex: bool = False) -> str:
     if as_hex:
         return "".join(f"\\x{byte:02x}" for byte in data)
     return data.decode(errors="surrogateescape")
+
+
+def key_text(key: bytes, as_hex: bool = False) -> str:
+    """Return a key for a line of a report, quoted if it could forge or hide other lines."""
+    name = text(key, as_hex)
+    return quoted(name) if _MISLEADING.search(name) else name
 
 
 def range_text(key: bytes, end: bytes) -> str:

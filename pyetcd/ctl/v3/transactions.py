@@ -3,9 +3,19 @@
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
-from pyetcd.ctl.v3.connection import ClusterClient
+from pyetcd.ctl.v3.arguments import selected
+from pyetcd.ctl.v3.connection import ClusterClient, failure
+from pyetcd.ctl.v3.output import quoted
+from pyetcd.step_size import StepSize
 from pyetcd.v3.messages.kv import KeyValue
-from pyetcd.v3.messages.rpc import Compare, RequestOp, TxnRequest, TxnResponse
+from pyetcd.v3.messages.rpc import (
+    Compare,
+    RangeRequest,
+    RangeResponse,
+    RequestOp,
+    TxnRequest,
+    TxnResponse,
+)
 
 # The default of the flag --max-txn-ops of etcd
 MAX_OPERATIONS: Final = 128
@@ -13,6 +23,8 @@ MAX_OPERATIONS: Final = 128
 MAX_BYTES: Final = 1024**2
 # So many operations fit into one transaction, if they are nested.
 _MAX_NESTED: Final = 4000
+# The keys that one request reads. Each can have more than 1 MB.
+_PAGE_KEYS: Final[StepSize] = 100
 
 
 def nested(operations: Sequence[RequestOp], max_operations: int) -> list[RequestOp] | None:
@@ -46,12 +58,36 @@ def parts(kvs: Iterable[KeyValue]) -> Iterator[list[KeyValue]]:
 
 async def change(
     cluster: ClusterClient, operations: Sequence[RequestOp], conditions: Iterable[Compare] = ()
-) -> bool:
-    """Execute operations in one transaction; return False if a condition is false."""
+) -> int:
+    """Execute operations in one transaction, and return its revision; 0 if a condition is false."""
     together = nested(operations, MAX_OPERATIONS)
     assert together is not None, "too many operations for one transaction"
     request = TxnRequest(compare=[*conditions], success=together)
-    return (await cluster.call(request, TxnResponse)).succeeded
+    response = await cluster.call(request, TxnResponse)
+    return response.header.revision if response.succeeded and response.header else 0
+
+
+async def read_keys(cluster: ClusterClient, key: bytes, *, prefix: bool) -> RangeResponse:
+    """Return a key, or all keys with a prefix. Raises Failed if there is none."""
+    answer = await cluster.call(RangeRequest(*selected(key, b"", prefix, False)), RangeResponse)
+    if not answer.kvs:
+        hint = "" if prefix else "for a folder, add --prefix"
+        raise failure(f"there is no key {quoted(key)}", hint=hint)
+    return answer
+
+
+async def read_each(
+    cluster: ClusterClient, keys: Sequence[bytes], revision: int = 0
+) -> dict[bytes, KeyValue]:
+    """Return those keys that exist, now or at a revision."""
+    found: dict[bytes, KeyValue] = {}
+    for at in range(0, len(keys), _PAGE_KEYS):
+        page = keys[at : at + _PAGE_KEYS]
+        reads = [RequestOp(RangeRequest(key, revision=revision)) for key in page]
+        for response in (await cluster.call(TxnRequest(success=reads), TxnResponse)).responses:
+            if response.response_range is not None:
+                found |= {kv.key: kv for kv in response.response_range.kvs}
+    return found
 
 
 def counted(number: int) -> str:

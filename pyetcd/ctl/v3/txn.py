@@ -129,6 +129,8 @@ def operation(line: str) -> rpc.RequestOp:
             raise _invalid("get has no --ttl in a transaction")
         return rpc.RequestOp(request_range=range_request(args, **flags))
     if command is put:
+        if flags.pop("ttl") is not None:
+            raise _invalid("put has no --ttl in a transaction; use --lease")
         return rpc.RequestOp(request_put=put_request(args, **flags, has_stdin=False))
     is_shown = flags.pop("prev_kv")
     del flags["is_range"]

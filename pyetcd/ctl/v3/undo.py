@@ -1,25 +1,53 @@
 """The `revert --only` command line that undoes a change, and its lists of revisions."""
 
+import os
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from itertools import groupby
-from shlex import quote
 from typing import Final
 
+from pyetcd.client.errors import NotEtcd, Refused
+from pyetcd.ctl.settings import Settings
+from pyetcd.ctl.shell import key_command, quote
 from pyetcd.ctl.v3.connection import bad_arguments
 from pyetcd.v3.messages.history import MAX_UNDONE_REVISIONS
 
 _RANGE: Final = re.compile(r" *([1-9][0-9]{,17})(?:-([1-9][0-9]{,17}))? *")
+_USER_IN_URL: Final = re.compile(r"(?<=://)[^/]*@")
 
 
-def undo_command(name: str, revisions: Iterable[int], *, is_prefix: bool) -> str:
+def undo_command(
+    name: str, revisions: Iterable[int], *, is_prefix: bool, settings: Settings
+) -> str:
     """Return a shell command that reverses what some revisions did to a key or a prefix."""
     ordered = sorted(set(revisions))
     command = "pyetcdctl revert --prefix" if is_prefix else "pyetcdctl revert"
-    flags = f"--to {ordered[0] - 1} --only {_format_revisions(ordered)}"
-    if name.startswith("-"):
-        return f"{command} {flags} -- {quote(name)}"
-    return f"{command} {quote(name)} {flags}"
+    flags = [f"--to {ordered[0] - 1} --only {_format_revisions(ordered)}", *_connection(settings)]
+    return key_command(command, name, " ".join(flags))
+
+
+def lacks_undo(error: Refused | NotEtcd) -> bool:
+    """Return whether a request with `only` failed because the server does not support it."""
+    if isinstance(error, NotEtcd):
+        return True
+    return error.status in (404, 405) or "a revision is missing" in str(error)
+
+
+def _connection(settings: Settings) -> Iterator[str]:
+    """Yield the flags without which a command would reach another cluster, except passwords."""
+    for name in (
+        "endpoints",
+        "discovery_srv",
+        "discovery_srv_name",
+        "cacert",
+        "cert",
+        "key",
+        "user",
+    ):
+        value = getattr(settings, name)
+        if value and value != os.environ.get(f"ETCDCTL_{name.upper()}"):
+            shown = value.partition(":")[0] if name == "user" else _USER_IN_URL.sub("", value)
+            yield f"--{name.replace('_', '-')}={quote(shown)}"
 
 
 def parse_revisions(text: str) -> list[int]:

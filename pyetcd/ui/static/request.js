@@ -10,8 +10,8 @@ const REPEATABLE = /\/txn$/;
 const READ_MILLISECONDS = 3000;
 // A member that answers this has not begun with the request.
 const NOT_BEGUN = /no connection to a majority|no connection available|not supported for learner/;
-// These examine all keys, and their values.
-const SCANS = /^\/ui\/keys\/(search|usage)$/;
+// These examine all keys and their values, or a whole file.
+const SCANS = /^\/ui\/keys\/(search|usage|parse)$/;
 // A member answers within 7 seconds, also during an election.
 const WRITE_MILLISECONDS = 10_000;
 

@@ -4,6 +4,7 @@
     health.py           one class per service, with a function for each method
     browse.py           the keys as the web page shows them
     history.py          who changed what, when, and the way back
+    key_file.py         parses the files that the web UI imports
     lock_listing.py     who owns and who waits for locks and elections
     slow_requests.py    the recent slow requests
     snapshot.py         the database that `maintenance.py` sends
@@ -43,6 +44,7 @@ from pyetcd.v3.services.guard import Guard
 from pyetcd.v3.services.health import HealthService
 from pyetcd.v3.services.history import HistoryService
 from pyetcd.v3.services.keep_alive import KeepAliveService
+from pyetcd.v3.services.key_file import KeyFileService
 from pyetcd.v3.services.kv import KVService
 from pyetcd.v3.services.leader_check import LeaderCheck
 from pyetcd.v3.services.lease import LeaseService
@@ -87,6 +89,7 @@ def methods(
         "maintenance": MaintenanceService(*shared),
         "health": HealthService(server),
         "browse": BrowseService(*shared),
+        "key_file": KeyFileService(*shared),
         "history": HistoryService(*shared, quota),
         "slow_requests": SlowRequestsService(*shared),
         "candidates": CandidatesService(*shared, keep_alive),

@@ -6,55 +6,71 @@
 import { call } from "../api.js";
 
 // The members accept 128 operations in a transaction, unless -max-txn-ops is lower.
-export const MAX_OPERATIONS = 100;
+const MAX_OPERATIONS = 100;
 // As base64. A longer value has a transaction of its own.
 const MAX_CHARACTERS = 500_000;
 
 // Makes groups of changes. A group is left out as a whole if one of its keys is no longer as `before`.
-// `report(done, left)` is called with groups after each transaction; those that are done have revisions.
+// `report(done, left, revision)` is called with groups after each transaction.
 export async function change(groups, report = () => {}) {
-  let [batch, characters] = [[], 0];
-  const flush = async () => {
-    const sent = batch;
-    [batch, characters] = [[], 0];
-    const done = await send(sent);
-    if (done) return report(done, []);
-    if (sent.length === 1) return report([], sent);
-    for (const group of sent) {
-      const alone = await send([group]);
-      report(alone ?? [], alone ? [] : [group]);
+  for await (const batch of batches(groups)) {
+    const revision = await send(batch);
+    if (revision) {
+      report(batch, [], revision);
+      continue;
     }
-  };
-  for await (const group of groups) {
-    const size = group.reduce((sum, { after }) => sum + (after?.value.length ?? 0), 0);
-    const isFull = (batch.length + 1) * group.length > MAX_OPERATIONS || characters + size > MAX_CHARACTERS;
-    if (batch.length && isFull) await flush();
-    batch.push(group);
-    characters += size;
+    for (const group of batch) {
+      const alone = batch.length > 1 && (await send([group]));
+      report(alone ? [group] : [], alone ? [] : [group], alone);
+    }
   }
-  if (batch.length) await flush();
 }
 
-// Returns what takes some groups back that are done.
-export const undoOf = (groups) =>
-  groups.map((group) => group.map(({ key, before, after }) => ({ key, before: after, after: before })));
+// Has the cluster check the permissions for an array of groups, so that `change` does not stop halfway.
+export async function validate(groups) {
+  if (isAtomic(groups)) return;
+  for await (const batch of batches(groups)) {
+    const changes = batch.flat();
+    // Members check a transaction before they evaluate its condition, and this one is never true.
+    const compare = [{ key: btoa(changes[0].key), target: "VERSION", result: "LESS", version: "0" }];
+    const success = changes.map((it) => toOperation({ ...it, after: it.after && { ...it.after, value: "" } }));
+    await call("/v3/kv/txn", { compare, success });
+  }
+}
 
-// Returns the groups with their revision, or null if a key is not as expected.
+// Returns whether an array of groups fits into one transaction.
+export const isAtomic = (groups) => groups.length === 1 || fits(groups.flat().length, sizeOf(groups.flat()));
+
+const fits = (operations, characters) => operations <= MAX_OPERATIONS && characters <= MAX_CHARACTERS;
+const sizeOf = (changes) => changes.reduce((sum, { key, after }) => sum + 3 * key.length + (after?.value.length ?? 0), 0);
+
+async function* batches(groups) {
+  let [batch, characters] = [[], 0];
+  for await (const group of groups) {
+    if (batch.length && !fits((batch.length + 1) * group.length, characters + sizeOf(group))) {
+      yield batch;
+      [batch, characters] = [[], 0];
+    }
+    batch.push(group);
+    characters += sizeOf(group);
+  }
+  if (batch.length) yield batch;
+}
+
+// Returns the revision of the transaction, or null if a key is not as expected.
 async function send(groups) {
   const changes = groups.flat();
   const compare = changes.map(({ key, before }) => {
     return { key: btoa(key), target: "MOD", result: "EQUAL", mod_revision: before?.revision ?? "0" };
   });
-  const success = changes.map(({ key, before, after }) => {
-    if (!after) return { request_delete_range: { key: btoa(key) } };
-    // An existing key keeps its lease.
-    const lease = before ? { ignore_lease: true } : { lease: after.lease };
-    return { request_put: { key: btoa(key), value: after.value, ...lease } };
-  });
-  const { succeeded, header } = await call("/v3/kv/txn", { compare, success });
-  if (!succeeded) return null;
-  const { revision } = header;
-  return groups.map((group) => group.map((it) => ({ ...it, after: it.after && { ...it.after, revision } })));
+  const { succeeded, header } = await call("/v3/kv/txn", { compare, success: changes.map(toOperation) });
+  return succeeded ? header.revision : null;
+}
+
+function toOperation({ key, before, after }) {
+  if (!after) return { request_delete_range: { key: btoa(key) } };
+  const lease = before?.lease && before.lease === after.lease ? { ignore_lease: true } : { lease: after.lease };
+  return { request_put: { key: btoa(key), value: after.value, ...lease } };
 }
 
 // Reads keys together, as they are or were at a past revision. Returns {key, value, lease, revision} for each,

@@ -1,19 +1,20 @@
-// Files with keys and their values, in JSON or YAML.
-//
-// Each name has a text, or an object: {base64} if the value is no text, also {key} if the name is none, and
-// {text, lease} or {base64, lease} if the key ends with a lease.
+// Writes files with keys and their values, in JSON or YAML. pyetcd/v3/key_files describes and reads them.
 
-import { decode, encode } from "../api.js";
-import { ApiError } from "../errors.js";
-import { readYaml, toYaml } from "../yaml.js";
-import { fromText, toText } from "./names.js";
+import { decode } from "../api.js";
+import { toYaml } from "../yaml.js";
 
 export const FORMATS = { json: "JSON", yaml: "YAML" };
 
 // Returns the parts of a file. `entries` are {key, value, lease}, and can arrive one after the other.
 export async function writeFile(entries, format) {
   const named = [];
-  for await (const entry of entries) named.push([toText(entry.key), describe(entry)]);
+  for await (const entry of entries) named.push([decode(btoa(entry.key)).text, describe(entry)]);
+  // The escaped form of a binary name can be the real name of another key.
+  const taken = new Set(named.filter(([, value]) => !value.key).map(([name]) => name));
+  for (const binary of named.filter(([, value]) => value.key)) {
+    while (taken.has(binary[0])) binary[0] += " (binary)";
+    taken.add(binary[0]);
+  }
   if (format === "yaml") return named.map(([name, value]) => toYaml(name, value));
   const lines = named.map(([name, value]) => `  ${JSON.stringify(name)}: ${JSON.stringify(value)}`);
   return [`{\n${lines.join(",\n")}\n}\n`];
@@ -28,32 +29,4 @@ function describe({ key, value, lease }) {
     ...(isName ? {} : { key: btoa(key) }),
     ...(lease ? { lease } : {}),
   };
-}
-
-// Returns entries {key, value, lease}. Also reads the output of `pyetcdctl get --write-out=json`.
-export function readFile(text) {
-  let content = null;
-  try {
-    content = JSON.parse(text);
-  } catch (error) {
-    if (/^\s*[{[]/.test(text)) throw new ApiError(`This is not valid JSON: ${error.message}`);
-  }
-  if (Array.isArray(content?.kvs)) {
-    return content.kvs.map(({ key, value = "", lease }) => ({ key: atob(key), value, lease }));
-  }
-  const isObject = content !== null && typeof content === "object" && !Array.isArray(content);
-  const named = isObject ? Object.entries(content) : readYaml(text);
-  const entries = new Map(named.map(([name, value]) => read(name, value)).map((it) => [it.key, it]));
-  if (entries.size < named.length) throw new ApiError("A key is in the file twice.");
-  return [...entries.values()];
-}
-
-function read(name, value) {
-  if (!name) throw new ApiError("A key has no name.");
-  if (typeof value === "string") return { key: fromText(name), value: encode(value) };
-  const { text, base64, key, lease } = value ?? {};
-  if (typeof (text ?? base64) !== "string") {
-    throw new ApiError(`The value of ${name} is no text. Put it into quotation marks.`);
-  }
-  return { key: key ? atob(key) : fromText(name), value: base64 ?? encode(text), lease };
 }

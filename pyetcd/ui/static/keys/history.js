@@ -81,20 +81,24 @@ export class History {
     const draw = async () => {
       const before = this.versions[this.versions.findIndex((it) => it.revision === revision) + 1];
       const diff = h("div");
+      const undo = changeButton("Undo this change", () => this.#attempt(() => this.#undo(version)), {
+        className: "change undo",
+      });
+      const canUndo = !isDeletion && (isCreation || before !== undefined);
       const compare = async (other) => {
         const isOlder = !other || BigInt(other.revision) < BigInt(revision);
         const both = isOlder ? [other, version] : [version, other];
         diff.replaceChildren(drawDiff(...(await Promise.all(both.map((it) => this.#readText(it))))));
+        // The button reverses only this revision, so it must not stand below any other comparison.
+        if (canUndo && other?.revision === before?.revision) change.append(undo);
+        else undo.remove();
       };
       await compare(before);
-      change.replaceChildren(diff);
+      change.prepend(diff);
       if (this.versions.length > 2) change.prepend(this.#drawChoice(version, before, compare));
       if (isDeletion) return;
       // See keys/style.css: the newest version has only the second one.
-      change.append(this.#restoreButton(version, "Restore this version", "change restore"));
-      const undo = () => this.#attempt(() => this.#undo(version));
-      const className = "change undo";
-      if (isCreation || before !== undefined) change.append(changeButton("Undo this change", undo, { className }));
+      diff.after(this.#restoreButton(version, "Restore this version", "change restore"));
     };
     details.ontoggle = () => {
       if (details.open && !change.hasChildNodes()) this.#attempt(draw);

@@ -1,90 +1,110 @@
-// Imports keys from a file: first shows what would change, then writes it.
+// Imports keys from a file, which the member parses with the same code as pyetcdctl.
 
-import { changeButton } from "../dialog.js";
+import { call } from "../api.js";
+import { changeButton, field } from "../dialog.js";
 import { h } from "../dom.js";
-import { attempt, errorLine } from "../errors.js";
-import { change, readAll, undoOf } from "./batch.js";
-import { drawChange } from "./change.js";
-import { readFile } from "./files.js";
-import { keys } from "./names.js";
+import { ApiError } from "../errors.js";
+import { prefixRange } from "../ranges.js";
+import { readAll, toEntry } from "./batch.js";
+import { describeChange, openBulkChange } from "./bulk.js";
+import { fromText, keys, toText } from "./names.js";
 
-const SHOWN = 100;
-const NOTHING = "The cluster has all these keys with the same values.";
+// The member's limit; see pyetcd/v3/services/key_file.py.
+const MAX_FILE_BYTES = 1536 * 1024;
+const TOO_LARGE = "The file is larger than 1.5 MiB. Use pyetcdctl import for larger files.";
 
-// A button that lets the user choose a file. The steps are drawn in `place`, and `onChange` is called after each
-// change.
-export function importButton({ place, onChange }) {
-  // Of its own, because a new measurement of the folder clears the error of the view.
-  const problem = errorLine();
-  const run = (action) => attempt(problem, action);
+// A button that lets the user choose a file to import into `folder`. The steps are drawn in `place`, and `onChange`
+// is called after each change.
+export function importButton({ place, folder = "", onChange }) {
   const chosen = h("input", { type: "file", accept: ".json,.yaml,.yml", hidden: true, "aria-label": "File" });
   chosen.onchange = () => {
-    place.replaceChildren(problem);
-    run(async () => {
-      const [file] = chosen.files;
-      // So that the same file can be chosen again
-      const text = await file.text().finally(() => (chosen.value = ""));
-      const steps = h("div", { className: "content" });
-      place.append(steps);
-      await preview(readFile(text), { place: steps, run, onChange });
-    });
+    const [file] = chosen.files;
+    // So that the same file can be chosen again
+    chosen.value = "";
+    if (file) showImport(file, { place, folder, onChange });
   };
   return h("span", { className: "change" }, changeButton("Import", () => chosen.click()), chosen);
 }
 
-async function preview(entries, { place, run, onChange }) {
+function showImport(file, { place, folder, onChange }) {
+  const form = h(
+    "form",
+    { className: "content" },
+    field("Remove this prefix from each name", { name: "strip" }),
+    field("Then add this prefix", { name: "prefix" }),
+    h("div", { className: "row" }, h("button", {}, "Update preview")),
+  );
+  const { strip, prefix } = form.elements;
+  const bulk = openBulkChange(place, { title: `Import ${file.name}`, form, onChange });
+  const read = () => parse(file, fromText(strip.value), fromText(prefix.value));
+  form.onsubmit = (event) => {
+    event.preventDefault();
+    bulk.preview(async () => plan(await read(), folder, bulk));
+  };
+  bulk.preview(async () => {
+    const entries = await read();
+    const names = entries.map(({ key }) => key);
+    if (names.some((it) => it.startsWith(folder))) return plan(entries, folder, bulk);
+    // An export of another folder replaces its own folder by this one. Relative names are kept whole.
+    const common = commonPrefix(names);
+    strip.value = common.startsWith("/") ? toText(common.slice(0, common.lastIndexOf("/") + 1)) : "";
+    prefix.value = toText(folder);
+    return plan(await read(), folder, bulk);
+  });
+}
+
+// Returns the entries {key, value, lease} of a file.
+async function parse(file, strip, prefix) {
+  if (file.size > MAX_FILE_BYTES) throw new ApiError(TOO_LARGE);
+  const request = { content: await toBase64(file), strip_prefix: btoa(strip), prefix: btoa(prefix) };
+  try {
+    return (await call("/ui/keys/parse", request)).kvs.map(toEntry);
+  } catch (error) {
+    throw error instanceof ApiError ? new ApiError(`Cannot import ${file.name}: ${error.message}`) : error;
+  }
+}
+
+function toBase64(file) {
+  return new Promise((resolve, reject) => {
+    const reader = new FileReader();
+    reader.onload = () => resolve(reader.result.split(",")[1] ?? "");
+    reader.onerror = () => reject(new ApiError("The file has changed or cannot be read. Choose it again."));
+    reader.readAsDataURL(file);
+  });
+}
+
+async function plan(entries, folder, bulk) {
   // Without its lease, the key of a lock would block the lock for ever.
   const wanted = entries.filter(({ lease }) => !lease);
   const current = await readAll(wanted.map(({ key }) => key));
-  const groups = wanted
-    .map((entry, index) => [{ key: entry.key, before: current[index], after: entry }])
-    .filter(([{ before, after }]) => before?.value !== after.value);
-  const replaced = groups.filter(([{ before }]) => before).length;
-  const left = entries.length - wanted.length;
-  const facts = [
-    `${keys(groups.length - replaced)} new, ${keys(replaced)} changed.`,
-    left ? `${keys(left)} left out, because they end with a lease.` : "",
+  // An existing key keeps its lease.
+  const changes = wanted
+    .map(({ key, value }, at) => ({ key, before: current[at], after: { value, lease: current[at]?.lease } }))
+    .filter(({ before, after }) => before?.value !== after.value);
+  const replaced = changes.filter(({ before }) => before).length;
+  const outside = changes.filter(({ key }) => !key.startsWith(folder)).length;
+  const leased = entries.length - wanted.length;
+  const summary = [
+    `${keys(changes.length - replaced)} new, ${keys(replaced)} changed, ${keys(wanted.length - changes.length)} unchanged.`,
+    leased && `${keys(leased)} with a lease left out.`,
+    outside && `Warning: this writes ${keys(outside)} outside ${toText(folder)}.`,
   ];
-  const status = h("p", { role: "status" }, groups.length ? facts.join(" ") : NOTHING);
-  const buttons = h("div", { className: "row" });
-  const items = groups.slice(0, SHOWN).map(([{ key, before, after }]) =>
-    drawChange({ key, about: before ? "changed" : "new", before: before?.value, after: after.value }),
-  );
-  const list = h("div", { className: "versions" }, ...items);
-  place.replaceChildren(h("h3", {}, "Import"), status, buttons, list);
+  const apply = () => {
+    const ranges = [prefixRange(commonPrefix(changes.map(({ key }) => key)))];
+    return bulk.write(changes.map((it) => [it]), { verb: "written", ranges });
+  };
+  const label = `Write ${keys(changes.length)}${replaced ? `, replacing ${replaced.toLocaleString("en")}` : ""}`;
+  return {
+    summary: summary.filter(Boolean).join(" "),
+    changes: changes.map(describeChange),
+    action: changes.length ? { label, isDangerous: replaced + outside > 0, apply } : null,
+  };
+}
 
-  // Adds what it has written to `done`, also before an error.
-  const write = async (changes, verb, done) => {
-    const refused = [];
-    buttons.ariaBusy = true;
-    try {
-      await change(changes, (some, others) => {
-        done.push(...some);
-        refused.push(...others);
-        status.textContent = `${keys(done.length)} ${verb} …`;
-      });
-    } finally {
-      buttons.ariaBusy = false;
-      onChange();
-    }
-    const about = refused.length ? ` ${keys(refused.length)} left out, because somebody has changed them.` : "";
-    status.textContent = `${keys(done.length)} ${verb}.${about}`;
-    list.replaceChildren();
-  };
-  const undo = (done) => {
-    const restore = async () => {
-      await write(undoOf(done), "restored", []);
-      button.remove();
-    };
-    const button = changeButton("Undo", () => run(restore));
-    buttons.replaceChildren(button);
-  };
-  const start = async () => {
-    const done = [];
-    await run(() => write(groups, "written", done));
-    if (done.length) undo(done);
-  };
-  const cancel = h("button", { onclick: () => place.replaceChildren() }, groups.length ? "Cancel" : "Close");
-  const confirm = changeButton(`Write ${keys(groups.length)}`, start, { className: "change primary" });
-  buttons.append(...(groups.length ? [confirm] : []), cancel);
+function commonPrefix(names) {
+  return names.reduce((common, name) => {
+    let length = 0;
+    while (length < common.length && common[length] === name[length]) length += 1;
+    return common.slice(0, length);
+  });
 }

@@ -16,7 +16,12 @@ export const toPath = (key) => key.replace(/[^\w.~/-]/g, escape);
 export const fromPath = (path) =>
   path.replace(/%([0-9a-f]{2})/gi, (_, digits) => String.fromCharCode(parseInt(digits, 16)));
 
-export const toFileName = (key) => toText(key).split("/").filter(Boolean).join("-");
+// Returns a prefix with a final slash, unless it is empty or ends in another separator.
+export const asFolder = (prefix) => (/(^|[/:._|#=,; -])$/.test(prefix) ? prefix : `${prefix}/`);
+
+// Returns a name for a download that is neither a path, a hidden file, a flag nor shell code; it can be empty.
+export const toFileName = (key) =>
+  toText(key).replace(/[^\p{L}\p{M}\p{N}_.]+/gu, "-").replace(/(?<=^.{60}).+/u, "").replace(/^[.-]+|[.-]+$/g, "");
 
 // Returns the `range_end` that selects the keys with a prefix.
 export function endOfPrefix(prefix) {

@@ -3,6 +3,7 @@
 import { ask, changeButton, choice, dangerButton } from "../dialog.js";
 import { h, saveFile } from "../dom.js";
 import { attempt, errorLine } from "../errors.js";
+import { drawComparison } from "./compare.js";
 import { FORMATS, writeFile } from "./files.js";
 import { importButton } from "./import.js";
 import { keys, toFileName, toPath, toText } from "./names.js";
@@ -20,7 +21,7 @@ const ABOUT_HIDDEN =
 export function showFolder(root, { source, folder, signal, onOpen, onChange }) {
   const problem = errorLine();
   const facts = h("p", { className: "muted small", role: "status" }, "Measuring …");
-  const imported = h("div", { className: "content" });
+  const bulk = h("div", { className: "content" });
   const largest = h("div", { className: "content" });
   const buttons = h("div", { className: "row" });
   const title = folder ? toText(folder) : `All ${source.name} keys`;
@@ -29,7 +30,8 @@ export function showFolder(root, { source, folder, signal, onOpen, onChange }) {
     run(measure);
   };
   const past = source.history ? [drawPast({ folder, signal, onChange: afterChange })] : [];
-  root.replaceChildren(h("header", {}, drawTitle(title), buttons), problem, facts, imported, ...past, largest);
+  if (source.history && folder) past.push(drawComparison({ folder, signal }));
+  root.replaceChildren(h("header", {}, drawTitle(title), buttons), problem, facts, bulk, ...past, largest);
   const run = (action) => attempt(problem, action, signal);
   run(measure);
 
@@ -37,12 +39,9 @@ export function showFolder(root, { source, folder, signal, onOpen, onChange }) {
     const usage = await source.usage(folder, signal);
     const watch = h("a", { className: "button", href: `#/watch/${toPath(folder)}` }, "Watch");
     const save = h("button", { onclick: () => askForFormat(usage.count) }, "Export");
-    const load = importButton({ place: imported, onChange: afterChange });
-    const onDone = (key) => {
-      onChange();
-      onOpen({ key, isFolder: true });
-    };
-    const rename = renameButton({ key: folder, isFolder: true, count: usage.count, onDone });
+    const load = importButton({ place: bulk, folder, onChange: afterChange });
+    const openCopy = (key) => onOpen({ key, isFolder: true });
+    const rename = renameButton({ key: folder, isFolder: true, place: bulk, onChange: afterChange, onOpen: openCopy });
     const remove = dangerButton("Delete", () => askToDelete(usage.count));
     facts.textContent = usage.count ? describe(usage) : "There are no keys here.";
     buttons.replaceChildren(

@@ -25,9 +25,10 @@ export function showKey(root, { source, key, signal, onChange, onRename }) {
   const note = h("p", { className: "notice", role: "status" });
   const buttons = h("div", { className: "row" });
   const content = h("div", { className: "content" });
+  const bulk = h("div", { className: "content" });
   const history = new History({ source, key, signal, onChange: afterChange });
   const header = h("header", {}, drawTitle(toText(key)), buttons);
-  root.replaceChildren(header, facts, note, content);
+  root.replaceChildren(header, facts, note, bulk, content);
 
   async function read() {
     const entry = await source.read(key, state.entry, signal);
@@ -59,7 +60,7 @@ export function showKey(root, { source, key, signal, onChange, onRename }) {
     const isV3 = Boolean(source.history);
     const shown = [
       isV3 && h("a", { className: "button", href: `#/watch/${toPath(key)}` }, "Watch"),
-      entry && isV3 && renameButton({ key, isFolder: false, onDone: onRename }),
+      entry && isV3 && renameButton({ key, isFolder: false, place: bulk, onChange: afterChange, onOpen: onRename }),
       entry && (whyNotEditable(entry.value) ? h("button", { onclick: save }, "Download") : editButton),
       entry && dangerButton("Delete", askToDelete),
     ];

@@ -1,57 +1,75 @@
 // Copies or renames a key, or a folder with all of its keys.
 
-import { ask, checkbox, changeButton, field } from "../dialog.js";
+import { changeButton, field } from "../dialog.js";
+import { h } from "../dom.js";
 import { ApiError } from "../errors.js";
-import { change, MAX_OPERATIONS, readAll } from "./batch.js";
-import { fromText, keys, toText } from "./names.js";
-import { entries } from "./v3.js";
+import { prefixRange } from "../ranges.js";
+import { isAtomic, readAll } from "./batch.js";
+import { describeChange, openBulkChange } from "./bulk.js";
+import { asFolder, fromText, keys, toText } from "./names.js";
+import { readFolder } from "./v3.js";
 
 const ABOUT_KEY = "The new key has no history, but the old one keeps its own.";
-const ABOUT_FOLDER = "All of its keys get the new beginning.";
-const ABOUT_STEPS =
-  " More than 50 keys are renamed in several transactions. Until the last one, programs find some of them" +
-  " under the old name.";
+const ABOUT_FOLDER = "All keys of the folder get this prefix.";
+const ABOUT_STEPS = " This takes several transactions, so programs can see it half done.";
 
-// `count` is the number of keys in a folder. `onDone` receives the new name.
-export function renameButton({ key, isFolder, count = 1, onDone }) {
-  const name = { name: "name", required: true, value: toText(key) };
-  // A rename takes two operations for each key.
-  const aboutFolder = ABOUT_FOLDER + (2 * count > MAX_OPERATIONS ? ABOUT_STEPS : "");
-  const open = () =>
-    ask({
-      title: `Copy or rename ${toText(key)}`,
-      content: [
-        field("New name", name, isFolder ? aboutFolder : ABOUT_KEY),
-        checkbox("Delete the old name", { name: "isMove" }),
-      ],
-      action: "Save",
-      async submit(form, showProgress) {
-        const name = fromText(form.get("name"));
-        const target = isFolder && !name.endsWith("/") ? `${name}/` : name;
-        await copy({ key, isFolder, target, isMove: form.has("isMove"), showProgress });
-        onDone(target);
-      },
-    });
-  return changeButton("Copy or rename", open);
+// The steps are drawn in `place`. `onChange` is called after each change, and `onOpen` with the new name if the
+// user wants to go there.
+export function renameButton({ key, isFolder, place, onChange, onOpen }) {
+  return changeButton("Copy or rename", () => {
+    const form = h(
+      "form",
+      { className: "content" },
+      field("New name", { name: "newName", required: true, value: toText(key) }, isFolder ? ABOUT_FOLDER : ABOUT_KEY),
+      h(
+        "div",
+        { className: "row" },
+        h("button", { value: "copy" }, "Preview copy"),
+        h("button", { value: "rename" }, "Preview rename"),
+      ),
+    );
+    const bulk = openBulkChange(place, { title: "Copy or rename", form, onChange });
+    form.onsubmit = (event) => {
+      event.preventDefault();
+      const name = fromText(form.elements.newName.value);
+      // As with files, a key that goes to a folder keeps its name.
+      const target = isFolder ? asFolder(name) : name + (name.endsWith("/") ? key.split("/").at(-1) : "");
+      const isMove = event.submitter.value === "rename";
+      bulk.preview(() => plan({ key, target, isFolder, isMove, bulk, onOpen }));
+    };
+    form.elements.newName.focus();
+  });
 }
 
-async function copy({ key, isFolder, target, isMove, showProgress }) {
-  const read = async (name) => (isFolder ? entries(name) : (await readAll([name])).filter(Boolean));
-  // A copy has the lease of its original, so both end together.
-  const groups = new Map();
-  for await (const entry of await read(key)) {
-    const name = target + entry.key.slice(key.length);
-    const removal = isMove ? [{ key: entry.key, before: entry, after: null }] : [];
-    groups.set(name, [{ key: name, before: null, after: entry }, ...removal]);
-  }
-  for await (const { key: name } of await read(target)) {
-    if (groups.has(name)) throw new ApiError(`${toText(name)} exists. Type another name, or delete it first.`);
-  }
-  let [done, left] = [0, 0];
-  await change(groups.values(), (some, refused) => {
-    done += some.length;
-    left += refused.length;
-    showProgress(`${done.toLocaleString("en")} of ${keys(groups.size)} …`);
+async function plan({ key, target, isFolder, isMove, bulk, onOpen }) {
+  if (target === key) throw new ApiError("Type a different name.");
+  const read = async (name) =>
+    isFolder ? readFolder(name) : new Map((await readAll([name])).filter(Boolean).map((it) => ["", it]));
+  const [originals, existing] = await Promise.all([read(key), read(target)]);
+  if (!originals.size) throw new ApiError(`${toText(key)} no longer exists.`);
+  const oldNames = new Set([...originals.values()].map((it) => it.key));
+  // A copy has the lease of its original, so both expire together.
+  const groups = [...originals].map(([rest, entry]) => {
+    const copy = { key: target + rest, before: existing.get(rest) ?? null, after: entry };
+    if (isMove && oldNames.has(copy.key)) {
+      throw new ApiError(`${toText(copy.key)} would be both an old and a new name. Choose another folder.`);
+    }
+    return isMove ? [copy, { key: entry.key, before: entry, after: null }] : [copy];
   });
-  if (left) throw new ApiError(`${keys(left)} left out, because somebody has changed them meanwhile.`);
+  const replaced = groups.filter(([{ before }]) => before).length;
+  const range = (name) => (isFolder ? prefixRange(name) : { key: btoa(name) });
+  // An undo restores the originals before it deletes their copies.
+  const ranges = isMove ? [range(key), range(target)] : [range(target)];
+  const links = [h("button", { onclick: () => onOpen(target) }, `Open the new ${isFolder ? "folder" : "key"}`)];
+  const verb = `${isMove ? "renamed" : "copied"} to ${toText(target)}`;
+  const replacing = replaced ? `, replacing ${replaced.toLocaleString("en")}` : "";
+  return {
+    summary: `${keys(groups.length)} will be ${verb}${replacing}.${isAtomic(groups) ? "" : ABOUT_STEPS}`,
+    changes: groups.flat().map(describeChange),
+    action: {
+      label: `${isMove ? "Rename" : "Copy"} ${keys(groups.length)}${replacing}`,
+      isDangerous: replaced > 0,
+      apply: () => bulk.write(groups, { verb, ranges, links }),
+    },
+  };
 }

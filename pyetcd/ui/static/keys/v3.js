@@ -64,6 +64,13 @@ export async function* entries(folder, { revision = "0", signal } = {}) {
   }
 }
 
+// Returns the entries of a folder, by their names relative to it.
+export async function readFolder(folder, signal) {
+  const found = new Map();
+  for await (const entry of entries(folder, { signal })) found.set(entry.key.slice(folder.length), entry);
+  return found;
+}
+
 // Deletes a folder. Returns the number of its keys, and a function that restores them. That calls
 // `onProgress` with the number of keys so far, and returns how many it has left out; see `putBack`.
 export async function removeFolder(folder) {
@@ -178,7 +185,7 @@ async function putBack(entries, onProgress = () => {}) {
       else yield [{ key, before: null, after: { value, lease } }];
     }
   }
-  await change(changes(), (...groups) => onProgress((done += groups.flat().length)));
+  await change(changes(), (written, refused) => onProgress((done += written.length + refused.length)));
   return left;
 }
 

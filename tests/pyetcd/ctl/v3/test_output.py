@@ -24,13 +24,14 @@ def test_table_is_aligned_for_wide_and_combining_characters(
 @pytest.mark.parametrize(
     ("columns", "expected"),
     [
-        (13, "ID     1\nNAMES  a\n\nID     2\nNAMES  bbbb\n"),
+        (13, "ID     1  2\nNAMES  a  bbb\n"),
+        (12, "ID     1\nNAMES  a\n\nID     2\nNAMES  bbb\n"),
         (14, "+----+-------+\n"),
         (0, "+----+-------+\n"),
     ],
 )
-def test_table_that_is_too_wide_for_the_terminal_becomes_lists(columns: int, expected: str) -> None:
-    code = "show_table(['ID', 'NAMES'], [['1', 'a'], ['2', 'bbbb']])"
+def test_table_that_is_too_wide_for_the_terminal_is_transposed(columns: int, expected: str) -> None:
+    code = "show_table(['ID', 'NAMES'], [['1', 'a'], ['2', 'bbb']])"
     screen, terminal = os.openpty()
     termios.tcsetwinsize(terminal, (24, columns))
     program = f"from pyetcd.ctl.v3.output import show_table; {code}"

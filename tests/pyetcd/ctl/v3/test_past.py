@@ -10,7 +10,7 @@ from typing import TypeAlias
 import pytest
 
 from pyetcd.ctl.main import run
-from pyetcd.ctl.settings import Failed
+from pyetcd.ctl.settings import Failed, Settings
 from pyetcd.ctl.v3.moment import Moment, parse
 from pyetcd.ctl.v3.undo import parse_revisions, undo_command
 from pyetcd.testing import Server
@@ -94,7 +94,8 @@ def test_folder_is_compared_and_goes_back(etcd: Server, ctl: Ctl) -> None:
         0,
         [
             "changed: 2 put, 1 deleted, 0 left out",
-            f"to undo this: pyetcdctl revert --prefix f/ --to {last + 3} --only {last + 4}",
+            f"to undo this: pyetcdctl revert --prefix f/ --to {last + 3} --only {last + 4}"
+            f" --endpoints={etcd.url}",
         ],
     )
     assert etcd.client.get_value("f/a") == b"1\n2\n3"
@@ -120,9 +121,40 @@ def test_undo_of_a_revert_keeps_later_writes(etcd: Server, ctl: Ctl) -> None:
     assert values == [b"wrong", b"later", b"later"]
 
 
+def test_revert_previews_the_values_that_it_restores(etcd: Server, ctl: Ctl) -> None:
+    first, second, _, last = (etcd.client.put("a", value) for value in "1234")
+    summary = "would change: 1 put, 0 deleted, 0 left out"
+    assert ctl("revert", "a", "--to", str(first), "--diff")[1] == ["put a", "-4", "+1", summary]
+    only = ("--only", f"{second},{last}")
+    assert ctl("revert", "a", *only, "--diff")[1] == ["put a", "-4", "+3", summary]
+    assert etcd.client.get_value("a") == b"4"
+    ctl("revert", "a", *only)
+    assert etcd.client.get_value("a") == b"3"
+
+
+def test_history_shows_the_changed_field_of_json(etcd: Server, ctl: Ctl) -> None:
+    etcd.client.put("a", '{"x":1,"y":2}')
+    last = etcd.client.put("a", '{"x":1,"y":3}')
+    assert ctl("history", "a", "--limit", "1", "--diff")[1] == [
+        f"{last}  TIME  PUT a",
+        *(" {", '   "x": 1,', '-  "y": 2', '+  "y": 3', " }"),
+    ]
+
+
+def test_two_folders_are_compared(etcd: Server, ctl: Ctl) -> None:
+    for key, value in {"qa/a": 1, "qa/b": 2, "qa/c": 3, "qa2/x": 0, "p/a": 1, "p/b": 5}.items():
+        before = etcd.client.put(key, str(value))
+    etcd.client.put("p/d", "4")
+    lines = ["qa/b  (differs from p/b)", "-2", "+5", "qa/c  (missing in p/)", "-3"]
+    assert ctl("diff", "--prefix", "qa", "p/") == (0, [*lines, "p/d  (missing in qa/)", "+4"])
+    assert ctl("diff", "--prefix", "qa", "p/", "--to", str(before)) == (0, lines)
+    assert ctl("diff", "qa/a", "p/a") == (0, [])
+    assert ctl("diff", "--prefix", "qa", "typo") == (1, ['Error: there is no key "typo/"'])
+
+
 def test_lists_of_revisions_use_ranges() -> None:
     revisions = [7, 9, 10, 11, 12, 20]
-    command = undo_command("a b", revisions, is_prefix=False)
+    command = undo_command("a b", revisions, is_prefix=False, settings=Settings())
     assert command == "pyetcdctl revert 'a b' --to 6 --only 7,9-12,20"
     assert parse_revisions(command.split()[-1]) == revisions
 

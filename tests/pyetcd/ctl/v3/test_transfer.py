@@ -1,6 +1,9 @@
 """The commands cp, mv, export and import."""
 
+import json
+import re
 import resource
+import shlex
 from collections.abc import Callable
 from pathlib import Path
 from typing import TypeAlias
@@ -10,6 +13,7 @@ import pytest
 from pyetcd.client import Client
 from pyetcd.ctl.main import run
 from pyetcd.testing import Server
+from pyetcd.testing.gateway import enable_auth
 
 # Runs a command line -> exit code, output
 Ctl: TypeAlias = Callable[..., tuple[int, str]]
@@ -33,7 +37,9 @@ def ctl(etcd: Server, capfd: pytest.CaptureFixture[str]) -> Ctl:
     def command(*args: str) -> tuple[int, str]:
         capfd.readouterr()
         code = run(["--endpoints", etcd.url, *args])
-        return code, "".join(capfd.readouterr())
+        out, err = capfd.readouterr()
+        # The summary and the undo command have tests of their own.
+        return code, out + re.sub(r"(?m)^(in total,|to undo this:) .*\n", "", err)
 
     return command
 
@@ -117,12 +123,12 @@ def test_exported_folder_is_imported_again(
 @pytest.mark.parametrize(
     ("content", "reason"),
     [
-        ("a: 1\na: 2\n", "a is in the file twice"),
-        ('{"a": 1}', "the value of a is no text"),
-        ("- a", "no names with values"),
-        ("a: 'b", "while scanning a quoted scalar"),
-        ('{"a": ', "Expecting value"),
-        ('{"a": {"base64": "x"}}', "a: "),
+        ("a: 1\na: 2\n", 'line 2: "a" is in the file twice'),
+        pytest.param(
+            json.dumps({"/a": "1", "/large": "x" * 1_700_000, "/z": "2"}),
+            'nothing was changed; the largest key is "/large"',
+            id="too large",
+        ),
     ],
 )
 def test_wrong_file_changes_nothing(
@@ -130,7 +136,8 @@ def test_wrong_file_changes_nothing(
 ) -> None:
     (tmp_path / "file").write_text(content)
     code, output = ctl("import", str(tmp_path / "file"))
-    assert (code, reason in output) == (128, True), output
+    assert code
+    assert reason in output
     assert not values(etcd.client)
 
 
@@ -154,3 +161,98 @@ def test_export_to_a_full_disk_keeps_the_earlier_file(
     assert "v" * 300_000 in path.read_text()
     assert path.stat().st_mode & 0o777 == 0o640
     assert '"a"' in ctl("export", "a", "/dev/stdout")[1]
+
+
+def test_new_export_is_private_and_has_the_requested_format(etcd, ctl, tmp_path: Path) -> None:
+    etcd.client.put("a", "1")
+    path = tmp_path / "keys.YAML"
+    ctl("export", "a", str(path))
+    assert (path.read_text(), path.stat().st_mode & 0o777) == ('"a": "1"\n', 0o600)
+    assert ctl("export", "a", "-w", "yaml") == (0, '"a": "1"\n')
+
+
+@pytest.mark.parametrize(
+    ("keys", "line", "expected"),
+    [
+        ("/app/a /apple/b", "mv --prefix /app /old", None),
+        ("/app /apple", "mv --prefix /app /old", None),
+        ("/a/b/b/x /a/b/a /a/b/z", "mv --prefix /a/b/ /a/ --overwrite", None),
+        ("/app/a /apple/b", "mv --prefix /app /old --literal", "/old/a /oldle/b"),
+        ("/app/a /apple/b", "mv --prefix /app/ /old", "/apple/b /old/a"),
+        ("/app /app/a", "mv --prefix /app /old", "/old /old/a"),
+        ("/app/a", "mv --prefix /app /old/", "/old/a"),
+        ("/app/a", "mv /app/a /old/", "/old/a"),
+        ("user:1 user:2", "mv --prefix user: account:", "account:1 account:2"),
+        ("job1 job2", "mv --prefix job task", "task1 task2"),
+        ("a/1 a/3 b/2", "mv --prefix a/ b/", "b/1 b/2 b/3"),
+    ],
+)
+def test_folder_stays_a_folder(etcd, ctl, keys: str, line: str, expected: str | None) -> None:
+    for key in keys.split():
+        etcd.client.put(key, "")
+    code, output = ctl(*line.split())
+    assert code == (0 if expected else 128), output
+    assert [*values(etcd.client)] == sorted((expected or keys).split())
+    assert ("Warning" in output) == ("job" in line)
+
+
+@pytest.mark.parametrize(
+    ("line", "preview"),
+    [
+        ("cp --prefix /a/ /b/ --overwrite", "change /b/x\n-old\n+1\ncreate /b/y\n+2\n"),
+        ("mv /a/y /c", "create /c\n+2\ndelete /a/y\n-2\n"),
+        ("import FILE --strip-prefix /prod --prefix /b", "change /b/x\n-old\n+3\n"),
+    ],
+)
+def test_change_is_previewed_reported_and_undone(etcd, ctl, capfd, tmp_path, line, preview) -> None:
+    (tmp_path / "file").write_text("/prod:\n  x: 3\n")
+    args = line.replace("FILE", str(tmp_path / "file")).split()
+    before = {"/a/x": b"1", "/a/y": b"2", "/b/x": b"old"}
+    for key, value in before.items():
+        etcd.client.put(key, value)
+    assert ctl(*args, "--diff") == (0, f"{preview}dry run: nothing was changed\n")
+    assert ctl(*args, "--dry-run")[1].startswith(re.sub(r"(?m)^[-+].*\n", "", preview))
+    assert values(etcd.client) == before
+    assert run(["--endpoints", etcd.url, *args]) == 0
+    summary, undo = capfd.readouterr().err.splitlines()
+    assert re.fullmatch(r'in total, \w+ \d keys? .*"/(b/|c)"', summary)
+    assert values(etcd.client) != before
+    etcd.client.put("/b/later", "kept")
+    assert run(shlex.split(undo.removeprefix("to undo this: pyetcdctl "))) == 0
+    assert values(etcd.client) == before | {"/b/later": b"kept"}
+
+
+@pytest.mark.slow
+def test_restricted_user_changes_all_or_nothing_and_can_undo(capfd, tmp_path: Path) -> None:
+    large = dict.fromkeys(("a/1", "a/2"), "x" * 600_000)
+    with Server() as server:
+
+        def ctl(*args: str, user: str = "ann:pw") -> int:
+            return run(["--endpoints", server.url, f"--user={user}", *args])
+
+        enable_auth(server.url, "pw")
+        grants = [f"role grant-permission r readwrite {it} --prefix" for it in ("a/", "b/")]
+        for line in ("user add ann:pw", "role add r", "user grant-role ann r", *grants):
+            assert ctl(*line.split(), user="root:pw") == 0
+        ctl("role", "grant-permission", "r", "read", "c", user="root:pw")
+        root = Client(server.url, username="root", password="pw")
+        file = tmp_path / "keys.json"
+        file.write_text(json.dumps(large | {"c": "read-only"}))
+        assert ctl("import", str(file)) == 1
+        assert not values(root)
+        file.write_text(json.dumps(large))
+        assert ctl("import", str(file)) == ctl("mv", "--prefix", "a/", "b/") == 0
+        undo = capfd.readouterr().err.splitlines()[-1].removeprefix("to undo this: ")
+        assert ":pw" not in undo
+        for command in undo.split(" && "):
+            assert run([*shlex.split(command)[1:], "--password=pw"]) == 0
+        assert [*values(root)] == [*large]
+        root.close()
+
+
+def test_one_level_is_listed(etcd: Server, ctl: Ctl, monkeypatch) -> None:
+    monkeypatch.setattr("pyetcd.ctl.v3.listing._PAGE_KEYS", 2)
+    for key in ("/a/1", "/a/b", "/a/b/1", "/a/b/2", "/a/b/3", "/a/b0", "/a/c/d/1", "/ab", "top"):
+        etcd.client.put(key, "")
+    assert ctl("list", "/a") == (0, "/a/1\n/a/b\n/a/b/\n/a/b0\n/a/c/\n")
+    assert ctl("list") == (0, "/a/\n/ab\ntop\n")

@@ -1,4 +1,4 @@
-"""`get --ttl` prints how long a key still exists."""
+"""`get --ttl` prints how long a key still exists, and `put --ttl` sets that."""
 
 import json
 import re
@@ -27,3 +27,15 @@ def test_get_prints_remaining_ttl_in_each_format(capsys: pytest.CaptureFixture[s
         fields = printed("-w", "fields", "get", "b", "--ttl")
         assert '"Lease" : 0\n"TTL" : -1\n' in fields
         assert "TTL" not in printed("-w", "fields", "get", "b")
+
+
+def test_put_with_a_ttl_attaches_a_new_lease(etcd: Server, capsys) -> None:
+    ctl = ["--endpoints", etcd.url]
+    for wrong in (["0"], [""], ["1.5s"], ["soon"], ["5", "--lease=1"], ["5", "--ignore-lease"]):
+        assert run([*ctl, "put", "a", "1", "--ttl", *wrong]) == 128
+    assert etcd.client.get("a") is None
+    for ttl in ("300", "5m"):
+        assert run([*ctl, "put", "a", "1", "--ttl", ttl]) == run([*ctl, "get", "a", "--ttl"]) == 0
+        *lines, left = capsys.readouterr().out.split()
+        assert lines == ["OK", "a", "1"]
+        assert 240 < int(left) <= 300

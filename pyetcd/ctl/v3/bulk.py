@@ -1,0 +1,147 @@
+"""What cp, mv and import share: a preview, a check before the first write, and an undo."""
+
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass, field
+from itertools import takewhile
+from typing import Any, NamedTuple
+
+import click
+
+from pyetcd.client.errors import ClientError, NotEtcd, Refused
+from pyetcd.ctl.grammar import switch
+from pyetcd.ctl.settings import Settings
+from pyetcd.ctl.v3.connection import ClusterClient, failure
+from pyetcd.ctl.v3.differences import value_diff
+from pyetcd.ctl.v3.output import key_text, quoted, text
+from pyetcd.ctl.v3.transactions import MAX_BYTES, change, counted
+from pyetcd.ctl.v3.undo import lacks_undo, undo_command
+from pyetcd.v3.messages import rpc
+from pyetcd.v3.messages.history import RevertRequest, RevertResponse
+from pyetcd.v3.messages.kv import KeyValue
+
+
+class Planned(NamedTuple):
+    """What would happen to one key. None stands for a missing key."""
+
+    key: bytes
+    before: KeyValue | None
+    after: KeyValue | None
+
+
+@dataclass
+class Batch:
+    """The changes of one transaction."""
+
+    puts: list[rpc.PutRequest]
+    deletions: list[rpc.DeleteRangeRequest] = field(default_factory=list)
+    conditions: list[rpc.Compare] = field(default_factory=list)
+
+    def operations(self, *, with_values: bool = True) -> list[rpc.RequestOp]:
+        """Return the puts, followed by the deletions."""
+        puts = self.puts if with_values else [rpc.PutRequest(it.key) for it in self.puts]
+        return [
+            *(rpc.RequestOp(request_put=it) for it in puts),
+            *(rpc.RequestOp(request_delete_range=it) for it in self.deletions),
+        ]
+
+
+def preview_flags(command: Callable[..., Any]) -> Any:
+    """Add the flags --dry-run and --diff. The latter arrives as `with_diff`."""
+    dry_run = switch("--dry-run", text="list the keys that would change, and change nothing")
+    diff = switch("--diff", "with_diff", text="like --dry-run, and show how the values differ")
+    return dry_run(diff(command))
+
+
+def preview(settings: Settings, plan: Iterable[Planned], *, with_diff: bool) -> None:
+    """Print one line for each key, optionally followed by the differences of its value."""
+    for key, before, after in plan:
+        verb = "delete" if after is None else "create" if before is None else "change"
+        click.echo(f"{verb} {key_text(key, settings.hex)}")
+        for line in value_diff(before, after, as_hex=settings.hex) if with_diff else ():
+            click.echo(line)
+    click.echo("dry run: nothing was changed", err=True)
+
+
+async def apply(cluster: ClusterClient, batches: Sequence[Batch], verb: str, where: str) -> None:
+    """Write the batches in order. Raises Failed or ClientError.
+
+    Progress goes to stdout. A summary and the undo command go to stderr, even after a failure.
+    """
+    await _validate(cluster, batches)
+    revisions: list[int] = []
+    done, has_undo = 0, True
+    try:
+        for batch in batches:
+            revision = await change(cluster, batch.operations(), batch.conditions)
+            if not revision:
+                raise failure("another client has changed the keys in the meantime; try again")
+            revisions.append(revision)
+            done += len(batch.puts)
+            click.echo(f"{verb} {counted(len(batch.puts))}")
+        has_undo = await _has_undo(cluster, batches[0].puts[0].key, revisions[0])
+    finally:
+        if revisions:
+            total = sum(len(it.puts) for it in batches)
+            count = counted(total) if done == total else f"only {done} of {counted(total)}"
+            click.echo(f"in total, {verb} {count} {where}", err=True)
+            undo = f"to undo this: {_undo(cluster.settings, batches, revisions)}"
+            click.echo(undo if has_undo else "no undo: that requires pyetcd 1.2", err=True)
+
+
+def common_folder(keys: Sequence[bytes]) -> bytes:
+    """Return the deepest folder that contains all keys, or b""."""
+    common = _common_prefix(keys)
+    return common[: common.rfind(b"/") + 1]
+
+
+def _common_prefix(keys: Sequence[bytes]) -> bytes:
+    pairs = zip(min(keys), max(keys), strict=False)
+    return bytes(byte for byte, _ in takewhile(lambda it: it[0] == it[1], pairs))
+
+
+async def _validate(cluster: ClusterClient, batches: Sequence[Batch]) -> None:
+    """Have the cluster check sizes and permissions, so that a change does not stop halfway.
+
+    Members check a transaction before they evaluate its condition, and this one is never true.
+    """
+    largest = max(batches, key=lambda batch: sum(map(_size, batch.puts)))
+    if len(batches) == 1 and sum(map(_size, largest.puts)) < MAX_BYTES:
+        return
+    for batch in batches:
+        never = rpc.Compare(rpc.CompareResult.LESS, key=batch.puts[0].key, version=0)
+        try:
+            await change(cluster, batch.operations(with_values=batch is largest), [never])
+        except ClientError as error:
+            hint, put = "nothing was changed", max(batch.puts, key=_size)
+            if batch is largest:
+                hint += f"; the largest key is {quoted(put.key)}, with {_size(put):,} bytes"
+            raise failure(error, hint=hint) from error
+
+
+def _size(put: rpc.PutRequest) -> int:
+    return len(put.key) + len(put.value)
+
+
+async def _has_undo(cluster: ClusterClient, key: bytes, revision: int) -> bool:
+    """Return False if the server is etcd, or a release without `revert --only`."""
+    try:
+        await cluster.call(RevertRequest(key, dry_run=True, only=[revision]), RevertResponse)
+    except (ClientError, TimeoutError) as error:
+        return not (isinstance(error, Refused | NotEtcd) and lacks_undo(error))
+    return True
+
+
+def _undo(settings: Settings, batches: Sequence[Batch], revisions: list[int]) -> str:
+    written = [put.key for batch in batches for put in batch.puts]
+    # The ends of the deleted ranges, which are one zero byte after their last key
+    deleted = [key for it in batches for d in it.deletions for key in (d.key, d.range_end[:-1])]
+    # A user may lack permission for the folder that contains both, so each gets its own command.
+    is_restricted = bool(settings.user or settings.cert or settings.auth_jwt_token)
+    commands = []
+    for keys in filter(None, [deleted, written] if is_restricted else [deleted + written]):
+        is_prefix = len(set(keys)) > 1 or b"\0" in keys[0]
+        name = common_folder(keys) if is_prefix and not is_restricted else _common_prefix(keys)
+        # No argument can contain a zero byte.
+        name = name.partition(b"\0")[0]
+        commands.append(undo_command(text(name), revisions, is_prefix=is_prefix, settings=settings))
+    return " && ".join(commands)

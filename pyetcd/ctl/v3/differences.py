@@ -1,0 +1,30 @@
+"""Shows how keys differ, for `diff`, `history --diff` and the previews of bulk changes."""
+
+from collections.abc import Iterator
+from difflib import unified_diff
+
+from pyetcd.ctl.v3.formats import with_line_breaks
+from pyetcd.ctl.v3.output import text
+from pyetcd.v3.messages.kv import KeyValue
+
+
+def value_diff(
+    before: KeyValue | None, after: KeyValue | None, *, as_hex: bool, splits_json: bool = True
+) -> Iterator[str]:
+    """Yield the changed lines of a value with their context. None stands for a missing key.
+
+    With `splits_json`, JSON on one line is compared field by field.
+    """
+    if before and after and before.value == after.value:
+        if before.lease != after.lease:
+            yield "  only its lease has changed"
+        return
+    values = [None if it is None else text(it.value, as_hex) for it in (before, after)]
+    split = [it and (with_line_breaks(it) or it) for it in values] if splits_json else values
+    if split[0] != split[1]:
+        values = split
+    old, new = ([] if it is None else it.splitlines() or [""] for it in values)
+    if old == new:
+        yield "  only its line ends have changed"
+    # The first lines would name files, and the place of the first change.
+    yield from [*unified_diff(old, new, lineterm="")][3:]

@@ -1,0 +1,74 @@
+"""The command export, which etcdctl does not have."""
+
+import os
+import tempfile
+from pathlib import Path
+from typing import Final
+
+import click
+
+from pyetcd.ctl.grammar import GoCommand, arguments
+from pyetcd.ctl.settings import Settings, pass_settings
+from pyetcd.ctl.v3.arguments import encoded
+from pyetcd.ctl.v3.connection import ClusterClient, bad_arguments, with_cluster
+from pyetcd.ctl.v3.keys import PREFIX
+from pyetcd.ctl.v3.transactions import read_keys
+from pyetcd.v3.key_files.writing import to_text
+
+
+@click.command("export", cls=GoCommand)
+@PREFIX
+@arguments("<key> [file]")
+@pass_settings
+def export(settings: Settings, /, args: tuple[str, ...], prefix: bool) -> None:
+    """Write keys to a file, as YAML or JSON.
+
+    The format is YAML with --write-out=yaml or if the file name ends in .yaml or .yml, and JSON
+    otherwise. Without a file, the keys are printed. For a folder: export --prefix /app/ app.yaml.
+    """
+    if not 1 <= len(args) <= 2:
+        raise bad_arguments("export command needs one key, and optionally a file")
+    name = args[1] if len(args) == 2 else "-"
+    as_yaml = settings.output == "yaml" or name.lower().endswith((".yaml", ".yml"))
+    if settings.output == "yaml":
+        settings = settings._replace(output="simple")
+
+    async def action(cluster: ClusterClient) -> None:
+        answer = await read_keys(cluster, encoded(args[0]), prefix=prefix)
+        content = to_text(answer.kvs, as_yaml=as_yaml)
+        try:
+            _write(name, content)
+        except OSError as error:
+            raise bad_arguments(f"cannot write {name}: {error.strerror}") from error
+
+    with_cluster(settings, action)
+
+
+def _write(name: str, content: str) -> None:
+    """Write a file, which is private if it is new. After an error, the old one is intact."""
+    path = Path(name)
+    if name == "-":
+        click.echo(content, nl=False)
+        return
+    # /dev/stdout is a link, too, and may stand for a file to which a shell appends.
+    if path.is_symlink() or (path.exists() and not path.is_file()):
+        with open(name, "w", encoding="utf-8", opener=_open_private) as file:
+            file.write(content)
+        return
+    descriptor, temporary = tempfile.mkstemp(".tmp", "pyetcdctl-export-", path.parent)
+    unfinished = Path(temporary)
+    try:
+        with open(descriptor, "w", encoding="utf-8") as file:
+            file.write(content)
+        if path.exists():
+            unfinished.chmod(path.stat().st_mode & 0o777)
+        unfinished.replace(path)
+    finally:
+        unfinished.unlink(missing_ok=True)
+
+
+def _open_private(name: str, flags: int) -> int:
+    return os.open(name, flags, 0o600)
+
+
+COMMANDS: Final = (export,)

@@ -1,0 +1,67 @@
+"""The command list, which etcdctl does not have, and the search by level that completion shares."""
+
+from collections.abc import AsyncGenerator
+from typing import Final
+
+import click
+
+from pyetcd.ctl.grammar import GoCommand, arguments
+from pyetcd.ctl.settings import Settings, pass_settings
+from pyetcd.ctl.v3.arguments import encoded, selected
+from pyetcd.ctl.v3.connection import ClusterClient, bad_arguments, with_cluster
+from pyetcd.ctl.v3.output import key_text, show
+from pyetcd.parsers.folder import as_folder
+from pyetcd.step_size import StepSize
+from pyetcd.v3.messages.kv import KeyValue
+from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse
+
+# The keys in one response, all of which can be in the same subfolder
+_PAGE_KEYS: Final[StepSize] = 200
+
+
+@click.command("list", cls=GoCommand)
+@arguments("[key]")
+@pass_settings
+def list_(settings: Settings, args: tuple[str, ...]) -> None:
+    """Print the keys and subfolders directly inside a folder.
+
+    Subfolders end with a slash. Without an argument, print the top level.
+    """
+    if len(args) > 1:
+        raise bad_arguments("list command takes at most one folder")
+    folder = as_folder(encoded(args[0])) if args else b""
+
+    async def action(cluster: ClusterClient) -> None:
+        names = [it async for it in children(cluster, folder)]
+        response = RangeResponse(kvs=[KeyValue(it) for it in names], count=len(names))
+        show(settings, response, (key_text(it, settings.hex) for it in names))
+
+    with_cluster(settings, action, limited=False)
+
+
+async def children(
+    cluster: ClusterClient, prefix: bytes, *, serializable: bool = False
+) -> AsyncGenerator[bytes, None]:
+    """Yield the keys with a prefix in order, with each subfolder in place of its keys."""
+    start, end = selected(prefix, b"", True, False)
+    last = None
+    while True:
+        request = RangeRequest(start, end, _PAGE_KEYS, serializable=serializable, keys_only=True)
+        response = await cluster.call(request, RangeResponse)
+        for kv in response.kvs:
+            name = child_name(prefix, kv.key)
+            # "0" follows the slash, so this skips the rest of a subfolder.
+            start = kv.key + b"\0" if name == kv.key else name[:-1] + b"0"
+            if name != last:
+                yield (last := name)
+        if not response.more:
+            return
+
+
+def child_name(prefix: bytes, key: bytes) -> bytes:
+    """Return a key up to the first slash after a prefix. A leading slash is part of the name."""
+    slash = key.find(b"/", max(len(prefix), 1))
+    return key if slash < 0 else key[: slash + 1]
+
+
+COMMANDS: Final = (list_,)

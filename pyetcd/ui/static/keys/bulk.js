@@ -1,0 +1,148 @@
+// The steps that every bulk change shares: a preview, a button that names the effect, a report and an undo.
+
+import { call } from "../api.js";
+import { changeButton } from "../dialog.js";
+import { h } from "../dom.js";
+import { attempt, errorLine } from "../errors.js";
+import { change, validate } from "./batch.js";
+import { drawChange } from "./change.js";
+import { keys, toText } from "./names.js";
+
+export const SHOWN = 100;
+const LEFT_OUT = {
+  LEASE_ENDED: "its lease has expired",
+  IN_USE: "a running program uses it",
+  LOCK: "it would block a lock or an election",
+  NOT_PERMITTED: "you may not write all keys of its lease",
+  CHANGED_SINCE: "it has been changed since",
+};
+
+export class BulkChange {
+  #problem = errorLine();
+  #status = h("p", { role: "status" });
+  #buttons = h("div", { className: "row" });
+  #list = h("div", { className: "versions" });
+  #previews = 0;
+
+  // `onChange` is called after each change. `extras` are buttons that are always shown.
+  constructor({ onChange, signal, extras = [] }) {
+    Object.assign(this, { onChange, signal, extras });
+    this.element = h("div", { className: "content" }, this.#problem, this.#status, this.#buttons, this.#list);
+    this.clear();
+  }
+
+  // Withdraws the preview, also one that is still being prepared, because its inputs have changed.
+  clear() {
+    this.#previews += 1;
+    this.#problem.textContent = "";
+    this.#show("");
+  }
+
+  // Shows the plan that `prepare` resolves to:
+  //   summary      a sentence about it
+  //   changes      [{key, about, before, after}], with values in base64; `count` is their number if some are missing
+  //   leftOut      the `keys` of a revert's response, if any
+  //   action       {label, isDangerous, apply}, unless there is nothing to do
+  async preview(prepare) {
+    this.clear();
+    const current = this.#previews;
+    const draw = async () => {
+      const { summary, changes = [], count = changes.length, leftOut = [], action } = await prepare();
+      if (current !== this.#previews) return;
+      const shown = changes.slice(0, SHOWN);
+      const more = count > shown.length ? ` The first ${shown.length} changes are listed.` : "";
+      const className = `change ${action?.isDangerous ? "danger" : "primary"}`;
+      const buttons = action ? [this.#button(action.label, action.apply, className)] : [];
+      this.#show(summary + more, buttons, [...drawLeftOut(leftOut), ...shown.map(drawChange)]);
+    };
+    await attempt(this.#problem, draw, this.signal);
+  }
+
+  // Writes groups of changes (see batch.js), and offers to undo them, even after a failure halfway.
+  // `ranges` cover the changed keys, in the order in which to undo them. `links` are shown after a success.
+  async write(groups, { verb, ranges, links = [] }) {
+    const revisions = new Set();
+    let [done, refused] = [0, 0];
+    await validate(groups);
+    try {
+      await change(groups, (written, others, revision) => {
+        if (written.length) revisions.add(revision);
+        done += written.length;
+        refused += others.length;
+        this.#status.textContent = `${keys(done)} ${verb} …`;
+      });
+    } finally {
+      const count = done === groups.length ? keys(done) : `${done.toLocaleString("en")} of ${keys(groups.length)}`;
+      const left = refused ? ` ${keys(refused)} left out, because somebody changed them in the meantime.` : "";
+      const undo = ranges.map((range) => ({ ...range, only: [...revisions] }));
+      const buttons = done ? [this.#button("Undo", () => this.revert(undo, "Redo")), ...links] : [];
+      this.#show(`${count} ${verb}.${left}`, buttons);
+      this.onChange();
+    }
+  }
+
+  // Sends revert requests in order, and offers a button with `label` that reverses them.
+  async revert(requests, label = "Undo") {
+    const reverse = [];
+    const leftOut = [];
+    let [restored, deleted] = [0, 0];
+    try {
+      for (const request of requests) {
+        const response = await call("/v3/history/revert", request);
+        restored += Number(response.put ?? 0);
+        deleted += Number(response.deleted ?? 0);
+        leftOut.push(...(response.keys ?? []));
+        const { key, range_end } = request;
+        if (response.put || response.deleted) reverse.unshift({ key, range_end, only: [response.header.revision] });
+      }
+    } finally {
+      this.onChange();
+    }
+    const button = this.#button(label, () => this.revert(reverse, label === "Undo" ? "Redo" : "Undo"));
+    const report = `${keys(restored)} restored, ${keys(deleted)} deleted.`;
+    this.#show(report, reverse.length ? [button] : [], drawLeftOut(leftOut));
+  }
+
+  #show(status, buttons = [], items = []) {
+    this.#status.textContent = status;
+    this.#buttons.replaceChildren(...buttons, ...this.extras);
+    this.#list.replaceChildren(...items);
+  }
+
+  #button(label, action, className = "change") {
+    const onclick = async () => {
+      // Neither a second click nor a new preview may interfere, and closing would hide the undo.
+      const controls = [...this.element.parentElement.querySelectorAll("button, input")];
+      for (const it of controls) it.disabled = true;
+      try {
+        await attempt(this.#problem, action, this.signal);
+      } finally {
+        for (const it of controls) it.disabled = false;
+      }
+      this.#buttons.firstChild?.focus();
+    };
+    return changeButton(label, onclick, { className });
+  }
+}
+
+// Fills `place` with a titled section for a bulk change, with a `form` for its inputs. Returns the BulkChange.
+export function openBulkChange(place, { title, form, onChange }) {
+  const close = h("button", { onclick: () => place.replaceChildren() }, "Close");
+  const bulk = new BulkChange({ onChange, extras: [close] });
+  form.oninput = () => bulk.clear();
+  place.replaceChildren(h("h3", {}, title), form, bulk.element);
+  return bulk;
+}
+
+// Returns a change of batch.js in the form that `preview` lists.
+export function describeChange({ key, before, after }) {
+  const about = !after ? "deleted" : before ? "changed" : "new";
+  return { key, about, before: before?.value, after: after?.value };
+}
+
+function drawLeftOut(outcomes) {
+  const left = outcomes.filter(({ outcome }) => outcome in LEFT_OUT);
+  const lines = left.slice(0, SHOWN).map(({ key, outcome }) => `${toText(atob(key))} is left out: ${LEFT_OUT[outcome]}.`);
+  if (left.length > SHOWN) lines.push("More keys are left out.");
+  return lines.map((line) => h("p", {}, line));
+}

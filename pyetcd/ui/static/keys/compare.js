@@ -1,0 +1,40 @@
+// Compares a folder with another one, such as staging with production.
+
+import { field } from "../dialog.js";
+import { h } from "../dom.js";
+import { ApiError } from "../errors.js";
+import { BulkChange } from "./bulk.js";
+import { asFolder, fromText, keys, toText } from "./names.js";
+import { readFolder } from "./v3.js";
+
+export function drawComparison({ folder, signal }) {
+  const result = new BulkChange({ signal });
+  const form = h(
+    "form",
+    { className: "content", oninput: () => result.clear() },
+    field("Other folder", { name: "other", required: true }),
+    h("div", { className: "row" }, h("button", {}, "Compare")),
+  );
+  form.onsubmit = (event) => {
+    event.preventDefault();
+    result.preview(() => compare(folder, asFolder(fromText(form.elements.other.value)), signal));
+  };
+  const content = h("div", { className: "content" }, form, result.element);
+  return h("details", {}, h("summary", {}, "Compare with another folder"), content);
+}
+
+async function compare(folder, other, signal) {
+  const [here, there] = await Promise.all([folder, other].map((it) => readFolder(it, signal)));
+  if (!there.size) throw new ApiError(`There are no keys in ${toText(other)}.`);
+  const changes = [...new Set([...here.keys(), ...there.keys()])]
+    .sort()
+    .map((key) => ({ key, before: here.get(key)?.value, after: there.get(key)?.value }))
+    .filter(({ before, after }) => before !== after)
+    .map((it) => {
+      const only = !there.has(it.key) ? folder : !here.has(it.key) ? other : null;
+      return { ...it, about: only ? `only in ${toText(only)}` : "differs" };
+    });
+  const legend = `Lines with - are from ${toText(folder)}, and lines with + from ${toText(other)}.`;
+  const differing = `${keys(changes.length)} ${changes.length === 1 ? "differs" : "differ"}. ${legend}`;
+  return { summary: changes.length ? differing : "Both folders have the same keys and values.", changes };
+}

@@ -1,0 +1,235 @@
+"""Parses YAML or JSON into a tree of strings, in short steps and with bounded memory.
+
+The tree is built here from PyYAML's events, because its own composer can neither pause nor limit
+the depth. JSON is not passed to PyYAML, which rejects surrogate pairs and long names.
+"""
+
+import binascii
+import json
+import re
+from collections.abc import Generator, Iterator
+from typing import Final, NamedTuple, TypeAlias, TypeVar
+
+import yaml
+
+MAX_DEPTH: Final = 64
+# libyaml takes quadratic time for %TAG directives, within a single event.
+_MAX_DIRECTIVES: Final = 20
+_LOADER: Final = getattr(yaml, "CBaseLoader", yaml.BaseLoader)
+_STANDARD_TAG: Final = "tag:yaml.org,2002:"
+_JSON_START: Final = re.compile(r"\s*[{\[]")
+_JSON_SPACE: Final = re.compile(r"[ \t\r\n]*")
+_JSON_SCALARS: Final = json.JSONDecoder(parse_int=str, parse_float=str, parse_constant=str)
+
+T = TypeVar("T")
+# Work that returns a T. Each step handles one value, and yields the number of bytes that it adds.
+Steps: TypeAlias = Generator[int, None, T]
+
+
+class InvalidFile(ValueError):
+    """A file that cannot be imported. The message gives the cause, and the line if there is one."""
+
+    def __init__(self, cause: str, line: int = 0) -> None:
+        super().__init__(f"line {line}: {cause}" if line else cause)
+
+
+class Node(NamedTuple):
+    """A scalar, a list or a mapping. An alias is the same object as its anchor."""
+
+    line: int
+    content: "str | bytes | list[Node] | dict[str, Node]"
+
+
+def parse(data: bytes) -> Steps[Node | None]:
+    """Return the document in a file, or None if it is empty. Raises InvalidFile."""
+    text = _decoded(data)
+    try:
+        if _JSON_START.match(text):
+            return (yield from _Json(text).document())
+        return (yield from _Yaml(text).document())
+    except json.JSONDecodeError as error:
+        cause = f"invalid JSON in column {error.colno}: {error.msg.removesuffix(' at')}"
+        raise InvalidFile(cause, error.lineno) from None
+    except yaml.MarkedYAMLError as error:
+        start, end = (it.line + 1 if it else 0 for it in (error.context_mark, error.problem_mark))
+        context = f" ({error.context} from line {start})" if error.context and start else ""
+        raise InvalidFile(f"invalid YAML: {error.problem}{context}", end) from None
+    except yaml.reader.ReaderError as error:
+        character = chr(error.character)
+        cause = f"YAML allows the character {character!r} only as an escape in double quotes"
+        raise InvalidFile(cause, text.count("\n", 0, text.find(character)) + 1) from None
+
+
+def from_base64(node: Node) -> bytes:
+    """Return the bytes of a scalar in base64, which may be wrapped. Raises InvalidFile."""
+    try:
+        if isinstance(node.content, str):
+            return binascii.a2b_base64(b"".join(node.content.encode().split()), strict_mode=True)
+    except ValueError:
+        pass
+    raise InvalidFile("invalid base64", node.line)
+
+
+def excerpt(name: str) -> str:
+    """Return a name in quotes for an error message, shortened if necessary."""
+    return json.dumps(name if len(name) <= 200 else f"{name[:200]}...", ensure_ascii=False)
+
+
+def _decoded(data: bytes) -> str:
+    encoding = json.detect_encoding(data)
+    try:
+        return data.decode(encoding)
+    except UnicodeDecodeError as error:
+        line = error.object[: error.start].decode(encoding, "replace").count("\n") + 1
+        name = encoding.removesuffix("-sig").upper()
+        raise InvalidFile(f"the text is not valid {name}; save the file as UTF-8", line) from None
+
+
+def _check_depth(depth: int, line: int) -> None:
+    if depth > MAX_DEPTH:
+        raise InvalidFile(f"the file is nested more than {MAX_DEPTH} levels deep", line)
+
+
+def _add(mapping: dict[str, Node], name: Node, value: Node) -> None:
+    if not isinstance(name.content, str):
+        raise InvalidFile("a name must be a string; put it in quotes", name.line)
+    if first := mapping.get(name.content):
+        cause = f"{excerpt(name.content)} is in the file twice, first on line {first.line}"
+        raise InvalidFile(cause, name.line)
+    mapping[name.content] = Node(name.line, value.content)
+
+
+class _Yaml:
+    def __init__(self, text: str) -> None:
+        directives = re.finditer(r"%TAG(?<![^\n\r\x85\u2028\u2029]%TAG)", text)
+        if any(count == _MAX_DIRECTIVES for count, _ in enumerate(directives)):
+            raise InvalidFile(f"the file has more than {_MAX_DIRECTIVES} %TAG directives")
+        self._events: Iterator[yaml.Event] = yaml.parse(text, _LOADER)
+        self._anchors: dict[str, Node] = {}
+
+    def document(self) -> Steps[Node | None]:
+        found = None
+        for event in self._events:
+            if isinstance(event, yaml.NodeEvent):
+                node = yield from self._node(event, 0)
+                if node.content != "":
+                    if found:
+                        cause = "a second YAML document starts here; import each one separately"
+                        raise InvalidFile(cause, node.line)
+                    found = node
+        return found
+
+    def _node(self, event: yaml.Event, depth: int) -> Steps[Node]:
+        assert isinstance(event, yaml.NodeEvent), event
+        line = event.start_mark.line + 1 if event.start_mark else 0
+        _check_depth(depth, line)
+        value, tag = getattr(event, "value", ""), getattr(event, "tag", None) or ""
+        yield len(value) + len(tag)
+        if isinstance(event, yaml.AliasEvent):
+            if event.anchor not in self._anchors:
+                alias = excerpt(f"*{event.anchor}")
+                raise InvalidFile(f"{alias} has no anchor before it; quote it if it is text", line)
+            return self._anchors[event.anchor]
+        if tag and not tag.startswith(_STANDARD_TAG) and not (tag == "!" and value):
+            raise InvalidFile(f"unknown tag {excerpt(tag)}; quote it if it is text", line)
+        node = Node(line, value)
+        if isinstance(event, yaml.MappingStartEvent):
+            node = Node(line, (yield from self._mapping(depth + 1)))
+        elif isinstance(event, yaml.SequenceStartEvent):
+            node = Node(line, (yield from self._list(depth + 1)))
+        elif tag == f"{_STANDARD_TAG}binary":
+            node = Node(line, from_base64(node))
+        if event.anchor:
+            self._anchors[event.anchor] = node
+        return node
+
+    def _list(self, depth: int) -> Steps[list[Node]]:
+        items = []
+        while not isinstance(event := next(self._events), yaml.SequenceEndEvent):
+            items.append((yield from self._node(event, depth)))
+        return items
+
+    def _mapping(self, depth: int) -> Steps[dict[str, Node]]:
+        mapping: dict[str, Node] = {}
+        merged: list[Node] = []
+        while not isinstance(event := next(self._events), yaml.MappingEndEvent):
+            name = yield from self._node(event, depth)
+            value = yield from self._node(next(self._events), depth)
+            plain = event.value if isinstance(event, yaml.ScalarEvent) and not event.style else ""
+            if plain.startswith("\N{NO-BREAK SPACE}"):
+                # Common in text copied from a web page. YAML would make it part of the name.
+                raise InvalidFile("the line is indented with no-break spaces", name.line)
+            if plain == "<<" and isinstance(value.content, dict | list):
+                merged += value.content if isinstance(value.content, list) else [value]
+                yield len(value.content) * 8
+            else:
+                _add(mapping, name, value)
+        for source in merged:
+            if not isinstance(source.content, dict):
+                raise InvalidFile("<< can only merge mappings", source.line)
+            yield 0
+            for inherited, value in source.content.items():
+                mapping.setdefault(inherited, value)
+                yield 0
+        return mapping
+
+
+class _Json:
+    """Walks through objects and arrays, and leaves scalars to the standard library."""
+
+    def __init__(self, text: str) -> None:
+        self._text = text
+        self._at = 0
+        self._line = 1
+
+    def document(self) -> Steps[Node]:
+        node = yield from self._node(0)
+        if self._peek():
+            raise json.JSONDecodeError("Extra data", self._text, self._at)
+        return node
+
+    def _node(self, depth: int) -> Steps[Node]:
+        first, start, line = self._peek(), self._at, self._line
+        _check_depth(depth, line)
+        if first not in ("[", "{"):
+            value, self._at = _JSON_SCALARS.raw_decode(self._text, start)
+            yield self._at - start
+            return Node(line, value if first == '"' else self._text[start : self._at])
+        yield 0
+        if first == "[":
+            items = []
+            for _ in self._items("]"):
+                items.append((yield from self._node(depth + 1)))
+            return Node(line, items)
+        mapping: dict[str, Node] = {}
+        for _ in self._items("}"):
+            if self._peek() != '"':
+                raise json.JSONDecodeError("Expecting a quoted name", self._text, self._at)
+            name = yield from self._node(depth + 1)
+            self._expect(":")
+            _add(mapping, name, (yield from self._node(depth + 1)))
+        return Node(line, mapping)
+
+    def _items(self, end: str) -> Iterator[None]:
+        """Consume the brackets and commas of a collection, pausing before each item."""
+        self._at += 1
+        if self._peek() != end:
+            yield
+            while self._peek() == ",":
+                self._at += 1
+                yield
+        self._expect(end)
+
+    def _expect(self, sign: str) -> None:
+        if self._peek() != sign:
+            expected = "':'" if sign == ":" else f"',' or '{sign}'"
+            raise json.JSONDecodeError(f"Expecting {expected}", self._text, self._at)
+        self._at += 1
+
+    def _peek(self) -> str:
+        """Skip white space, and return the next character; "" at the end."""
+        space = _JSON_SPACE.match(self._text, self._at)
+        if space and space[0]:
+            self._at = space.end()
+            self._line += space[0].count("\n")
+        return self._text[self._at : self._at + 1]

@@ -1,0 +1,173 @@
+"""Turns a file into keys. The web UI and pyetcdctl both import through `Reader`."""
+
+import re
+from collections.abc import Iterator
+from typing import Final
+
+from pyetcd.parsers.folder import as_folder
+from pyetcd.v3.key_files.documents import InvalidFile, Node, Steps, excerpt, from_base64, parse
+from pyetcd.v3.key_files.writing import escaped_name
+from pyetcd.v3.messages import DecodeError
+from pyetcd.v3.messages.kv import KeyValue
+
+# Aliases and long folder names can make a small file expand without bound. Its values and keys may
+# add up to a constant plus a multiple of its size, each counted with some overhead.
+_FREE_BYTES: Final = 8 << 20
+_GROWTH: Final = 16
+_OVERHEAD_BYTES: Final = 32
+_RANGE_FIELDS: Final = {"header", "kvs", "more", "count"}
+_LEASE: Final = re.compile(r"-?[0-9]{1,19}")
+_UI_ESCAPES: Final = {it: f"\\x{it:02x}" for it in range(256) if not 0x20 <= it < 0x7F}
+
+
+class Reader:
+    """Reads the keys of one file. `strip` is removed from each name, and then `prefix` is added."""
+
+    def __init__(self, data: bytes, *, prefix: bytes = b"", strip: bytes = b"") -> None:
+        self._data = data
+        self._prefix = as_folder(prefix)
+        self._strip = as_folder(strip)
+        self._lines: dict[bytes, int] = {}
+        self.kvs: list[KeyValue] = []
+
+    def read(self) -> list[KeyValue]:
+        """Return all keys at once. Raises InvalidFile."""
+        for _ in self.steps():
+            pass
+        return self.kvs
+
+    def steps(self) -> Iterator[int]:
+        """Fill `kvs`, yielding the bytes that each step adds. Raises InvalidFile."""
+        left = _FREE_BYTES + _GROWTH * len(self._data)
+        for size in self._document():
+            left -= size + _OVERHEAD_BYTES
+            if left < 0:
+                raise InvalidFile("aliases or nested names expand to too much data; split the file")
+            yield size
+
+    def _document(self) -> Steps[None]:
+        root = yield from parse(self._data)
+        if root is None:
+            raise InvalidFile("the file contains no keys")
+        if not isinstance(root.content, dict):
+            raise InvalidFile('expected names with values, such as "/app/color: red"', root.line)
+        if (listed := _range_response(root.content)) is not None:
+            for node in listed:
+                yield self._add(_listed_key(node), node.line)
+        else:
+            for name, node in root.content.items():
+                if record := _record(name, node):
+                    yield self._add(record, node.line)
+                else:
+                    yield from self._flatten(_encoded(name, node.line), node)
+        if not self.kvs:
+            raise InvalidFile("the file contains no keys")
+
+    def _flatten(self, name: bytes, root: Node) -> Steps[None]:
+        # Not recursive, because aliases can nest deeper than the file does.
+        stack = [iter([(name, root)])]
+        while stack:
+            if (child := next(stack[-1], None)) is None:
+                stack.pop()
+                continue
+            name, node = child
+            if node.content and isinstance(node.content, dict | list):
+                stack.append(_children(name, node.content))
+                yield len(name)
+            else:
+                yield self._add(KeyValue(name, value=_value(node)), node.line)
+
+    def _add(self, kv: KeyValue, line: int) -> int:
+        """Add a key under its final name, and return its size."""
+        if not kv.key.startswith(self._strip):
+            raise InvalidFile(f"{_shown(kv.key)} does not start with {_shown(self._strip)}", line)
+        name = kv.key[len(self._strip) :]
+        key = _joined(self._prefix, name)
+        if not kv.key or not key:
+            raise InvalidFile("a key has no name", line)
+        if key in self._lines:
+            cause = f"{_shown(key)} is in the file twice, first on line {self._lines[key]}"
+            raise InvalidFile(cause, line)
+        self._lines[key] = line
+        self.kvs.append(KeyValue(key, value=kv.value, lease=kv.lease))
+        return len(key) + len(kv.value)
+
+
+def _joined(prefix: bytes, name: bytes) -> bytes:
+    return prefix + (name.removeprefix(b"/") if prefix.endswith(b"/") else name)
+
+
+def _children(name: bytes, content: list[Node] | dict[str, Node]) -> Iterator[tuple[bytes, Node]]:
+    folder = name.removesuffix(b"/") + b"/"
+    for child, node in content.items() if isinstance(content, dict) else enumerate(content):
+        yield _joined(folder, _encoded(str(child), node.line)), node
+
+
+def _value(node: Node) -> bytes:
+    if isinstance(node.content, str):
+        return _encoded(node.content, node.line)
+    if isinstance(node.content, bytes):
+        return node.content
+    return b"[]" if isinstance(node.content, list) else b"{}"
+
+
+def _encoded(text: str, line: int) -> bytes:
+    try:
+        return text.encode()
+    except UnicodeEncodeError:
+        raise InvalidFile("a \\u escape is only half of a surrogate pair", line) from None
+
+
+def _shown(key: bytes) -> str:
+    return excerpt(key.decode(errors="backslashreplace"))
+
+
+def _record(name: str, node: Node) -> KeyValue | None:
+    """Return the key that a record describes, or None if the node is ordinary data."""
+    fields = node.content
+    if not isinstance(fields, dict) or len(fields) > 3:
+        return None
+    texts = {field: it.content for field, it in fields.items() if isinstance(it.content, str)}
+    if len(texts) < len(fields) or fields.keys() - {"key", "lease"} not in ({"text"}, {"base64"}):
+        return None
+    if not _LEASE.fullmatch(lease := texts.get("lease", "0")):
+        return None
+    key = _binary_name(name, fields["key"]) if "key" in fields else _encoded(name, node.line)
+    value = _value(fields["text"]) if "text" in fields else from_base64(fields["base64"])
+    return KeyValue(key, value=value, lease=int(lease))
+
+
+def _binary_name(name: str, node: Node) -> bytes:
+    """Return the `key` of a record, provided that the record's name is an escaped form of it."""
+    try:
+        key = from_base64(node)
+    except InvalidFile:
+        key = b""
+    # The web UI escapes names differently from pyetcdctl.
+    in_ui = key.decode("latin-1").translate(_UI_ESCAPES)
+    if not key or not name.startswith((escaped_name(key), in_ui)):
+        cause = f'the field "key" of {excerpt(name)} is not that name in base64'
+        fix = f"if it is ordinary data, name it {excerpt(f'{name}/key')} at the top level"
+        raise InvalidFile(f"{cause}; {fix}", node.line)
+    return key
+
+
+def _range_response(root: dict[str, Node]) -> list[Node] | None:
+    """Return the keys in the output of `get --write-out=json`; None for any other file."""
+    if len(root) > len(_RANGE_FIELDS) or not root.keys() <= _RANGE_FIELDS:
+        return None
+    if "kvs" in root:
+        return root["kvs"].content if isinstance(root["kvs"].content, list) else None
+    header = root["header"].content if "header" in root else None
+    return [] if isinstance(header, dict) and "cluster_id" in header else None
+
+
+def _listed_key(node: Node) -> KeyValue:
+    fields = node.content if isinstance(node.content, dict) else {}
+    wanted = {name: fields[name].content for name in ("key", "value", "lease") if name in fields}
+    try:
+        if all(isinstance(it, str) for it in wanted.values()):
+            return KeyValue.from_json(wanted)
+    except DecodeError:
+        pass
+    raise InvalidFile('each item of "kvs" must have a key and a value in base64', node.line)

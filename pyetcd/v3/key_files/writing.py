@@ -1,0 +1,85 @@
+"""Turns keys into the content of a file."""
+
+import binascii
+import json
+import re
+from collections.abc import Iterable
+from typing import Final
+
+from pyetcd.v3.messages.kv import KeyValue
+
+# Everything else needs escapes in YAML.
+_PLAIN_LINES: Final = re.compile(
+    "[\t\n\x20-\x7e\xa0-\u2027\u202a-\ud7ff\ue000-\ufefe\uff00-\ufffd\U00010000-\U0010ffff]*"
+)
+_BLANK_END: Final = re.compile(r"[ \t]$", re.MULTILINE)
+_ESCAPED: Final = re.compile("[\x7f-\x9f\u2028\u2029\ufeff\ufffe\uffff]")
+# YAML needs "?" before a name of more than 1024 characters, which libyaml may count in bytes.
+_MAX_PLAIN_NAME: Final = 250
+
+
+def to_text(kvs: Iterable[KeyValue], *, as_yaml: bool) -> str:
+    """Return the content of a file."""
+    described = [(kv, *_describe(kv)) for kv in kvs]
+    taken = {name for kv, name, _ in described if _text(kv.key) is not None}
+    content = {}
+    for kv, name, value in described:
+        # The escaped form of a binary name can be the real name of another key.
+        is_binary, unique = _text(kv.key) is None, name
+        while is_binary and (unique in taken or unique in content):
+            unique += " (binary)"
+        content[unique] = value
+    if as_yaml:
+        return "".join(f"{_yaml_name(name)}: {_yaml(it)}\n" for name, it in content.items())
+    return json.dumps(content, indent=2, ensure_ascii=False) + "\n"
+
+
+def escaped_name(key: bytes) -> str:
+    """Return the readable form of a name that is not valid UTF-8."""
+    return key.decode("latin-1").encode("unicode_escape").decode()
+
+
+def _describe(kv: KeyValue) -> tuple[str, str | dict[str, str]]:
+    name, text = _text(kv.key), _text(kv.value)
+    if name is not None and text is not None and not kv.lease:
+        return name, text
+    fields = {"base64": _base64(kv.value)} if text is None else {"text": text}
+    if name is None:
+        fields["key"] = _base64(kv.key)
+        name = escaped_name(kv.key)
+    return name, fields | ({"lease": str(kv.lease)} if kv.lease else {})
+
+
+def _text(data: bytes) -> str | None:
+    try:
+        return data.decode()
+    except UnicodeDecodeError:
+        return None
+
+
+def _base64(data: bytes) -> str:
+    return binascii.b2a_base64(data, newline=False).decode()
+
+
+def _quoted(value: object) -> str:
+    # JSON is YAML, except for some characters.
+    text = json.dumps(value, ensure_ascii=False)
+    return _ESCAPED.sub(lambda found: f"\\u{ord(found[0]):04x}", text)
+
+
+def _yaml_name(name: str) -> str:
+    quoted = _quoted(name)
+    return quoted if len(quoted) <= _MAX_PLAIN_NAME else f"? {quoted}\n"
+
+
+def _yaml(value: str | dict[str, str]) -> str:
+    """Return a value as YAML: a text with several lines as it is, and others in quotation marks."""
+    if isinstance(value, dict) or "\n" not in value.strip():
+        return _quoted(value)
+    if not _PLAIN_LINES.fullmatch(value) or _BLANK_END.search(value):
+        return _quoted(value)
+    end = "+" if value.endswith("\n\n") else "" if value.endswith("\n") else "-"
+    # Without a number, blanks at the beginning would count as indentation.
+    indentation = "2" if value[0].isspace() else ""
+    lines = value.removesuffix("\n").split("\n")
+    return f"|{indentation}{end}\n" + "\n".join(line and f"  {line}" for line in lines)

@@ -1,0 +1,19 @@
+"""The web UI's request to parse a file of keys. etcd has no such messages."""
+
+from pyetcd.v3.messages.kv import KeyValue
+from pyetcd.v3.messages.rare import RareMessage, field
+
+
+class ParseFileRequest(RareMessage):
+    """Asks for the keys in a YAML or JSON file, without writing them."""
+
+    content: bytes = field(1, bytes)
+    # `strip_prefix` is removed from each name, and then `prefix` is added.
+    prefix: bytes = field(2, bytes)
+    strip_prefix: bytes = field(3, bytes)
+
+
+class ParseFileResponse(RareMessage):
+    """The keys, in the order of the file."""
+
+    kvs: list[KeyValue] = field(1, [KeyValue])

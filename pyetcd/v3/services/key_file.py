@@ -1,0 +1,67 @@
+"""Parses the files that the web UI imports, so that it reads them exactly as pyetcdctl does."""
+
+from collections.abc import Iterator
+from itertools import chain
+from typing import Final
+
+from pyetcd.step_size import StepSize
+from pyetcd.v3.errors import INVALID_ARGUMENT, V3Error
+from pyetcd.v3.messages import Message
+from pyetcd.v3.messages.key_file import ParseFileRequest, ParseFileResponse
+from pyetcd.v3.messages.parts import Parts
+from pyetcd.v3.services.waiting import WaitingService
+from pyetcd.v3.store.ranges import in_pages, size_of
+from pyetcd.v3.transport.call import Call, charge
+
+# `ui/static/keys/import.js` checks the same limit before it uploads a file.
+MAX_FILE_BYTES: Final = 1536 << 10
+# Without libyaml, PyYAML needs about a microsecond per byte of a scalar, and cannot pause in one.
+_MAX_FILE_BYTES_WITHOUT_LIBYAML: Final = 64 << 10
+MAX_KEYS: Final = 50_000
+# About a millisecond of work
+_STEP_BYTES: Final[StepSize] = 50_000
+# The memory of a parsed value or key, apart from its text
+_VALUE_BYTES: Final = 250
+
+
+class KeyFileService(WaitingService):
+    """The methods of the service."""
+
+    async def parse(self, request: ParseFileRequest, call: Call) -> Message:
+        """Return the keys in a file. This neither reads nor changes the store."""
+        # Imported here, so that a member starts faster.
+        import yaml
+
+        from pyetcd.v3.key_files.documents import InvalidFile, excerpt
+        from pyetcd.v3.key_files.reading import Reader
+
+        limit = MAX_FILE_BYTES if yaml.__with_libyaml__ else _MAX_FILE_BYTES_WITHOUT_LIBYAML
+        if len(request.content) > limit:
+            raise _too_large(f"the file is larger than {limit >> 10} KiB")
+        reader = Reader(request.content, prefix=request.prefix, strip=request.strip_prefix)
+
+        def steps() -> Iterator[None]:
+            added = 0
+            try:
+                for size in reader.steps():
+                    added += size + _VALUE_BYTES
+                    if len(reader.kvs) > MAX_KEYS:
+                        raise _too_large(f"the file has more than {MAX_KEYS:,} keys")
+                    if added >= _STEP_BYTES:
+                        charge(call, added)
+                        added = 0
+                        yield
+            except InvalidFile as error:
+                raise V3Error(INVALID_ARGUMENT, str(error)) from None
+
+        await self.in_steps(request, call, steps())
+        largest = max(reader.kvs, key=lambda it: len(it.key) + len(it.value))
+        if len(largest.key) + len(largest.value) > self.config.max_request_bytes:
+            name = excerpt(largest.key.decode(errors="backslashreplace"))
+            raise V3Error(INVALID_ARGUMENT, f"{name} is larger than --max-request-bytes")
+        pages = map(ParseFileResponse, in_pages(reader.kvs, size_of))
+        return Parts("kvs", chain([ParseFileResponse()], pages))
+
+
+def _too_large(problem: str) -> V3Error:
+    return V3Error(INVALID_ARGUMENT, f"{problem}; use pyetcdctl import for larger files")

@@ -1,0 +1,39 @@
+"""The member parses the web UI's files in steps, within limits."""
+
+import pytest
+
+from pyetcd.v3.messages.key_file import ParseFileRequest
+from pyetcd.v3.services import key_file
+from tests.pyetcd.server.cluster import SimulatedCluster
+from tests.pyetcd.v3.services.clients import Client
+
+CONTENT = b"".join(b"k%d: v\n" % number for number in range(1000))
+
+
+@pytest.fixture
+def client() -> Client:
+    cluster = SimulatedCluster(1)
+    return Client(cluster, cluster.leader)
+
+
+def test_file_is_parsed_in_steps_that_are_charged_to_its_client(client, monkeypatch) -> None:
+    charges: list[int] = []
+    monkeypatch.setattr(key_file, "charge", lambda _, size: charges.append(size))
+    response = client.ask("KeyFile.Parse", ParseFileRequest(CONTENT, prefix=b"/qa"))
+    assert [kv.key for kv in response.kvs] == [b"/qa/k%d" % number for number in range(1000)]
+    assert len(charges) > 10
+
+
+@pytest.mark.parametrize(
+    ("content", "reason"),
+    [
+        (b"a: 1\na: 2", "line 2: "),
+        (b" " * (key_file.MAX_FILE_BYTES + 1), "larger than 1536 KiB; use pyetcdctl"),
+        (CONTENT, "more than 999 keys; use pyetcdctl"),
+        (b'a: "%s"' % (b"\\L" * 600_000), '"a" is larger than --max-request-bytes'),
+    ],
+    ids=["invalid", "large file", "many keys", "large value"],
+)
+def test_file_is_refused(client, monkeypatch, content: bytes, reason: str) -> None:
+    monkeypatch.setattr(key_file, "MAX_KEYS", 999)
+    assert reason in str(client.ask("KeyFile.Parse", ParseFileRequest(content)))

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from pyetcd.bootstrap.identity import BootstrapError
-from pyetcd.config import Config
+from pyetcd.config import AUTO, Config
 from raft import DiskStorage, StorageConfig
 
 # Name of the directory in which a restore prepares the files of a member
@@ -75,10 +75,16 @@ def find_other_log(config: Config) -> str:
     """Return a warning if a member without a log may have run before, with other directories.
 
     Such a member would start without its data. Raises BootstrapError if that is certain, and if a
-    restore was interrupted.
+    restore was interrupted, unless the member restores automatically: then it starts over.
     """
+    restores = config.initial_cluster_state == AUTO and config.if_backups_exist == "restore"
     for directory in filter(None, (config.data_dir, config.dedicated_wal_dir)):
         if (directory / UNFINISHED).exists():
+            if restores and config.backups is not None:
+                import shutil  # Imported here, so that a member starts faster.
+
+                shutil.rmtree(directory / UNFINISHED)
+                continue
             raise BootstrapError(
                 f"the restore of {directory} is incomplete; delete this directory, and run"
                 " pyetcdctl snapshot restore again"

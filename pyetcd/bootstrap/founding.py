@@ -13,7 +13,7 @@ from random import Random, SystemRandom
 from typing import Final, NamedTuple, Protocol
 
 from pyetcd.bootstrap.identity import BootstrapError, Identity
-from pyetcd.bootstrap.remote import Finding, WithoutData
+from pyetcd.bootstrap.remote import Finding, NewestBackup, WithoutData
 from pyetcd.bootstrap.waiting import Waiting
 from pyetcd.config import Config
 from pyetcd.server.membership import MAX_EXACT_ID, Member, Membership, cluster_id
@@ -33,8 +33,8 @@ BACKUP_SECONDS: Final = 10.0
 class Backups(Protocol):
     """The backups in `--backup-dir`. Both methods raise BootstrapError."""
 
-    async def find_newest(self) -> str:
-        """Return the path of the newest backup, whose file name sorts by time; "" if none."""
+    async def find_newest(self) -> NewestBackup:
+        """Return the newest backup, which has no path if there is none."""
 
     async def restore(self, identity: Identity) -> None:
         """Create the data directory of this member from the newest backup."""
@@ -91,16 +91,16 @@ class Founding:
             self.withdraw()
             return pages
         own = self._waiting.describe()
-        # The first of equals, which is the first in the order of the flags.
-        creator = max(pages, key=_rank)
-        if creator.backup and not creator.restores:
+        creator = _choose_creator(pages)
+        backup = creator.backup.path
+        if backup and not creator.restores:
             self.withdraw()
             return (
-                f"all members are empty, but {creator.member.name} has the backup {creator.backup};"
+                f"all members are empty, but {creator.member.name} has the backup {backup};"
                 f" restart {creator.member.name} with --if-backups-exist=restore to restore it, or"
                 " all members with --if-backups-exist=ignore to bootstrap an empty cluster"
             )
-        action = f"restores {creator.backup}" if creator.backup else "creates a new cluster"
+        action = f"restores {backup}" if backup else "creates a new cluster"
         reason = f"all members run without data; {creator.member.name} {action}"
         if creator.member.id != own.member.id:
             self.withdraw()
@@ -117,7 +117,7 @@ class Founding:
         identity = Identity(
             own.member.id, new_id, config.name, config.initial_cluster_token, False, members
         )
-        return await self._restore(identity, creator.backup) if creator.backup else identity
+        return await self._restore(identity, backup) if backup else identity
 
     def _is_quiet(self, ids: tuple[int, ...]) -> bool:
         """Tell whether exactly these members have been empty for the whole quiet period."""
@@ -195,9 +195,15 @@ class Founding:
         return identity
 
 
-def _rank(page: WithoutData) -> tuple[str, bool]:
-    """The member with the highest rank creates the cluster."""
-    return page.backup.rpartition("/")[2], bool(page.backup) and page.restores
+def _choose_creator(pages: list[WithoutData]) -> WithoutData:
+    """Return the member whose backups reach furthest; of equals, the first one.
+
+    The newest file only selects the history, because its member may have stopped shipping changes
+    long before the others.
+    """
+    history = max(pages, key=lambda it: it.backup.path.rpartition("/")[2]).backup.history
+    holders = [it for it in pages if it.backup.path and it.backup.history == history]
+    return max(holders, key=lambda it: (it.backup.last_index, it.restores), default=pages[0])
 
 
 def _describe(member: Member) -> str:

@@ -79,6 +79,17 @@ class Failure(NamedTuple):
         return self.reason.startswith(_TIMED_OUT)
 
 
+class NewestBackup(NamedTuple):
+    """The newest full backup in a member's `--backup-dir`."""
+
+    # Its file name sorts by time. "" if there is no backup.
+    path: str = ""
+    # Names the sequence of log entries that it belongs to; "" if the file is unreadable.
+    history: str = ""
+    # The last entry that can be restored, including the changes after the backup.
+    last_index: int = 0
+
+
 class WithoutData(NamedTuple):
     """A member that looks for its cluster, see `waiting.py`."""
 
@@ -95,7 +106,7 @@ class WithoutData(NamedTuple):
     # Any other reason why it cannot be part of a new cluster yet, to follow its name.
     obstacle: str = ""
     # The newest backup that it sees, and whether it may restore it.
-    backup: str = ""
+    backup: NewestBackup = NewestBackup()
     restores: bool = False
     # Whether it is about to create a cluster.
     is_creating: bool = False
@@ -309,7 +320,7 @@ def _read_without_data(url: str, body: bytes) -> Finding:
                     tuple(it for it in dialers if isinstance(it, str)),
                     has_unusable_data=bool(page.get("unusable")),
                     obstacle=str(page.get("obstacle", "")),
-                    backup=str(page.get("backup", "")),
+                    backup=_read_backup(page.get("backup")),
                     restores=bool(page.get("restores")),
                     is_creating=bool(page.get("creating")),
                 )
@@ -318,6 +329,16 @@ def _read_without_data(url: str, body: bytes) -> Finding:
     except (ValueError, RecursionError):  # BadMembers is a ValueError
         pass
     return Failure(url, "answered with status 503")
+
+
+def _read_backup(value: object) -> NewestBackup:
+    match value:
+        case [str(path), str(history), int(last_index), *_]:
+            return NewestBackup(path, history, last_index)
+        case None:
+            return NewestBackup()
+        case _:
+            raise ValueError("invalid backup")
 
 
 async def _with_ip(url: str, network: Network) -> str:

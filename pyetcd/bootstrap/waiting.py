@@ -12,7 +12,7 @@ from collections.abc import Coroutine, Iterable
 from random import Random
 from typing import Any, Final, NamedTuple, NoReturn, Self, cast
 
-from pyetcd.bootstrap.remote import WithoutData
+from pyetcd.bootstrap.remote import NewestBackup, WithoutData
 from pyetcd.certificates.tls import Certificates
 from pyetcd.config import Config
 from pyetcd.http import TEXT_PLAIN, Limits, Listener, Request, Route, Router
@@ -59,7 +59,7 @@ class Waiting:
         # See `WithoutData`.
         self.has_unusable_data = False
         self.obstacle = ""
-        self.backup = ""
+        self.backup = NewestBackup()
         self.restores = False
         self.is_creating = False
 
@@ -80,7 +80,7 @@ class Waiting:
     def page(self) -> bytes:
         """Return the answer to `/members`."""
         # Release 1.1 would bootstrap an empty cluster with any page that has a "member".
-        is_held = self.has_unusable_data or self.obstacle or self.backup
+        is_held = self.has_unusable_data or self.obstacle or self.backup.path
         description = {
             "held" if is_held else "member": self.member.encode(),
             "flags": f"{self.flags_id:x}",

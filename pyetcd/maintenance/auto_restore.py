@@ -1,12 +1,16 @@
 """Offers the backups of `--backup-dir` to a member that bootstraps a cluster with `auto`."""
 
 import asyncio
+from typing import TYPE_CHECKING
 
-from pyetcd.bootstrap import BootstrapError, Identity
+from pyetcd.bootstrap import BootstrapError, Identity, NewestBackup
 from pyetcd.config import Config
 from pyetcd.config.backups import BackupConfig
 from pyetcd.maintenance.creating import Target
 from pyetcd.maintenance.errors import BackupError
+
+if TYPE_CHECKING:
+    from pyetcd.maintenance.archive.catalog import Catalog
 
 
 class AutoRestore:
@@ -15,15 +19,21 @@ class AutoRestore:
     def __init__(self, config: Config, backups: BackupConfig) -> None:
         self._config = config
         self._location = backups.directory
+        self._catalog: Catalog | None = None
 
-    async def find_newest(self) -> str:
-        # Imported here, because it loads slowly and most starts do not need it.
+    async def find_newest(self) -> NewestBackup:
+        # Imported here, because they load slowly and most starts do not need them.
+        from pyetcd.maintenance.archive.catalog import Catalog
+        from pyetcd.maintenance.archive.location import open_location
         from pyetcd.maintenance.newest import find_newest
 
         try:
-            return await asyncio.to_thread(find_newest, self._location) or ""
-        except FileNotFoundError:
-            return ""  # The first scheduled backup reports the missing directory.
+            self._catalog = self._catalog or Catalog(open_location(self._location))
+            return await asyncio.to_thread(find_newest, self._catalog)
+        except FileNotFoundError as error:
+            if "if-backups-exist" in self._config.explicit:
+                raise BootstrapError(f"{self._location} does not exist") from error
+            return NewestBackup()  # The first scheduled backup reports the missing directory.
         except (BackupError, OSError) as error:
             raise BootstrapError(str(error)) from error
 

@@ -5,8 +5,8 @@ Both functions block, so call them in a thread.
 
 from pathlib import Path
 
-from pyetcd.bootstrap import Identity
-from pyetcd.maintenance.archive.catalog import list_files
+from pyetcd.bootstrap import Identity, NewestBackup
+from pyetcd.maintenance.archive.catalog import Catalog, last_index, newest_chain
 from pyetcd.maintenance.archive.location import open_location
 from pyetcd.maintenance.archive.replay import read_archive
 from pyetcd.maintenance.backup import create_members, new_identities
@@ -16,13 +16,19 @@ from pyetcd.parsers.backup_location import S3Url
 from pyetcd.parsers.urls import UrlsMap
 
 
-def find_newest(location: Path | S3Url) -> str | None:
-    """Return the path or URL of the newest full backup, or None if the location has none.
-
-    Raises BackupError or OSError if the location cannot be read.
-    """
-    names = list_files(open_location(location))
-    return f"{location}/{max(names).file}" if names else None
+def find_newest(catalog: Catalog) -> NewestBackup:
+    """Return the newest full backup, and how far it reaches. Raises OSError."""
+    location, listing = catalog.location, catalog.read()
+    if not listing.names:
+        return NewestBackup()
+    name = max(listing.names)
+    path = f"{location}/{name.file}"
+    for history in listing.histories:
+        if any(it.name == name for it in history):
+            summary = history[-1].summary
+            index = last_index(newest_chain(location, history), summary.position.index)
+            return NewestBackup(path, f"{name.cluster_id:x}-{summary.generation}", index)
+    return NewestBackup(path)
 
 
 def restore_newest(

@@ -8,11 +8,11 @@ generation number. Backups of different histories never replace each other.
 import re
 import time
 from calendar import timegm
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from functools import cache, partial
 from typing import Final, NamedTuple
 
-from pyetcd.maintenance.archive.changes import CHANGES
+from pyetcd.maintenance.archive.changes import CHANGES, ChangeFile, list_changes
 from pyetcd.maintenance.archive.full_backup import Summary, read_summary
 from pyetcd.maintenance.archive.location import Location
 
@@ -76,13 +76,13 @@ class Catalog:
     """Lists full backups. It reads each summary once, because files never change."""
 
     def __init__(self, location: Location) -> None:
-        self._location = location
+        self.location = location
         # By name and size; the reason if a file is unreadable
         self._summaries: dict[tuple[Name, int], Summary | str] = {}
 
     def read(self, cluster_id: int | None = None) -> Listing:
         """Return the backups of one cluster, or of all. Blocks, and raises OSError."""
-        files = [it for it in list_files(self._location).items() if cluster_id in (None, it[0][1])]
+        files = [it for it in list_files(self.location).items() if cluster_id in (None, it[0][1])]
         known = self._summaries = {it: self._summaries.get(it, "") for it in files}
         histories: dict[tuple[int, int], list[Backup]] = {}
         unreadable: dict[Name, str] = {}
@@ -103,7 +103,7 @@ class Catalog:
 
     def _summarize(self, name: Name, size: int) -> Summary | str:
         try:
-            return read_summary(cache(partial(self._location.read, name.file)), size)
+            return read_summary(cache(partial(self.location.read, name.file)), size)
         except ValueError as error:
             return str(error) or "it is damaged"
 
@@ -121,6 +121,20 @@ def list_files(location: Location) -> dict[Name, int]:
 def list_folders(location: Location) -> list[Name]:
     """Return the names of the folders of changes, in order. Raises OSError."""
     return _parse(location.folders(CHANGES))
+
+
+def newest_chain(location: Location, history: Sequence[Backup]) -> list[ChangeFile]:
+    """Return the files after the last full backup that has changes. Raises OSError."""
+    continuous = [it for it in history if it.summary.has_changes]
+    return list_changes(location, continuous[-1].name.folder) if continuous else []
+
+
+def last_index(files: Iterable[ChangeFile], index: int) -> int:
+    """Return the last entry that sorted files reach from `index` without a gap."""
+    for file in files:
+        if file.first_index <= index + 1:
+            index = max(index, file.last.index)
+    return index
 
 
 def _parse(stems: Iterable[str]) -> list[Name]:

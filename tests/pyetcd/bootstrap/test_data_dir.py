@@ -51,6 +51,13 @@ def test_member_in_a_subdirectory_is_named(tmp_path: Path) -> None:
         find_other_log(config)
 
 
+def test_interrupted_automatic_restore_starts_over(tmp_path: Path) -> None:
+    flags = ["--initial-cluster-state=auto", "--if-backups-exist=restore", "--backup-dir=b"]
+    (tmp_path / UNFINISHED / "member").mkdir(parents=True)
+    assert find_other_log(parse([*flags, f"--data-dir={tmp_path}"], {})) == ""
+    assert list(tmp_path.iterdir()) == []
+
+
 def test_interrupted_restore_is_no_empty_member(tmp_path: Path) -> None:
     wal = tmp_path / "wal"
     config = parse(["-data-dir", str(tmp_path / "data"), "-wal-dir", str(wal)], {})

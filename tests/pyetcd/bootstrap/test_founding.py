@@ -4,7 +4,7 @@ import asyncio
 from dataclasses import dataclass, field
 from random import Random
 
-from pyetcd.bootstrap import BootstrapError, Hooks, Identity
+from pyetcd.bootstrap import BootstrapError, Hooks, Identity, NewestBackup
 from pyetcd.bootstrap.founding import BACKUP_SECONDS, QUIET_SECONDS, Founding
 from pyetcd.bootstrap.remote import Answer, Finding, look
 from pyetcd.bootstrap.waiting import Waiting
@@ -24,10 +24,10 @@ class FakeBackups:
     restore_error: str = ""
     restored: list[Identity] = field(default_factory=list)
 
-    async def find_newest(self) -> str:
+    async def find_newest(self) -> NewestBackup:
         if self.listing_error:
             raise BootstrapError(self.listing_error)
-        return self.newest
+        return NewestBackup(self.newest, "history", 10) if self.newest else NewestBackup()
 
     async def restore(self, identity: Identity) -> None:
         if self.restore_error:
@@ -119,10 +119,21 @@ async def test_unreadable_backups_prevent_an_empty_cluster() -> None:
 
 
 @virtual_time
+async def test_location_whose_changes_reach_furthest_is_restored() -> None:
+    backups = FakeBackups("/b/2021.db")
+    pair = Pair(backups, "restore")
+    pair.other.backup, pair.other.restores = NewestBackup("/a/2020.db", "history", 11), True
+    assert "restores /a/2020.db" in str(await pair.run(10))
+    assert not backups.restored
+    pair.other.backup = NewestBackup("/a/2022.db", "history", 9)
+    assert isinstance(await pair.run(10), Identity)
+
+
+@virtual_time
 async def test_older_backup_is_not_restored_even_if_only_its_member_may_restore() -> None:
     backups = FakeBackups("/z/2020.db")
     pair = Pair(backups, "restore")
-    pair.other.backup = "/a/2021.db"
+    pair.other.backup = NewestBackup("/a/2021.db", "later history", 5)
     assert "has the backup /a/2021.db" in str(await pair.run(10))
     pair.other.restores = True
     assert str(await pair.run(10)).endswith("restores /a/2021.db")

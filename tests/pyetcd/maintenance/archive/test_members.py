@@ -16,7 +16,7 @@ from pyetcd.maintenance.archive.replay import read_archive
 from pyetcd.maintenance.backup import read
 from pyetcd.maintenance.creating import Target
 from pyetcd.maintenance.errors import BackupError
-from pyetcd.maintenance.newest import find_newest, restore_newest
+from pyetcd.maintenance.newest import restore_newest
 from pyetcd.testing import Server
 from tests.real_etcd import ETCDUTL, needs_etcd
 
@@ -79,8 +79,6 @@ def test_gap_is_restored_only_by_an_operator_and_with_status_1(
     location: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     copy, cluster = shutil.copytree(location, tmp_path / "copy"), {"a": ("http://a:1",)}
-    assert find_newest(tmp_path) is None
-    assert find_newest(copy) == str(next(copy.glob("*.db")))
     assert run(["snapshot", "status", str(copy)]) == 0
     first, second = (restore_newest(copy, Target("a", tmp_path / it), cluster, "t") for it in "12")
     assert first == second

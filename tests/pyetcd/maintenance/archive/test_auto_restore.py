@@ -1,0 +1,38 @@
+"""What members without data find in their backup locations, and which of them restores."""
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from pyetcd.bootstrap import BootstrapError, NewestBackup
+from pyetcd.config import parse
+from pyetcd.maintenance.archive.catalog import Catalog
+from pyetcd.maintenance.auto_restore import AutoRestore
+from pyetcd.maintenance.newest import find_newest
+from tests.pyetcd.maintenance.archive.simulated import BackedUpCluster, Storage
+
+
+@pytest.mark.slow
+def test_newest_full_backup_can_be_in_a_location_that_lacks_later_changes() -> None:
+    assert find_newest(Catalog(Storage())) == NewestBackup()
+    with BackedUpCluster(is_shared=False, interval=20) as cluster:
+        cluster.write(5)
+        stopped = max(cluster.followers, key=lambda it: it.server.member_id)
+        cluster.kill(stopped)
+        cluster.write(2)
+        cluster.run(2)
+        stale, current = (
+            find_newest(Catalog(cluster.storages[it.process.server_id]))
+            for it in (stopped, cluster.leader)
+        )
+        assert stale.path > current.path
+        assert stale.history == current.history
+        assert stale.last_index < current.last_index == cluster.leader.server.raft_index
+
+
+def test_missing_directory_is_not_taken_for_an_empty_one(tmp_path: Path) -> None:
+    flags = ["--initial-cluster-state=auto", "--if-backups-exist=restore"]
+    config = parse([*flags, f"--backup-dir={tmp_path / 'unmounted'}"], {})
+    with pytest.raises(BootstrapError, match="unmounted"):
+        asyncio.run(AutoRestore(config, config.backups).find_newest())

@@ -1,9 +1,12 @@
 """Chooses the history from which to restore, among the backups in a location."""
 
 import logging
+from collections.abc import Callable
+from contextlib import suppress
 from typing import Final
 
-from pyetcd.maintenance.archive.catalog import Backup, Listing
+from pyetcd.maintenance.archive.catalog import Backup, Listing, newest_chain
+from pyetcd.maintenance.archive.changes import read_changes
 from pyetcd.maintenance.archive.location import Location
 from pyetcd.maintenance.backup import SKIPPED_REVISIONS
 from pyetcd.maintenance.errors import BackupError
@@ -14,9 +17,12 @@ log = logging.getLogger(__name__)
 # Only a restore makes the revision jump this far.
 _RESTORED_REVISIONS: Final = SKIPPED_REVISIONS // 2
 
+# Tells whether a history has no keys, neither in its full backups nor after its changes.
+IsEmpty = Callable[[list[Backup]], bool]
+
 
 def choose(
-    location: Location, listing: Listing, moment: float, start: str
+    location: Location, listing: Listing, moment: float, start: str, is_empty: IsEmpty
 ) -> tuple[list[Backup], list[Backup]]:
     """Return a history, and its backups without writes after `moment`, the newest first.
 
@@ -37,7 +43,7 @@ def choose(
         oldest = show_moment(min(it.name.time for it in eligible))
         raise BackupError(f"the oldest backup in {location} is from {oldest}, which is later")
     histories = [history for history, _ in choices]
-    choices = [it for it in choices if not _is_obsolete(location, it[0], histories)]
+    choices = [it for it in choices if not _is_obsolete(location, it[0], histories, is_empty)]
     if len(choices) > 1:
         flags = " or ".join(
             f"--from {backups[-1].name.file} (revision {backups[-1].summary.revision})"
@@ -55,14 +61,16 @@ def _until(history: list[Backup], start: str) -> list[Backup]:
     return history[: files.index(start) + 1] if start in files else []
 
 
-def _is_obsolete(location: Location, history: list[Backup], others: list[list[Backup]]) -> bool:
+def _is_obsolete(
+    location: Location, history: list[Backup], others: list[list[Backup]], is_empty: IsEmpty
+) -> bool:
     """Tell whether a history was replaced by a restore, or is an accidental empty restart."""
     last = history[-1]
     for other in others:
-        if _was_restored_from(other[0], last):
+        if _was_restored_from(other[0], last) and _ended_at(location, history) < other[0].name.time:
             return True
         is_same_cluster = other[0].name.cluster_id == last.name.cluster_id
-        if is_same_cluster and _is_empty(history) and not _is_empty(other):
+        if is_same_cluster and other is not history and is_empty(history) and not is_empty(other):
             log.warning(
                 "ignoring %s/%s, which the cluster saved after it was bootstrapped without data",
                 location,
@@ -74,12 +82,15 @@ def _is_obsolete(location: Location, history: list[Backup], others: list[list[Ba
 
 def _was_restored_from(later: Backup, earlier: Backup) -> bool:
     """Tell whether a restored cluster has taken the place of another, unlike a trial restore."""
-    return (
-        later.name.time > earlier.name.time
-        and later.summary.revision >= earlier.summary.revision + _RESTORED_REVISIONS
-        and not set(later.summary.peer_urls).isdisjoint(earlier.summary.peer_urls)
-    )
+    return later.summary.revision >= earlier.summary.revision + _RESTORED_REVISIONS and not set(
+        later.summary.peer_urls
+    ).isdisjoint(earlier.summary.peer_urls)
 
 
-def _is_empty(history: list[Backup]) -> bool:
-    return not any(it.summary.keys for it in history)
+def _ended_at(location: Location, history: list[Backup]) -> float:
+    """Return when the last file of a history was saved."""
+    saved_at = history[-1].name.time
+    for file in reversed(newest_chain(location, history)):
+        with suppress(ValueError):
+            return max(saved_at, read_changes(location, file).shipped_at)
+    return saved_at

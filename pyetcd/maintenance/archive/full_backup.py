@@ -56,6 +56,8 @@ class Summary(NamedTuple):
     # Whether it was saved with continuous backup enabled
     has_changes: bool = False
     peer_urls: tuple[str, ...] = ()
+    # The offset of the clock that dates its revision, which no other history has; 0 if none does
+    clock: int = 0
 
 
 class State(NamedTuple):
@@ -76,10 +78,11 @@ def capture_backup(
     summary = Summary(
         Position(server.raft_index, server.applier.time),
         frozen.revision,
-        v3.store.key_count + v2.store.node_count,
+        count_keys(v2, v3),
         generation,
         has_changes,
         tuple(url for member in server.cluster.in_order() for url in member.peer_urls),
+        v3.revision_times.offset_of(frozen.revision),
     )
     encoded = msgpack.packb(summary, unicode_errors=_UNICODE)
     head = [encode_head(server.cluster), encode_alarms(v3.alarms)]
@@ -91,17 +94,28 @@ def capture_backup(
     return summary, file
 
 
+def count_keys(v2: V2State, v3: V3State) -> int:
+    """Return the number of keys of both APIs."""
+    return v3.store.key_count + v2.store.node_count
+
+
 def read_summary(read_part: Callable[[int, int], bytes], size: int) -> Summary:
     """Read the summary from a few pages of a file. Raises ValueError, and what `read_part` does."""
     database = Database(read_part, size)
     for _, row in database.rows(_SUMMARY):
         match msgpack.unpackb(row, unicode_errors=_UNICODE):
-            case [[int(index), int(time)], int(revision), int(keys), int(generation), *rest] if len(
-                rest
-            ) >= 2 and isinstance(rest[1], list):
-                urls = tuple(map(str, rest[1]))
-                position = Position(index, time)
-                return Summary(position, revision, keys, generation, bool(rest[0]), urls)
+            case [
+                [int(index), int(time)],
+                int(revision),
+                int(keys),
+                int(generation),
+                bool(has_changes),
+                [*urls],
+                int(clock),
+                *_,
+            ]:
+                position, peer_urls = Position(index, time), tuple(map(str, urls))
+                return Summary(position, revision, keys, generation, has_changes, peer_urls, clock)
             case _:
                 raise ValueError("it has an invalid summary")
     try:

@@ -10,6 +10,7 @@ from typing import Final
 from pyetcd.maintenance.archive.catalog import Backup, Listing
 from pyetcd.maintenance.archive.changes import Position
 from pyetcd.server.server import MemberServer
+from pyetcd.v3.machine.state import V3State
 from raft import Entry
 
 MAX_BYTES: Final = 32 << 20
@@ -77,18 +78,25 @@ class RecentEntries:
         entries = self._entries[first : last_index - self.start.index]
         return entries[: _count_for(entries, max_bytes)[0]]
 
-    def own_history(self, listing: Listing, revision: int) -> list[Backup]:
+    def own_history(self, listing: Listing, state: V3State) -> list[Backup]:
         """Return the backups of the history that this member continues; empty if there is none.
 
         The member must have applied all entries that were committed before the listing.
         """
+        plausible: list[Backup] = []
         for history in reversed(listing.histories):
             newest = history[-1].summary
+            if newest.revision > state.store.revision:
+                continue
             position = newest.position
-            is_earlier = position.index < self.start.index and position.time <= self.start.time
-            if newest.revision <= revision and (is_earlier or self.contains(position)):
+            if self.contains(position):
                 return history
-        return []
+            if position.index < self.start.index and position.time <= self.start.time:
+                # Any short history is earlier, such as one that began while the disks were away.
+                if newest.clock and newest.clock == state.revision_times.offset_of(newest.revision):
+                    return history
+                plausible = plausible or history
+        return plausible
 
     def _drop_oldest(self) -> None:
         # More than necessary, because each deletion moves the whole list.

@@ -9,12 +9,21 @@ import math
 from collections import deque
 from collections.abc import Generator, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import closing
+from contextlib import closing, suppress
+from functools import partial
 from itertools import islice
 from typing import Final, NamedTuple
 
 import raft
-from pyetcd.maintenance.archive.catalog import Backup, Catalog, Listing, Name, list_folders
+from pyetcd.maintenance.archive.catalog import (
+    Backup,
+    Catalog,
+    Listing,
+    Name,
+    last_index,
+    list_folders,
+    newest_chain,
+)
 from pyetcd.maintenance.archive.changes import (
     ChangeFile,
     Changes,
@@ -23,7 +32,7 @@ from pyetcd.maintenance.archive.changes import (
     read_changes,
 )
 from pyetcd.maintenance.archive.choice import choose
-from pyetcd.maintenance.archive.full_backup import State, read_state
+from pyetcd.maintenance.archive.full_backup import State, count_keys, read_state
 from pyetcd.maintenance.archive.location import Location
 from pyetcd.maintenance.errors import BackupError
 from pyetcd.maintenance.etcd import Data, ignore
@@ -73,7 +82,9 @@ def read_archive(
     `start` names the full backup to begin with. Raises BackupError or OSError.
     """
     listing = Catalog(location).read()
-    history, candidates = choose(location, listing, moment, start)
+    is_empty = partial(_is_empty, location, listing)
+    history, candidates = choose(location, listing, moment, start, is_empty)
+    candidates = _prefer_continuous(location, candidates)
     damaged = {
         name: f"{location}/{name.file} is damaged: {reason}"
         for name, reason in listing.unreadable.items()
@@ -116,13 +127,41 @@ def read_archive(
     return Restored((meta, v2, v3), backup, following, count, replay.time, problems)
 
 
+def _is_empty(location: Location, listing: Listing, history: list[Backup]) -> bool:
+    """Implements `IsEmpty`. Damage counts as data, so that an operator decides."""
+    if any(it.summary.keys for it in history):
+        return False
+    try:
+        replay = _Replay(location, history[-1], math.inf, ignore, skip_hash_check=False)
+        replay.run(*_change_files(location, listing, history, history[-1]))
+    except BackupError:
+        return False
+    return not (replay.problems or count_keys(replay.state.v2, replay.state.v3))
+
+
+def _prefer_continuous(location: Location, candidates: list[Backup]) -> list[Backup]:
+    """Put an earlier backup first if its changes reach beyond a newest one that has none.
+
+    Members without continuous backup, such as those of release 1.1, can share a location with
+    members that keep shipping to the folder of an earlier backup.
+    """
+    newest = candidates[0]
+    earlier = next((it for it in candidates if it.summary.has_changes), newest)
+    if earlier is newest:
+        return candidates
+    files = list_changes(location, earlier.name.folder)
+    if last_index(files, earlier.summary.position.index) <= newest.summary.position.index:
+        return candidates
+    return [earlier, *(it for it in candidates if it is not earlier)]
+
+
 def _change_files(
     location: Location, listing: Listing, history: list[Backup], backup: Backup
 ) -> tuple[list[ChangeFile], int]:
     """Return the files that may continue a backup, and the last index that they should reach."""
-    if not backup.summary.has_changes:
-        return [], 0
     place = history.index(backup)
+    if not backup.summary.has_changes:
+        return [], max((it.last.index for it in newest_chain(location, history[:place])), default=0)
     others = {it.name for each in listing.histories for it in each}
     # The full backups of these folders are damaged, deleted or were never completed.
     orphans: list[Name] = [
@@ -172,7 +211,9 @@ class _Replay:
             del self.state  # to free its memory first
             self._load()
             damage = self._apply_files(files)
-        is_covered = self._is_at_moment or math.floor(self.shipped_at) > self._moment
+        if self._next is not None and not self.problems:
+            self._check_next(files[-1], *self._next)
+        is_covered = self._next is not None or math.floor(self.shipped_at) > self._moment
         if not is_covered and self.position.index < known_index:
             reason = damage or f"the changes after entry {self.position.index} are missing"
             self.problems.append(
@@ -192,8 +233,8 @@ class _Replay:
         self.time = name.time
         self.shipped_at = float(name.time)
         self.problems: list[str] = []
-        # Whether an entry after the moment was reached
-        self._is_at_moment = False
+        # The first entry after the moment and its date, once it is reached
+        self._next: tuple[raft.Entry, int] | None = None
         # The first entries of a term, before its leader has published its clock
         self._undated: list[raft.Entry] | None = None
 
@@ -202,7 +243,7 @@ class _Replay:
         damage = ""
         with closing(_read_ahead(self._location, files)) as contents:
             for file, content in contents:
-                if self._is_at_moment or file.first_index > self.position.index + 1:
+                if self._next is not None or file.first_index > self.position.index + 1:
                     break
                 if file.last.index <= self.position.index:
                     continue
@@ -227,7 +268,7 @@ class _Replay:
             offset = times.offset
             second = int(shipped_at) if offset is None else (entry.time + offset) // _SECOND
             if second > self._moment or entry.index > self._last_index:
-                self._stop(second, shipped_at)
+                self._stop(entry, second, shipped_at)
                 break
             if entry.term != last.term:
                 self._undated = []
@@ -260,8 +301,22 @@ class _Replay:
             self.time = (entry.time + offset) // _SECOND
             self._undated = None
 
-    def _stop(self, second: int, shipped_at: float) -> None:
-        self._is_at_moment = True
+    def _check_next(self, newest: ChangeFile, entry: raft.Entry, second: int) -> None:
+        """Compare the date of the first omitted entry with the clock that shipped the newest file.
+
+        Cluster time never runs faster than real time, so that file limits how late the entry was.
+        """
+        with suppress(ValueError):  # Damage after the moment does not concern this restore.
+            shipped_at = read_changes(self._location, newest).shipped_at
+            latest = shipped_at - (newest.last.time - entry.time) / _SECOND
+            if latest <= self._moment and second > latest + _SKEW_SECONDS:
+                self.problems.append(
+                    f"the next change is dated {show_moment(second)}, but a later clock dates it"
+                    f" {show_moment(latest)}; a clock was wrong, so earlier changes may be missing"
+                )
+
+    def _stop(self, entry: raft.Entry, second: int, shipped_at: float) -> None:
+        self._next = entry, second
         if second > shipped_at + _SKEW_SECONDS:
             self.problems.append(
                 f"the next change is dated {show_moment(second)}, but was shipped at"

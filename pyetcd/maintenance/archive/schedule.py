@@ -196,7 +196,7 @@ class ScheduledBackups:
         listing = await self._worker.run(partial(self._catalog.read, self._server.cluster_id))
         await catch_up(self._server)
         self._recent.collect()
-        return listing, self._recent.own_history(listing, self._state.store.revision)
+        return listing, self._recent.own_history(listing, self._state)
 
     def _begin_history(self, listing: Listing) -> int:
         """Return the generation for a history that has no backup yet."""

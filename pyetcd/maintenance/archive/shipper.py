@@ -153,7 +153,7 @@ class Shipper:
     async def _follow_newest_backup(self) -> None:
         listing = await self._worker.run(partial(self._catalog.read, self._server.cluster_id))
         await self._catch_up()
-        history = self._recent.own_history(listing, self._state.store.revision)
+        history = self._recent.own_history(listing, self._state)
         usable = [it for it in history if it.summary.has_changes]
         if not usable:
             self._chain = None

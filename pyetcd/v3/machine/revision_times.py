@@ -129,6 +129,11 @@ class RevisionTimes:
         """The nanoseconds between cluster time and the time of day; None without a clock."""
         return self._clocks[-1].offset if self._clocks else None
 
+    def offset_of(self, revision: int) -> int:
+        """Return the offset of the clock that dates a revision; 0 if none does."""
+        position = bisect_left(self._clocks, revision, key=_revision_of)
+        return self._clocks[position - 1].offset if position else 0
+
     def time_of(self, revision: int) -> int:
         """Return when a revision was written, in seconds since 1970; 0 if unknown."""
         position = bisect_left(self._clocks, revision, key=_revision_of) - 1

@@ -6,6 +6,8 @@ from random import Random
 
 import pytest
 
+from pyetcd.maintenance.archive import schedule
+from pyetcd.maintenance.archive.full_backup import capture_backup
 from pyetcd.maintenance.archive.verification import check_changes
 from pyetcd.maintenance.errors import BackupError
 from pyetcd.server.commands import Command
@@ -78,13 +80,36 @@ def test_writes_right_after_an_outage_are_not_dated_into_it() -> None:
         assert restored_content(cluster.storage.restore(during)) == before
 
 
-def test_restore_says_when_a_wrong_clock_may_have_cut_it_short() -> None:
-    with BackedUpCluster(1, changes=5) as cluster:
+@pytest.mark.parametrize("seconds", [0.4, 6], ids=["shipped later", "shipped by the wrong clock"])
+def test_restore_says_when_a_wrong_clock_may_have_cut_it_short(seconds: float) -> None:
+    with BackedUpCluster(1, interval=10**9, changes=5) as cluster:
         for jump in (3600, -3600):
-            cluster.write(0.4)
+            cluster.write(seconds)
             cluster.leader.clock.jump(jump * 10**9)
         cluster.write(6)
         assert "earlier changes may be missing" in cluster.storage.restore(cluster.now).problems[0]
+
+
+def test_full_backup_without_changes_does_not_hide_later_changes(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """A member of release 1.1 saves such a backup, while the others continue an earlier one."""
+    with BackedUpCluster(1, interval=10) as cluster:
+        cluster.write(2)
+        monkeypatch.setattr(
+            schedule, "capture_backup", lambda *it, **_: capture_backup(*it, has_changes=False)
+        )
+        cluster.write(8)
+        cluster.run(2)
+        storage, plain = cluster.storage, cluster.storage.backups[-1]
+        assert not plain.summary.has_changes
+        assert plain.summary.revision < cluster.leader.v3_state.store.revision
+        restored = storage.restore()
+        assert (restored_content(restored), restored.problems) == (cluster.content(), [])
+        storage.delete(storage.changes[1])
+        restored = storage.restore()
+        assert restored.backup == plain
+        assert "stopped before this gap" in restored.problems[0]
 
 
 @pytest.fixture

@@ -7,11 +7,12 @@ import pytest
 
 from pyetcd.config.backups import BackupConfig
 from pyetcd.maintenance.archive.catalog import Backup, Listing, Name
-from pyetcd.maintenance.archive.changes import Position
+from pyetcd.maintenance.archive.changes import Changes, Position, encode, file_name
 from pyetcd.maintenance.archive.choice import choose
 from pyetcd.maintenance.archive.full_backup import Summary
 from pyetcd.maintenance.archive.retention import prune, retained
 from pyetcd.maintenance.errors import BackupError
+from raft import NORMAL, Entry
 from tests.pyetcd.maintenance.archive.simulated import Storage
 
 HOUR, DAY = 3600, 86_400
@@ -82,12 +83,30 @@ def test_prune_deletes_only_files_of_its_own_history() -> None:
     assert before - set(storage.content) == deleted
 
 
+def chosen(
+    listing: Listing, moment: float = math.inf, start: str = "", storage: Storage | None = None
+) -> list[Backup]:
+    return choose(storage or Storage(), listing, moment, start, lambda _: False)[1]
+
+
 def test_restored_cluster_takes_the_place_of_the_old_one() -> None:
     old, new = backup(HOUR), backup(3 * HOUR, cluster=2, revision=10**9 + 5)
     listing = Listing([[old], [new]], {})
-    assert choose(Storage(), listing, math.inf, "")[1] == [new]
-    assert choose(Storage(), listing, 2 * HOUR, "")[1] == [old]
-    assert choose(Storage(), listing, math.inf, old.name.file)[1] == [old]
+    assert chosen(listing) == [new]
+    assert chosen(listing, 2 * HOUR) == [old]
+    assert chosen(listing, start=old.name.file) == [old]
+
+
+def test_old_cluster_that_has_returned_after_a_restore_is_not_obsolete() -> None:
+    old, new = backup(HOUR), backup(HOUR + 60, cluster=2, revision=10**9 + 5)
+    old = old._replace(summary=old.summary._replace(has_changes=True))
+    entries, storage = [Entry(2, 1, NORMAL, b"", 2)], Storage()
+    name = f"{old.name.folder}/{file_name(entries)}"
+    storage.content[name] = b"".join(encode(Changes(Position(1, 1), HOUR + 30.0, entries)))
+    assert chosen(Listing([[old], [new]], {}), storage=storage) == [new]
+    storage.content[name] = b"".join(encode(Changes(Position(1, 1), HOUR + 90.0, entries)))
+    with pytest.raises(BackupError, match="choose one with --from"):
+        chosen(Listing([[old], [new]], {}), storage=storage)
 
 
 @pytest.mark.parametrize(
@@ -103,4 +122,4 @@ def test_restored_cluster_takes_the_place_of_the_old_one() -> None:
 def test_unrelated_clusters_must_be_chosen_by_name(other: Backup) -> None:
     own = backup(HOUR)
     with pytest.raises(BackupError, match=f"--from {own.name.file} .* --from {other.name.file}"):
-        choose(Storage(), Listing([[own], [other]], {}), math.inf, "")
+        chosen(Listing([[own], [other]], {}))

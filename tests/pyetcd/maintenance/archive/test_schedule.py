@@ -182,6 +182,34 @@ def test_cluster_that_starts_again_empty_leaves_the_good_backups_alone(
         assert contents == [old.content(), new.content()]
 
 
+def test_cluster_whose_keys_are_only_in_its_changes_is_not_taken_for_empty() -> None:
+    with BackedUpCluster(1, interval=10**9) as old:
+        old.write(3)
+        old.run(2)
+    with BackedUpCluster(1, storage=old.storage, interval=2, seed=2) as new:
+        new.leader.clock.jump(60 * 10**9)
+        new.run(4)
+        assert restored_content(new.storage.restore()) == old.content()
+        new.write(3)
+        with pytest.raises(BackupError, match="choose one with --from"):
+            new.storage.restore()
+
+
+def test_cluster_whose_disks_return_continues_its_own_backups() -> None:
+    with BackedUpCluster(1, interval=2, max_files=2, snapshot_count=5, catch_up_entries=0) as old:
+        old.write(5)
+        old.kill(old.leader)
+        with BackedUpCluster(1, storage=old.storage, seed=2) as accident:
+            accident.run(2)
+        foreign = old.storage.backups[-1]
+        assert foreign.summary.generation == 1
+        old.restart()
+        old.run(2)
+        old.write(6)
+        assert [it for it in old.storage.backups if it.summary.generation] == [foreign]
+        assert_all_restorable(old)
+
+
 def test_old_backups_are_deleted_with_their_changes() -> None:
     with BackedUpCluster(1, interval=2, max_files=2) as cluster:
         cluster.write(9)

@@ -7,6 +7,7 @@ readable as plain Markdown. The site gets a copy of each such file below `reposi
 import os
 import re
 from collections.abc import Iterator
+from importlib import import_module
 from pathlib import Path
 
 from mkdocs.config.defaults import MkDocsConfig
@@ -27,13 +28,25 @@ API = {
 
 def on_files(files: Files, config: MkDocsConfig) -> Files:
     for uri, (title, modules) in API.items():
-        sections = "".join(f"\n::: {module}\n" for module in modules)
+        sections = "".join(f"\n{line}\n" for module in modules for line in reference(module))
         # Otherwise, the many short entries would push the manual out of the search results.
         content = f"---\nsearch:\n  boost: 0.2\n---\n# {title}\n{sections}"
         files.append(File.generated(config, uri, content=content))
     for path in linked_files():
         files.append(File.generated(config, uri_of(path), content=page_for(path)))
     return files
+
+
+def reference(name: str) -> Iterator[str]:
+    """Yield the directives that document the classes and functions which a module exports."""
+    module = import_module(name)
+    yield f"## `{name}`"
+    fixtures = [it for it, value in vars(module).items() if hasattr(value, "_fixture_function")]
+    for exported in fixtures or module.__all__:
+        # Some names are imported lazily, so only the object itself knows where it is defined.
+        value = getattr(module, exported)
+        if getattr(value, "__name__", "") == exported:
+            yield f"::: {value.__module__}.{exported}"
 
 
 def on_page_markdown(markdown: str, page: Page, **_: object) -> str:

@@ -32,11 +32,14 @@ plugins:
           options:
             docstring_style: null
             filters: ["!^_"]
+            heading_level: 3
             inherited_members: true
             members_order: source
             merge_init_into_class: true
             separate_signature: true
+            show_attribute_values: false
             show_if_no_docstring: true
+            show_root_full_path: false
             show_root_heading: true
             show_signature_annotations: true
             show_source: false

@@ -8,7 +8,7 @@ from pyetcd.v3.errors import V3Error
 from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.services.guard import Guard
 from pyetcd.v3.services.service import Service
-from pyetcd.v3.services.watch import OneWatch, WatchStream
+from pyetcd.v3.services.watch_delivery import Delivery, OneWatch
 from pyetcd.v3.store import RangeWatcher, Store
 from pyetcd.v3.store.leases import Leases
 from pyetcd.v3.store.version import Version
@@ -81,13 +81,13 @@ def send_changes_before_the_start_revision(patch: pytest.MonkeyPatch) -> None:
 @mutant(PYETCD)
 def lose_an_event_of_a_slow_client(patch: pytest.MonkeyPatch) -> None:
     """A client that reads slowly receives all events later."""
-    continue_later = WatchStream.continue_later
+    continue_later = Delivery.continue_later
 
-    def broken(stream: WatchStream, watch: OneWatch) -> None:
+    def broken(delivery: Delivery, watch: OneWatch) -> None:
         watch._watcher.next_revision += 1
-        continue_later(stream, watch)
+        continue_later(delivery, watch)
 
-    patch.setattr(WatchStream, "continue_later", broken)
+    patch.setattr(Delivery, "continue_later", broken)
 
 
 @mutant(PYETCD)

@@ -7,6 +7,7 @@
     key_file.py         parses the files that the web UI imports
     lock_listing.py     who owns and who waits for locks and elections
     slow_requests.py    the recent slow requests
+    watch_delivery.py   sends the events of watches; `watch_events.py` encodes them
     snapshot.py         the database that `maintenance.py` sends
     service.py          what the classes share: headers, writes, reads and errors of the cluster
     waiting.py          what coroutine methods wait for, with the permission re-check and the retry

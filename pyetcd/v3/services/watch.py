@@ -1,18 +1,12 @@
-"""The service Watch. One stream has any number of watches.
+"""The service Watch: the requests of a stream, which create and cancel watches or ask for progress.
 
-The store notifies a watch of each change while it is applied, so events are in order and complete.
-A watch that cannot receive them now is behind. It reads the changes from the history later, a few
-per time slice, and only when its client has read enough. So a stalled client costs little, and is
-kept until its revision is compacted. Watches of past revisions start in the same way.
+One stream has any number of watches. `watch_delivery.py` sends their events.
 """
 
-from collections import OrderedDict
-from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Final
 
 from pyetcd.config import Config
-from pyetcd.errors import EtcdError
 from pyetcd.http.outbox import FOREVER
 from pyetcd.scheduler import Timer, Work
 from pyetcd.server.server import MemberServer
@@ -27,9 +21,7 @@ from pyetcd.v3.errors import (
     UNAVAILABLE,
     V3Error,
 )
-from pyetcd.v3.messages import Encoded, Message
 from pyetcd.v3.messages.rpc import (
-    ResponseHeader,
     WatchCancelRequest,
     WatchCreateRequest,
     WatchRequest,
@@ -38,27 +30,17 @@ from pyetcd.v3.messages.rpc import (
 from pyetcd.v3.services.guard import Guard
 from pyetcd.v3.services.leader_check import LeaderCheck
 from pyetcd.v3.services.service import Service
-from pyetcd.v3.services.watch_events import Events
-from pyetcd.v3.store import Change, RangeWatcher, Store
-from pyetcd.v3.store.readers import Reader
+from pyetcd.v3.services.watch_delivery import Delivery, OneWatch
+from pyetcd.v3.services.watch_events import SharedResponses
+from pyetcd.v3.store import Store
 from pyetcd.v3.transport.call import Call, charge
 
-# The past changes that a watch examines in one step
-HISTORY_LIMIT: Final[StepSize] = 1000
 # What a stream of watches counts towards its client's budget, and a watch besides its keys
 STREAM_BYTES: Final = 1200
 WATCH_BYTES: Final = 1400
 # The time between two notifications of progress if none is set, and the shortest time, as in etcd
 DEFAULT_PROGRESS_SECONDS: Final = 600.0
 MIN_PROGRESS_SECONDS: Final = 0.1
-# A step of a stream whose watches catch up ends after so many of them, or so many bytes.
-WATCHES_PER_STEP: Final[StepSize] = 20
-_BYTES_PER_STEP: Final[StepSize] = 1 << 18
-
-# While the watches of a stream catch up, the changes that they need stay for so many steps after a
-# compaction. Not longer, because the history of a member that is always late would fill its memory.
-KEPT_STEPS: Final[StepSize] = 2000
-
 # The watches whose progress is sent in one step
 IDLE_PER_STEP: Final[StepSize] = 200
 # The watches of an ended stream that are stopped in one step
@@ -90,40 +72,12 @@ class WatchService(Service):
     ) -> None:
         super().__init__(server, store, config, guard)
         self.leader_check = leader_check
-        # The newest changes, and the responses with them. Watches with equal ids share these.
-        self._changes: list[Change] = []
-        self._revision = 0
-        self._responses: dict[int, Encoded] = {}
+        self.responses = SharedResponses(self)
 
     def watch(self, call: Call) -> "WatchStream":
         """Begin a stream of watches."""
         charge(call, STREAM_BYTES)
         return WatchStream(self, call)
-
-    def header_at(self, revision: int) -> ResponseHeader:
-        """Return the header for a watch that has all events up to `revision`.
-
-        Clients resume after the revision in a header, so it must not be ahead of the events.
-        """
-        header = self.header()
-        header.revision = revision
-        return header
-
-    def response(
-        self, watch_id: int, revision: int, changes: list[Change], *, with_prev_kv: bool
-    ) -> Encoded:
-        """Return the response that tells a watch of its changes up to `revision`."""
-        if changes is not self._changes or revision != self._revision:
-            self._changes, self._revision, self._responses = changes, revision, {}
-        # A number, because thousands of watches look for the same response.
-        key = 2 * watch_id + with_prev_kv
-        response = self._responses.get(key)
-        if response is None:
-            head = WatchResponse(self.header_at(revision), watch_id).encode()
-            events = [change.encode(with_prev_kv=with_prev_kv) for change in changes]
-            response = Encoded(b"".join([head, *events]))
-            self._responses[key] = response
-        return response
 
 
 class WatchStream:
@@ -134,24 +88,13 @@ class WatchStream:
         self.call = call
         self._watches: dict[int, OneWatch] = {}
         self._next_id = 0
-        # Those that catch up
-        self._late: OrderedDict[OneWatch, None] = OrderedDict()
-        self._is_catching_up = False
-        # Keeps the changes that they need from being discarded, for so many more steps
-        self._history: Reader | None = None
-        self._kept_steps = 0
-        self._sent_bytes = 0
-        # Whether a large response is being encoded. All events of the stream wait for it.
-        self._is_sending = False
-        # Follows that response if its watch is cancelled meanwhile, so that no events come later.
-        self._cancellation: WatchResponse | None = None
+        self._delivery = Delivery(service, service.responses, call)
         self._progress_timer: Timer | None = None
         # The last revision of which all watches have received all events; 0 after a new watch.
         # Otherwise, each of a thousand requests for progress would examine all watches.
         self._progress = 0
         # A watch that was behind
         self._behind: OneWatch | None = None
-        self._is_open = True
         call.patience_seconds = FOREVER
         service.leader_check.add(call, self._fail)
         service.guard.add_stream(call)
@@ -167,9 +110,8 @@ class WatchStream:
     def on_end(self) -> None: ...
 
     def on_cancel(self) -> None:
-        self._is_open = False
+        self._delivery.close()
         self.service.leader_check.remove(self.call)
-        self._late.clear()
         if self._progress_timer is not None:
             self._progress_timer.cancel()
         self.service.guard.remove_stream(self.call)
@@ -213,7 +155,7 @@ class WatchStream:
 
     def _create(self, request: WatchCreateRequest, call: Call) -> None:
         key, range_end = request.key or b"\0", request.range_end
-        if not self._is_open:
+        if not self._delivery.is_open:
             return  # The client has left during the check of its permission.
         if range_end and range_end != b"\0" and range_end <= key:
             self._refuse(request, EMPTY_RANGE)
@@ -224,7 +166,7 @@ class WatchStream:
         else:
             watch_id = request.watch_id or self._free_id()
             self._progress = 0
-            watch = OneWatch(self, watch_id, key, request)
+            watch = OneWatch(self, self._delivery, watch_id, key, request)
             self._watches[watch_id] = watch
             self.call.send(WatchResponse(self.service.header(), watch_id, created=True))
             watch.start()
@@ -259,7 +201,7 @@ class WatchStream:
             self._remove(request.watch_id)
             response = WatchResponse(self.service.header(), request.watch_id, canceled=True)
             if is_sending:
-                self._cancellation = response
+                self._delivery.cancellation = response
             else:
                 self.call.send(response)
 
@@ -267,7 +209,7 @@ class WatchStream:
         watch = self._watches.pop(watch_id)
         watch.stop()
         self.call.release(_size_of(watch.request))
-        self._late.pop(watch, None)
+        self._delivery.forget(watch)
 
     def end_revoked(self, watch_id: int, error: V3Error) -> None:
         """Cancel a watch whose user has lost the permission."""
@@ -286,81 +228,6 @@ class WatchStream:
             WatchResponse(header, watch_id, canceled=True, compact_revision=compact_revision)
         )
 
-    # ------------------------------------------------------------------------------ late watches
-
-    @property
-    def has_room(self) -> bool:
-        """Whether the stream can take more events."""
-        if not self._is_open:
-            return True
-        if self.call.is_backlogged:
-            # A client can stall for ever, so it must not hold up a compaction.
-            self._release_history()
-            return False
-        return not self._is_sending
-
-    def send_events(self, response: Encoded) -> None:
-        """Send a response with some events."""
-        if self._is_open:
-            self._sent_bytes += len(response.prefixed)
-            self.call.send(response)
-
-    def send_large(self, responses: Iterator[Message | None], done: Callable[[], None]) -> None:
-        """Send one large response or its fragments, and call `done`."""
-        if self._is_open:
-            self._is_sending = True
-            self.call.send_in_steps(responses, partial(self._on_sent, done))
-
-    def _on_sent(self, done: Callable[[], None]) -> None:
-        self._is_sending = False
-        cancellation, self._cancellation = self._cancellation, None
-        if cancellation is not None and self._is_open:
-            self.call.send(cancellation)
-        done()
-
-    def continue_later(self, watch: "OneWatch") -> None:
-        """Let a watch catch up in later time slices."""
-        if not self._is_open:
-            return  # `_stop_all` is going to stop it.
-        self._late[watch] = None
-        if not self._is_catching_up:
-            self._is_catching_up = True
-            self._kept_steps = KEPT_STEPS
-            # Now, because the next command can be a compaction. But not while the store frees the
-            # changes before an earlier one, which could wait for ever.
-            if not self.service.store.is_discarding:
-                self._history = self.service.store.keep_history()
-            self.service.scheduler.add(self._catch_up(), self.call)
-
-    def _catch_up(self) -> Work:
-        """Serve the late watches round-robin until none is left, as fast as the client reads."""
-        while self._late:
-            self._continue_some()
-            self._kept_steps -= 1
-            if not self._kept_steps:
-                self._release_history()
-            yield self
-        self._is_catching_up = False
-        self._release_history()
-
-    def _release_history(self) -> None:
-        if self._history is not None:
-            self._history.release()
-            self._history = None
-
-    def _continue_some(self) -> None:
-        self._sent_bytes = 0
-        for _ in range(WATCHES_PER_STEP):
-            if not self._late or self._sent_bytes > _BYTES_PER_STEP or not self.has_room:
-                return
-            watch = self._late.popitem(last=False)[0]
-            if watch.catch_up():
-                # It has used the time of this step. The changes of a revision stay in memory until
-                # it has all of them, so only one watch at a time is in the middle.
-                self._late[watch] = None
-                self._late.move_to_end(watch, last=not watch.is_within_revision)
-                return
-
     # ---------------------------------------------------------------------------------- progress
 
     def _report_progress(self) -> None:
@@ -375,11 +242,11 @@ class WatchStream:
             if self._behind is not None:
                 return
             self._progress = self.service.store.revision
-        if self._watches and self._is_open and self.has_room:
+        if self._watches and self._delivery.is_open and self._delivery.has_room:
             self.call.send(WatchResponse(self.service.header(), NO_WATCH))
 
     def _start_timer(self) -> None:
-        if self._progress_timer is None and self._is_open:
+        if self._progress_timer is None and self._delivery.is_open:
             seconds = self.service.config.watch_progress_seconds or DEFAULT_PROGRESS_SECONDS
             self._progress_timer = Timer(
                 self.service.scheduler,
@@ -394,162 +261,16 @@ class WatchStream:
 
     def _notify(self, ids: list[int]) -> Work:
         for count, watch_id in enumerate(ids, start=1):
-            if not self._is_open:
+            if not self._delivery.is_open:
                 return
             watch = self._watches.get(watch_id)
             if watch is not None and watch.wants_progress:
-                if watch.is_idle and not watch.is_behind and self.has_room:
+                if watch.is_idle and not watch.is_behind and self._delivery.has_room:
                     self.call.send(WatchResponse(self.service.header(), watch_id))
                 watch.is_idle = True
                 self._start_timer()
             if count % IDLE_PER_STEP == 0:
                 yield None
-
-
-class OneWatch:
-    """One watch: a key or a range, and the options of its events."""
-
-    def __init__(
-        self, stream: WatchStream, watch_id: int, key: bytes, request: WatchCreateRequest
-    ) -> None:
-        self.wants_progress = request.progress_notify
-        # Whether it had no events since the last progress notification
-        self.is_idle = True
-        self._stream = stream
-        self._store = stream.service.store
-        self._id = watch_id
-        self.request = request
-        self._guard = stream.service.guard
-        self._login = self._guard.login_of(stream.call)
-        # The revision of users and roles at which the user had permission
-        self._auth_revision = self._guard.auth.revision_in_force
-        self._events = Events(watch_id, request, stream.service.config.max_request_bytes)
-        self._start_revision = request.start_revision
-        first = request.start_revision or self._store.revision + 1
-        self._watcher = RangeWatcher(
-            key,
-            request.range_end,
-            first,
-            self._on_changes,
-            self.continue_later,
-            self._is_ready,
-            stream.crash,
-        )
-        # Whether it sends a large response, after which it catches up again
-        self.is_sending = False
-        # Whether its events come from the history right now
-        self._is_late = False
-        self._is_stopped = False
-
-    @property
-    def is_behind(self) -> bool:
-        """Whether it has to receive events up to the current revision, or begins after that."""
-        return self._store.is_behind(self._watcher) or (
-            self._start_revision > self._store.revision and not self._is_stopped
-        )
-
-    @property
-    def is_within_revision(self) -> bool:
-        """Whether the next past event belongs to the same revision as the last one."""
-        return self._watcher.examined > 0
-
-    def start(self) -> None:
-        """Send past events, if there are any, and then each new one."""
-        if self._watcher.next_revision > self._store.revision:
-            self._store.watch(self._watcher, HISTORY_LIMIT)
-        else:
-            self.continue_later()
-
-    def stop(self) -> None:
-        """Send no more events."""
-        self._is_stopped = True
-        self._store.unwatch(self._watcher)
-        # Otherwise, a cycle of references would keep both in memory.
-        self._watcher.forget_callbacks()
-
-    def continue_later(self) -> None:
-        """Send the events since `next_revision`."""
-        if not self._is_stopped:
-            self._store.suspend(self._watcher)
-            self._stream.continue_later(self)
-
-    def catch_up(self) -> bool:
-        """Send some past events; return whether there are more.
-
-        If there are none, the store notifies the watch of each change from now on.
-        """
-        if self._is_stopped:
-            return False
-        if not self._is_permitted():
-            # Look again when this member knows the newest users and roles.
-            self._stream.service.server.read_index(self._on_caught_up)
-            return False
-        self._is_late = True
-        try:
-            is_complete = self._store.watch(self._watcher, HISTORY_LIMIT)
-        except V3Error:
-            self._stream.end_compacted(self._id)
-            return False
-        self._is_late = False
-        return not is_complete and not self.is_sending
-
-    def _is_ready(self) -> bool:
-        """Tell whether it can send more events now."""
-        is_current = self._auth_revision == self._guard.auth.revision_in_force
-        return self._stream.has_room and (is_current or self._is_permitted())
-
-    def _is_permitted(self) -> bool:
-        """Tell whether the user may receive more events, as far as this member knows."""
-        revision = self._guard.auth.revision_in_force
-        if self._auth_revision != revision:
-            if self._check_permission() is not None:
-                return False
-            self._auth_revision = revision
-        return True
-
-    def _check_permission(self) -> V3Error | None:
-        """Return the reason why the user may not receive more events, or None."""
-        try:
-            self._guard.check_login(self.request, self._login)
-        except V3Error as error:
-            return error
-        return None
-
-    def _on_caught_up(self, unconfirmed: EtcdError | None) -> None:
-        refusal = self._check_permission() if unconfirmed is None else None
-        if self._is_stopped:
-            return
-        if refusal is None:
-            self.continue_later()
-        else:
-            self._stream.end_revoked(self._id, refusal)
-
-    def _on_changes(self, revision: int, changes: list[Change]) -> None:
-        """Send some changes."""
-        events = self._events
-        if events.are_filtered:
-            changes = events.select(changes)
-            if not changes:
-                return
-        self.is_idle = False
-        self._store.event_count += len(changes)
-        stream = self._stream
-        # Watchers that are up to date share the encoded form of a single change, however large.
-        if (len(changes) > 1 or self._is_late) and events.are_large(changes):
-            self.is_sending = True
-            self._store.suspend(self._watcher)
-            header = stream.service.header_at(revision)
-            stream.send_large(events.large_responses(header, changes), self._on_sent)
-        else:
-            stream.send_events(
-                stream.service.response(
-                    self._id, revision, changes, with_prev_kv=events.with_prev_kv
-                )
-            )
-
-    def _on_sent(self) -> None:
-        self.is_sending = False
-        self.continue_later()
 
 
 def _size_of(request: WatchCreateRequest) -> int:

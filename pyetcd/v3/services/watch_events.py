@@ -1,4 +1,4 @@
-"""Selects the events that one watch receives, and divides large responses with them."""
+"""Selects the events that a watch receives, and encodes the responses that carry them."""
 
 from collections.abc import Iterator
 from itertools import chain
@@ -12,12 +12,49 @@ from pyetcd.v3.messages.rpc import (
     WatchResponse,
 )
 from pyetcd.v3.services.pagination import is_large
+from pyetcd.v3.services.service import Service
 from pyetcd.v3.store import Change
 from pyetcd.v3.store.keys import PAGE_KEYS
 from pyetcd.v3.store.ranges import in_pages
 
 # With `fragment`, larger responses are split; as in etcd, this exceeds the largest request.
 _FRAGMENT_OVERHEAD_BYTES: Final = 512 * 1024
+
+
+class SharedResponses:
+    """Encodes the response to a change only once for all watches that have the same ID."""
+
+    def __init__(self, service: Service) -> None:
+        self._service = service
+        # The newest changes, and the responses with them
+        self._changes: list[Change] = []
+        self._revision = 0
+        self._responses: dict[int, Encoded] = {}
+
+    def header_at(self, revision: int) -> ResponseHeader:
+        """Return the header for a watch that has all events up to `revision`.
+
+        Clients resume after the revision in a header, so it must not be ahead of the events.
+        """
+        header = self._service.header()
+        header.revision = revision
+        return header
+
+    def get(
+        self, watch_id: int, revision: int, changes: list[Change], *, with_prev_kv: bool
+    ) -> Encoded:
+        """Return the response that tells a watch of its changes up to `revision`."""
+        if changes is not self._changes or revision != self._revision:
+            self._changes, self._revision, self._responses = changes, revision, {}
+        # A number, because thousands of watches look for the same response.
+        key = 2 * watch_id + with_prev_kv
+        response = self._responses.get(key)
+        if response is None:
+            head = WatchResponse(self.header_at(revision), watch_id).encode()
+            events = [change.encode(with_prev_kv=with_prev_kv) for change in changes]
+            response = Encoded(b"".join([head, *events]))
+            self._responses[key] = response
+        return response
 
 
 class Events:

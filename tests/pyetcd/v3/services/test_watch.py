@@ -20,13 +20,11 @@ from pyetcd.v3.messages.rpc import (
     WatchRequest,
 )
 from pyetcd.v3.services.watch import (
-    HISTORY_LIMIT,
     STOPPED_PER_STEP,
     STREAM_BYTES,
     WATCH_BYTES,
-    WATCHES_PER_STEP,
-    OneWatch,
 )
+from pyetcd.v3.services.watch_delivery import HISTORY_LIMIT, WATCHES_PER_STEP, OneWatch
 from pyetcd.v3.store.ranges import PAGE_BYTES
 from pyetcd.v3.store.watchers import AT_ONCE_BYTES, CHANGE_BYTES, LISTED_BYTES, WATCHER_BYTES
 from pyetcd.v3.transport.call import Receiver
@@ -62,7 +60,7 @@ def test_watch_on_follower_receives_each_change_once():
     assert revisions(call) == [4, 5, 6, 7, 8, 9, 10, 11]
 
 
-def test_long_history_is_sent_in_several_turns():
+def test_long_history_is_sent_in_several_steps():
     cluster = SimulatedCluster(1)
     count = HISTORY_LIMIT * 5 // 2
     put(cluster, count)
@@ -112,7 +110,7 @@ def test_thousands_of_watches_resume_on_one_stream():
     assert events == [(1, 5), (1, 6), (2000, 4), (1999, 7)]
 
 
-def test_change_reaches_thousands_of_watches_in_several_turns():
+def test_change_reaches_thousands_of_watches_in_several_steps():
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader)
     call, requests = client.open("Watch.Watch")
@@ -163,10 +161,10 @@ def test_compaction_does_not_wait_for_ever():
     for _ in range(WATCHES_AT_ONCE * 2):
         create(requests)
     client.store.put(PutRequest(b"a"))
-    assert requests._kept_steps == 2000
+    assert requests._delivery._kept_steps == 2000
     assert client.store.reader_count == 1
-    requests._kept_steps = 3
-    work = requests._catch_up()
+    requests._delivery._kept_steps = 3
+    work = requests._delivery._catch_up()
     for _ in range(3):
         assert client.store.reader_count == 1
         next(work)
@@ -238,7 +236,7 @@ def test_slow_client_that_leaves_with_thousands_of_watches_is_forgotten():
     assert client.store.behind_count == 0
 
 
-def test_streams_that_end_together_stop_their_watches_in_several_turns():
+def test_streams_that_end_together_stop_their_watches_in_several_steps():
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader)
     streams = [client.open("Watch.Watch")[1] for _ in range(10)]
@@ -484,7 +482,7 @@ def test_stalled_client_piles_up_no_cancelled_watches_and_holds_no_history():
         create(requests, start_revision=1)
         requests.on_message(WatchRequest(cancel_request=WatchCancelRequest(number)))
     cluster.run(0.1)
-    assert not requests._late
+    assert not requests._delivery._late
     assert (call.held_bytes, client.store.reader_count) == (STREAM_BYTES, 0)
 
 

@@ -1,0 +1,299 @@
+"""Sends the events of watches, as fast as their client reads.
+
+The store notifies a watch of each change while it is applied, so events are in order and complete.
+A watch that cannot receive them now is behind. It reads the changes from the history later, a few
+per time slice, and only when its client has read enough. So a stalled client costs little, and is
+kept until its revision is compacted. Watches of past revisions start in the same way.
+"""
+
+from collections import OrderedDict
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import Final, Protocol
+
+from pyetcd.errors import EtcdError
+from pyetcd.scheduler import Work
+from pyetcd.step_size import StepSize
+from pyetcd.v3.errors import V3Error
+from pyetcd.v3.messages import Encoded, Message
+from pyetcd.v3.messages.rpc import WatchCreateRequest, WatchResponse
+from pyetcd.v3.services.service import Service
+from pyetcd.v3.services.watch_events import Events, SharedResponses
+from pyetcd.v3.store import Change, RangeWatcher
+from pyetcd.v3.store.readers import Reader
+from pyetcd.v3.transport.call import Call
+
+# The past changes that a watch examines in one step
+HISTORY_LIMIT: Final[StepSize] = 1000
+# A step of a stream whose watches catch up ends after so many of them, or so many bytes.
+WATCHES_PER_STEP: Final[StepSize] = 20
+_BYTES_PER_STEP: Final[StepSize] = 1 << 18
+
+# While the watches of a stream catch up, the changes that they need stay for so many steps after a
+# compaction. Not longer, because the history of a member that is always late would fill its memory.
+KEPT_STEPS: Final[StepSize] = 2000
+
+
+class Owner(Protocol):
+    """The stream that has created a watch, and is told when the watch cannot continue."""
+
+    def end_revoked(self, watch_id: int, error: V3Error) -> None: ...
+
+    def end_compacted(self, watch_id: int) -> None: ...
+
+    def crash(self, error: Exception) -> None: ...
+
+
+class Delivery:
+    """Shares the connection of one stream among its watches."""
+
+    def __init__(self, service: Service, responses: SharedResponses, call: Call) -> None:
+        self.service = service
+        self.responses = responses
+        self.call = call
+        self.is_open = True
+        # The watches that are catching up
+        self._late: OrderedDict[OneWatch, None] = OrderedDict()
+        self._is_catching_up = False
+        # Keeps the changes that they need from being discarded, for so many more steps
+        self._history: Reader | None = None
+        self._kept_steps = 0
+        self._sent_bytes = 0
+        # Whether a large response is being encoded. All events of the stream wait for it.
+        self._is_sending = False
+        # Follows that response if its watch is cancelled meanwhile, so that no events come later.
+        self.cancellation: WatchResponse | None = None
+
+    def close(self) -> None:
+        """Send nothing more."""
+        self.is_open = False
+        self._late.clear()
+
+    def forget(self, watch: "OneWatch") -> None:
+        """Do not let a stopped watch catch up."""
+        self._late.pop(watch, None)
+
+    @property
+    def has_room(self) -> bool:
+        """Whether the stream can take more events."""
+        if not self.is_open:
+            return True
+        if self.call.is_backlogged:
+            # A client can stall for ever, so it must not hold up a compaction.
+            self._release_history()
+            return False
+        return not self._is_sending
+
+    def send_events(self, response: Encoded) -> None:
+        """Send a response with some events."""
+        if self.is_open:
+            self._sent_bytes += len(response.prefixed)
+            self.call.send(response)
+
+    def send_large(self, responses: Iterator[Message | None], done: Callable[[], None]) -> None:
+        """Send one large response or its fragments, and call `done`."""
+        if self.is_open:
+            self._is_sending = True
+            self.call.send_in_steps(responses, partial(self._on_sent, done))
+
+    def _on_sent(self, done: Callable[[], None]) -> None:
+        self._is_sending = False
+        cancellation, self.cancellation = self.cancellation, None
+        if cancellation is not None and self.is_open:
+            self.call.send(cancellation)
+        done()
+
+    def continue_later(self, watch: "OneWatch") -> None:
+        """Let a watch catch up in later time slices."""
+        if not self.is_open:
+            return  # The stream is going to stop it.
+        self._late[watch] = None
+        if not self._is_catching_up:
+            self._is_catching_up = True
+            self._kept_steps = KEPT_STEPS
+            # Now, because the next command can be a compaction. But not while the store frees the
+            # changes before an earlier one, which could wait for ever.
+            if not self.service.store.is_discarding:
+                self._history = self.service.store.keep_history()
+            self.service.scheduler.add(self._catch_up(), self.call)
+
+    def _catch_up(self) -> Work:
+        """Serve the late watches round-robin until none is left, as fast as the client reads."""
+        while self._late:
+            self._continue_some()
+            self._kept_steps -= 1
+            if not self._kept_steps:
+                self._release_history()
+            yield self
+        self._is_catching_up = False
+        self._release_history()
+
+    def _release_history(self) -> None:
+        if self._history is not None:
+            self._history.release()
+            self._history = None
+
+    def _continue_some(self) -> None:
+        self._sent_bytes = 0
+        for _ in range(WATCHES_PER_STEP):
+            if not self._late or self._sent_bytes > _BYTES_PER_STEP or not self.has_room:
+                return
+            watch = self._late.popitem(last=False)[0]
+            if watch.catch_up():
+                # It has used the time of this step. The changes of a revision stay in memory until
+                # it has all of them, so only one watch at a time is in the middle.
+                self._late[watch] = None
+                self._late.move_to_end(watch, last=not watch.is_within_revision)
+                return
+
+
+class OneWatch:
+    """One watch: a key or a range, and the options of its events."""
+
+    def __init__(
+        self,
+        owner: Owner,
+        delivery: Delivery,
+        watch_id: int,
+        key: bytes,
+        request: WatchCreateRequest,
+    ) -> None:
+        self.wants_progress = request.progress_notify
+        # Whether it had no events since the last progress notification
+        self.is_idle = True
+        self._owner = owner
+        self._delivery = delivery
+        self._store = delivery.service.store
+        self._id = watch_id
+        self.request = request
+        self._guard = delivery.service.guard
+        self._login = self._guard.login_of(delivery.call)
+        # The revision of users and roles at which the user had permission
+        self._auth_revision = self._guard.auth.revision_in_force
+        self._events = Events(watch_id, request, delivery.service.config.max_request_bytes)
+        self._start_revision = request.start_revision
+        first = request.start_revision or self._store.revision + 1
+        self._watcher = RangeWatcher(
+            key,
+            request.range_end,
+            first,
+            self._on_changes,
+            self.continue_later,
+            self._is_ready,
+            owner.crash,
+        )
+        # Whether it sends a large response, after which it catches up again
+        self.is_sending = False
+        # Whether its events come from the history right now
+        self._is_late = False
+        self._is_stopped = False
+
+    @property
+    def is_behind(self) -> bool:
+        """Whether it has to receive events up to the current revision, or begins after that."""
+        return self._store.is_behind(self._watcher) or (
+            self._start_revision > self._store.revision and not self._is_stopped
+        )
+
+    @property
+    def is_within_revision(self) -> bool:
+        """Whether the next past event belongs to the same revision as the last one."""
+        return self._watcher.examined > 0
+
+    def start(self) -> None:
+        """Send past events, if there are any, and then each new one."""
+        if self._watcher.next_revision > self._store.revision:
+            self._store.watch(self._watcher, HISTORY_LIMIT)
+        else:
+            self.continue_later()
+
+    def stop(self) -> None:
+        """Send no more events."""
+        self._is_stopped = True
+        self._store.unwatch(self._watcher)
+        # Otherwise, a cycle of references would keep both in memory.
+        self._watcher.forget_callbacks()
+
+    def continue_later(self) -> None:
+        """Send the events since `next_revision`."""
+        if not self._is_stopped:
+            self._store.suspend(self._watcher)
+            self._delivery.continue_later(self)
+
+    def catch_up(self) -> bool:
+        """Send some past events; return whether there are more.
+
+        If there are none, the store notifies the watch of each change from now on.
+        """
+        if self._is_stopped:
+            return False
+        if not self._is_permitted():
+            # Look again when this member knows the newest users and roles.
+            self._delivery.service.server.read_index(self._on_caught_up)
+            return False
+        self._is_late = True
+        try:
+            is_complete = self._store.watch(self._watcher, HISTORY_LIMIT)
+        except V3Error:
+            self._owner.end_compacted(self._id)
+            return False
+        self._is_late = False
+        return not is_complete and not self.is_sending
+
+    def _is_ready(self) -> bool:
+        """Tell whether it can send more events now."""
+        is_current = self._auth_revision == self._guard.auth.revision_in_force
+        return self._delivery.has_room and (is_current or self._is_permitted())
+
+    def _is_permitted(self) -> bool:
+        """Tell whether the user may receive more events, as far as this member knows."""
+        revision = self._guard.auth.revision_in_force
+        if self._auth_revision != revision:
+            if self._check_permission() is not None:
+                return False
+            self._auth_revision = revision
+        return True
+
+    def _check_permission(self) -> V3Error | None:
+        """Return the reason why the user may not receive more events, or None."""
+        try:
+            self._guard.check_login(self.request, self._login)
+        except V3Error as error:
+            return error
+        return None
+
+    def _on_caught_up(self, unconfirmed: EtcdError | None) -> None:
+        refusal = self._check_permission() if unconfirmed is None else None
+        if self._is_stopped:
+            return
+        if refusal is None:
+            self.continue_later()
+        else:
+            self._owner.end_revoked(self._id, refusal)
+
+    def _on_changes(self, revision: int, changes: list[Change]) -> None:
+        """Send some changes."""
+        events = self._events
+        if events.are_filtered:
+            changes = events.select(changes)
+            if not changes:
+                return
+        self.is_idle = False
+        self._store.event_count += len(changes)
+        delivery = self._delivery
+        # Watchers that are up to date share the encoded form of a single change, however large.
+        if (len(changes) > 1 or self._is_late) and events.are_large(changes):
+            self.is_sending = True
+            self._store.suspend(self._watcher)
+            header = delivery.responses.header_at(revision)
+            delivery.send_large(events.large_responses(header, changes), self._on_sent)
+        else:
+            delivery.send_events(
+                delivery.responses.get(
+                    self._id, revision, changes, with_prev_kv=events.with_prev_kv
+                )
+            )
+
+    def _on_sent(self) -> None:
+        self.is_sending = False
+        self.continue_later()

@@ -86,3 +86,41 @@ def header_frames(flags: int, stream_id: bytes, block: bytes) -> bytes:
 def number(value: int) -> bytes:
     """Return a number as frames have it: four bytes."""
     return value.to_bytes(4, "big")
+
+
+def check_control_frame(kind: int, flags: int, stream_id: bytes, size: int) -> None:
+    """Raise Http2Error if a client must not send this frame, whatever its payload contains."""
+    if kind == WINDOW_UPDATE:
+        if size != 4:
+            raise _wrong_size("WINDOW_UPDATE")
+    elif kind == PING:
+        if size != 8:
+            raise _wrong_size("PING")
+        if stream_id != CONNECTION:
+            raise invalid("PING")
+    elif kind == SETTINGS:
+        if size % 6 or (flags & ACK and size):
+            raise _wrong_size("SETTINGS")
+        if stream_id != CONNECTION:
+            raise invalid("SETTINGS")
+    elif kind == RST_STREAM:
+        if size != 4:
+            raise _wrong_size("RST_STREAM")
+    elif kind == PUSH_PROMISE:
+        raise Http2Error(PROTOCOL_ERROR, "PUSH_PROMISE from a client")
+
+
+def invalid(name: str) -> Http2Error:
+    """Return the error for a frame whose stream or content is wrong."""
+    return Http2Error(PROTOCOL_ERROR, f"invalid {name} frame")
+
+
+def _wrong_size(name: str) -> Http2Error:
+    return Http2Error(FRAME_SIZE_ERROR, f"{name} frame of a wrong size")
+
+
+def without_padding(payload: bytes) -> bytes:
+    """Return the payload of a padded frame. Raises Http2Error."""
+    if not payload or payload[0] >= len(payload):
+        raise Http2Error(PROTOCOL_ERROR, "invalid padding")
+    return payload[1 : len(payload) - payload[0]]

@@ -17,8 +17,6 @@ from pyetcd.http.frames import (
     CONNECTION,
     CONTINUATION,
     DATA,
-    DEFAULT_WINDOW,
-    ENABLE_PUSH,
     END_HEADERS,
     END_STREAM,
     ENHANCE_YOUR_CALM,
@@ -26,12 +24,7 @@ from pyetcd.http.frames import (
     GOAWAY,
     HAS_PRIORITY,
     HEAD_BYTES,
-    HEADER_TABLE_SIZE,
     HEADERS,
-    INITIAL_WINDOW_SIZE,
-    MAX_CONCURRENT_STREAMS,
-    MAX_FRAME_SIZE,
-    MAX_HEADER_LIST_SIZE,
     MAX_PAYLOAD,
     MAX_WINDOW,
     NO_ERROR,
@@ -39,18 +32,27 @@ from pyetcd.http.frames import (
     PING,
     PREFACE,
     PROTOCOL_ERROR,
-    PUSH_PROMISE,
     REFUSED_STREAM,
     RST_STREAM,
     SETTINGS,
     STREAM_CLOSED,
     WINDOW_UPDATE,
     Http2Error,
+    check_control_frame,
     frame,
+    invalid,
     number,
+    without_padding,
 )
-from pyetcd.http.hpack import HEADER_BYTES, Decoder, Field, HeaderError
+from pyetcd.http.hpack import Decoder, Field, HeaderError
 from pyetcd.http.http2_request import RequestStream
+from pyetcd.http.http2_settings import (
+    CONNECTION_WINDOW,
+    GREETING,
+    MAX_STREAMS,
+    STREAM_WINDOW,
+    apply_settings,
+)
 from pyetcd.http.outbox import DELIVERED, ENDING, OPEN, UNREAD_SECONDS
 from pyetcd.http.pipeline import Shared
 from pyetcd.http.protocol import Connections
@@ -60,11 +62,6 @@ from pyetcd.step_size import StepSize
 # Creates the stream of a new request. Returns None for an ordinary one.
 OpenStream: TypeAlias = Callable[[Streams, bytes, dict[bytes, bytes]], Stream | None]
 
-# What a client may send before the server has read it: on one stream, and on all together.
-_STREAM_WINDOW: Final = 1 << 20
-_CONNECTION_WINDOW: Final = 16 << 20
-# A client can have thousands of watches, each with a stream of its own.
-_MAX_STREAMS: Final = 100_000
 # Requests wait while so many cancelled ones are unfinished. Otherwise, a client could start any
 # number of them by cancelling each one at once.
 _MAX_ABANDONED: Final = 1000
@@ -80,27 +77,12 @@ _FRAME_COST: Final = 64
 _HEAD_COST: Final = 1 << 10
 # A larger header block ends the connection. Smaller ones are decoded, also to refuse the request.
 _MAX_BLOCK_BYTES: Final = 256 << 10
-_MAX_SETTINGS: Final = 32
 # The answer to a PING waits for those to its requests, but not longer.
 _PONG_SECONDS: Final = 0.005
 # The answer to a request whose headers are larger than HEADER_BYTES.
 _TOO_LARGE: Final[tuple[Field, ...]] = ((b":status", b"431"),)
 _LAST_PING: Final = b"shutdown"
 _SHUTDOWN_TEXT: Final = "the server is shutting down"
-
-_GREETING: Final = frame(
-    SETTINGS,
-    0,
-    CONNECTION,
-    b"".join(
-        name.to_bytes(2, "big") + number(value)
-        for name, value in (
-            (MAX_CONCURRENT_STREAMS, _MAX_STREAMS),
-            (INITIAL_WINDOW_SIZE, _STREAM_WINDOW),
-            (MAX_HEADER_LIST_SIZE, HEADER_BYTES),
-        )
-    ),
-) + frame(WINDOW_UPDATE, 0, CONNECTION, number(_CONNECTION_WINDOW - DEFAULT_WINDOW))
 
 
 class Http2Connection:
@@ -194,7 +176,7 @@ class Http2Connection:
         self._account = Account(self._connections.budget, self, is_secure=is_secure)
         self._streams = Streams(self._transport, self._account, call_soon, self._on_iteration)
         self._connections.open.add(self)
-        self._transport.write(_GREETING)
+        self._transport.write(GREETING)
         if self._connections.is_closed:
             self.shut_down()
 
@@ -483,11 +465,11 @@ class Http2Connection:
         # All data counts, also that of closed streams. Otherwise, the window would shrink forever.
         size = len(payload)
         self._received += size
-        if self._received >= _CONNECTION_WINDOW // 2:
+        if self._received >= CONNECTION_WINDOW // 2:
             self._streams.send(frame(WINDOW_UPDATE, 0, CONNECTION, number(self._received)))
             self._received = 0
         if flags & PADDED:
-            payload = _without_padding(payload)
+            payload = without_padding(payload)
         stream = self._streams.open.get(stream_id)
         if stream is None:
             self._check_is_over(stream_id)
@@ -509,14 +491,14 @@ class Http2Connection:
         else:
             # Not for each message of a stream, because that would double the writes.
             stream.received_bytes += size
-            if stream.received_bytes >= _STREAM_WINDOW // 2:
+            if stream.received_bytes >= STREAM_WINDOW // 2:
                 change = number(stream.received_bytes)
                 self._streams.send(frame(WINDOW_UPDATE, 0, stream_id, change))
                 stream.received_bytes = 0
 
     def _on_headers(self, stream_id: bytes, flags: int, payload: bytes) -> None:
         if flags & PADDED:
-            payload = _without_padding(payload)
+            payload = without_padding(payload)
         if flags & HAS_PRIORITY:
             if len(payload) < 5:
                 raise Http2Error(FRAME_SIZE_ERROR, "HEADERS without its priority")
@@ -568,7 +550,7 @@ class Http2Connection:
         if stream_id[3] & 1 == 0:
             raise Http2Error(PROTOCOL_ERROR, "streams of clients have odd numbers")
         self._highest = stream_id
-        if len(streams.open) >= _MAX_STREAMS or self._is_draining:
+        if len(streams.open) >= MAX_STREAMS or self._is_draining:
             streams.send(frame(RST_STREAM, 0, stream_id, number(REFUSED_STREAM)))
             return None
         if decoder.is_too_large:
@@ -594,26 +576,20 @@ class Http2Connection:
         return None
 
     def _on_other(self, kind: int, flags: int, stream_id: bytes, payload: bytes) -> None:
+        check_control_frame(kind, flags, stream_id, len(payload))
         if kind == WINDOW_UPDATE:
             self._on_window_update(stream_id, payload)
         elif kind == PING:
-            _check_size(len(payload) == 8, "PING")
-            _check(stream_id == CONNECTION, "PING")
             if not flags & ACK:
                 if self._pong:
                     self._streams.send_first(self._pong)
                 self._pong = frame(PING, ACK, CONNECTION, payload)
             elif payload == _LAST_PING:
                 self._on_last_ping()
-        elif kind == SETTINGS:
-            _check_size(len(payload) % 6 == 0 and not (flags & ACK and payload), "SETTINGS")
-            _check(stream_id == CONNECTION, "SETTINGS")
-            if not flags & ACK:
-                self._has_settings = True
-                self._apply_settings(payload)
-                self._streams.send(frame(SETTINGS, ACK, CONNECTION, b""))
+        elif kind == SETTINGS and not flags & ACK:
+            self._has_settings = True
+            apply_settings(self._streams, payload)
         elif kind == RST_STREAM:
-            _check_size(len(payload) == 4, "RST_STREAM")
             stream = self._streams.open.get(stream_id)
             if stream is None:
                 self._check_is_over(stream_id)
@@ -622,15 +598,13 @@ class Http2Connection:
                 stream.cancel()
         elif kind == CONTINUATION:
             self._on_continuation(flags, payload)
-        elif kind == PUSH_PROMISE:
-            raise Http2Error(PROTOCOL_ERROR, "PUSH_PROMISE from a client")
         # Everything else is ignored: GOAWAY, PRIORITY and unknown types.
 
     def _on_window_update(self, stream_id: bytes, payload: bytes) -> None:
-        _check_size(len(payload) == 4, "WINDOW_UPDATE")
         size = int.from_bytes(payload, "big") & MAX_WINDOW
         if stream_id == CONNECTION:
-            _check(size > 0, "WINDOW_UPDATE")
+            if size == 0:
+                raise invalid("WINDOW_UPDATE")
             self._streams.enlarge_window(size)
             return
         stream = self._streams.open.get(stream_id)
@@ -640,21 +614,6 @@ class Http2Connection:
             stream.reset_with(PROTOCOL_ERROR)
         else:
             stream.enlarge_window(size)
-
-    def _apply_settings(self, payload: bytes) -> None:
-        if len(payload) > _MAX_SETTINGS * 6:
-            raise Http2Error(ENHANCE_YOUR_CALM, "too many settings")
-        for start in range(0, len(payload), 6):
-            name = payload[start] << 8 | payload[start + 1]
-            value = int.from_bytes(payload[start + 2 : start + 6], "big")
-            if name == INITIAL_WINDOW_SIZE:
-                self._streams.resize_windows(value)
-            elif name == HEADER_TABLE_SIZE:
-                self._streams.encoder.limit_table(value)
-            elif name == ENABLE_PUSH:
-                _check(value <= 1, "SETTINGS")
-            elif name == MAX_FRAME_SIZE:
-                _check(MAX_PAYLOAD <= value < 1 << 24, "SETTINGS")
 
     def _on_last_ping(self) -> None:
         """Name the last request that is answered. The client repeats later ones elsewhere."""
@@ -671,20 +630,3 @@ class Http2Connection:
         """Raise Http2Error unless the stream was open once. Late frames for it are ignored."""
         if stream_id > self._highest or stream_id == CONNECTION:
             raise Http2Error(PROTOCOL_ERROR, "frame for a stream that is not open")
-
-
-def _check(is_valid: bool, name: str) -> None:
-    if not is_valid:
-        raise Http2Error(PROTOCOL_ERROR, f"invalid {name} frame")
-
-
-def _check_size(is_valid: bool, name: str) -> None:
-    if not is_valid:
-        raise Http2Error(FRAME_SIZE_ERROR, f"{name} frame of a wrong size")
-
-
-def _without_padding(payload: bytes) -> bytes:
-    """Return the payload of a padded frame. Raises Http2Error."""
-    if not payload or payload[0] >= len(payload):
-        raise Http2Error(PROTOCOL_ERROR, "invalid padding")
-    return payload[1 : len(payload) - payload[0]]

@@ -20,10 +20,10 @@ from urllib.parse import urlsplit
 import aiohttp
 from yarl import URL
 
+from pyetcd.bootstrap.http_errors import reason_of
 from pyetcd.bootstrap.identity import BootstrapError, ClusterFull
 from pyetcd.bootstrap.remote import Unreachable
 from pyetcd.certificates.clients import system_context
-from pyetcd.client.connections import reason_of
 from pyetcd.parsers.urls import (
     UrlError,
     Urls,

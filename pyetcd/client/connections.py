@@ -1,33 +1,28 @@
-"""`Connections` sends requests with aiohttp."""
+"""`Connections` sends requests in an event loop, and keeps connections open for reuse."""
 
 import asyncio
-import errno
 import ssl
-from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from collections.abc import Mapping
 from functools import partial
-from io import BytesIO
-from types import SimpleNamespace
-from typing import Final
+from typing import Final, TypeAlias
 
-import aiohttp
-from aiohttp import ClientHandlerType, ClientRequest, ClientResponse
-from aiohttp.client_exceptions import UnixClientConnectorError
-from yarl import URL
-
-from pyetcd.certificates.clients import context_for
+from pyetcd.certificates.clients import system_context
+from pyetcd.client.async_stream import AsyncStream, open_stream
 from pyetcd.client.errors import Attempt, Closed
-from pyetcd.client.lines import Lines, keep_alive
-from pyetcd.client.reasons import broken, closed, not_connected, refuses_certificate
+from pyetcd.client.http import BadAnswer, Connection, etcd_index, take_usable
+from pyetcd.client.lines import Lines
+from pyetcd.client.reasons import broken, closed, is_tls_error, refuses_certificate
 from pyetcd.client.request import Answer, Request
 from pyetcd.client.transport import (
     CONTINUE_SECONDS,
+    Address,
     NoAnswer,
     NoSignOfLife,
     OnHeader,
-    socket_path,
+    split_url,
 )
-from pyetcd.parsers.urls import with_plain_zone
+
+_Connection: TypeAlias = Connection[AsyncStream]
 
 _UNCLOSED: Final = (
     "a client of etcd was not closed: open it with `async with`, or call `await client.close()`"
@@ -36,58 +31,62 @@ _OTHER_LOOP: Final = (
     "this client belongs to another event loop; create a client in each event loop, for example in"
     " each test"
 )
-# aiohttp's cause if it could not write the whole body, so that nobody can execute the request
-_CLOSED_BEFORE_BODY: Final = "Cannot write to closing transport"
 
 
-@dataclass(slots=True)
-class _Progress:
-    """Whether a request may have been sent: it had a connection, and no body that still waits."""
+class _Pool:
+    """The connections of a client, from its first request until it is closed."""
 
-    # Whether the endpoint must ask for the body
-    expects: bool
-    is_connected: bool = False
-    is_sent: bool = False
-    on_sent: Callable[[], None] = lambda: None
+    def __init__(self) -> None:
+        self.loop = asyncio.get_running_loop()
+        # The most recently used connection comes last.
+        self.idle: dict[Address, list[_Connection]] = {}
+        self.busy: set[_Connection] = set()
+        self.is_closed = False
 
-    def note_sent(self) -> None:
-        if not self.is_sent:
-            self.is_sent = True
-            self.on_sent()
+    def release(self, address: Address, connection: _Connection) -> None:
+        """Keep a connection for reuse, and close those left over from a burst of requests."""
+        self.busy.discard(connection)
+        idle = self.idle.setdefault(address, [])
+        while idle and idle[0].is_expired:
+            idle.pop(0).close()
+        if connection.is_open:
+            idle.append(connection)
 
+    def discard(self, connection: _Connection) -> None:
+        self.busy.discard(connection)
+        connection.close()
 
-class _Broken(Exception):
-    """The connection failed before the answer; hides `error` from aiohttp's own retries."""
-
-    def __init__(self, error: aiohttp.ClientConnectionError) -> None:
-        super().__init__(error)
-        self.error = error
+    def close(self) -> None:
+        self.is_closed = True
+        for connection in self.busy.union(*self.idle.values()):
+            connection.close()
 
 
 class Connections:
-    """The connections of one client."""
+    """The connections of one client; see `pyetcd.client.transport.Transport`."""
 
     def __init__(
         self, tls: ssl.SSLContext | None, timeout_seconds: float, connect_seconds: float
     ) -> None:
-        """See `Endpoints` for the limits."""
+        """See `Endpoints` for the timeouts."""
         self._tls = tls
         self._timeout_seconds = timeout_seconds
         self._connect_seconds = connect_seconds or None
-        # One for all hosts, whose key is "", and one for each path of a unix socket
-        self._sessions: dict[str, aiohttp.ClientSession] = {}
-        # That of the sessions
-        self._loop: asyncio.AbstractEventLoop | None = None
+        self._pool: _Pool | None = None
 
     def __del__(self) -> None:
-        # aiohttp reports each open session, but its user knows only the client.
-        if self._sessions and self._loop is not None:
-            self._loop.call_exception_handler({"message": _UNCLOSED})
+        if self._pool is not None:
+            loop = self._pool.loop
+            loop.call_exception_handler({"message": _UNCLOSED})
+            if not loop.is_closed():
+                loop.call_soon_threadsafe(self._pool.close)
 
     async def close(self) -> None:
-        """Close all connections."""
-        while self._sessions:
-            await self._sessions.popitem()[1].close()
+        """Close all connections. A later request opens new ones."""
+        pool, self._pool = self._pool, None
+        if pool is not None:
+            pool.close()
+            await asyncio.sleep(0)  # The event loop closes the sockets in its next iteration.
 
     async def exchange(
         self,
@@ -97,175 +96,103 @@ class Connections:
         headers: Mapping[str, str],
         on_header: OnHeader | None,
     ) -> tuple[Answer, str]:
-        """Send once to one URL; return the answer and its Location. Raises NoAnswer."""
-        progress = _Progress(expects="Expect" in headers)
+        """Send once to one URL; return the response and its Location. Raises NoAnswer."""
+        pool = self._current_pool()
+        address, target = split_url(endpoint, url)
         limit = None if request.waits else request.timeout_seconds or self._timeout_seconds or None
-        read_limit = None if request.streams else limit
         first_limit = min(limit or CONTINUE_SECONDS, CONTINUE_SECONDS)
+        connection = None
         try:
-            async with asyncio.timeout(first_limit if progress.expects else limit) as deadline:
-                if progress.expects:
-                    progress.on_sent = partial(_restart, deadline, limit)
-                session = self._session(socket_path(endpoint, url))
-                response = await session.request(
-                    request.method,
-                    URL(with_plain_zone(url), encoded=True),
-                    # aiohttp warns of large `bytes`.
-                    data=BytesIO(request.body) if request.body else None,
-                    headers=headers,
-                    ssl=self._tls or context_for(url),
-                    allow_redirects=False,
-                    timeout=aiohttp.ClientTimeout(
-                        total=None, sock_connect=self._connect_seconds, sock_read=read_limit
-                    ),
-                    trace_request_ctx=progress,
+            async with asyncio.timeout(first_limit if "Expect" in headers else limit) as deadline:
+                restart = partial(_restart, deadline, limit)
+                connection = await self._connection(pool, endpoint, address)
+                status, fields = await connection.request(
+                    request.method, target, headers, request.body, restart
                 )
-                deadline.reschedule(None)
-                if request.streams and response.status == 200:
-                    _keep_alive(response)
-                    lines = Lines(partial(_next_bytes, session, response), response.close, endpoint)
+                if request.streams and status == 200:
+                    connection.stream.keep_alive()
+                    read = partial(_next_bytes, pool, connection)
+                    lines = Lines(read, partial(pool.discard, connection), endpoint)
                     return Answer(200, b"", lines=lines), ""
-                async with response:
-                    etcd_index = _index(response.headers)
-                    if on_header is not None:
-                        on_header(etcd_index)
-                    body = await _body(response, request)
-        except TimeoutError:
-            reason = f"client: endpoint {endpoint} exceeded header timeout"
-            attempt = Attempt(endpoint, reason, not progress.is_sent, unreachable=False)
-            if progress.is_connected and not progress.is_sent:
-                raise NoSignOfLife(attempt) from None
-            raise NoAnswer(attempt) from None
-        except (_Broken, aiohttp.ClientError, OSError, ValueError) as caught:
-            error = caught.error if isinstance(caught, _Broken) else caught
-            reason, is_unreachable = reason_of(error, endpoint), _is_unreachable(error)
-            unsent = (
-                not progress.is_sent
-                or _CLOSED_BEFORE_BODY in str(error.__cause__)
-                or refuses_certificate(error)
-            )
-            attempt = Attempt(endpoint, reason, unsent, is_unreachable)
-            raise NoAnswer(attempt) from error
-        return Answer(response.status, body, etcd_index), response.headers.get("Location", "")
+                if on_header is not None:
+                    on_header(etcd_index(fields))
+                restart()
+                body = await (_event(connection) if request.waits else connection.read_all(restart))
+        except BaseException as error:
+            # The response to an abandoned request must not become that of the next one.
+            if connection is not None:
+                pool.discard(connection)
+            if isinstance(error, OSError | BadAnswer | ValueError):
+                raise _no_answer(endpoint, error, connection) from error
+            raise
+        pool.release(address, connection)
+        return Answer(status, body, etcd_index(fields)), fields.get("location", "")
 
-    def _session(self, path: str) -> aiohttp.ClientSession:
-        """Return a session; created on first use, because that needs a running loop."""
-        loop = asyncio.get_running_loop()
-        if self._sessions and self._loop is not loop:
+    def _current_pool(self) -> _Pool:
+        """Return the pool, which is created on first use because it needs a running loop."""
+        if self._pool is None:
+            self._pool = _Pool()
+        elif self._pool.loop is not asyncio.get_running_loop():
             raise RuntimeError(_OTHER_LOOP)
-        if path not in self._sessions:
-            self._loop = loop
-            trace = aiohttp.TraceConfig()
-            trace.on_connection_create_end.append(_note_connected)
-            trace.on_connection_reuseconn.append(_note_connected)
-            trace.on_request_chunk_sent.append(_note_body)
-            unlimited = (
-                aiohttp.UnixConnector(path, limit=0) if path else aiohttp.TCPConnector(limit=0)
-            )
-            self._sessions[path] = aiohttp.ClientSession(
-                connector=unlimited,
-                trace_configs=[trace],
-                skip_auto_headers=("Content-Type",),
-                middlewares=(_once,),
-            )
-        return self._sessions[path]
+        return self._pool
 
-
-async def _once(request: ClientRequest, handler: ClientHandlerType) -> ClientResponse:
-    """Keep aiohttp from retrying a PUT or DELETE when a connection breaks.
-
-    aiohttp retries after these two errors only.
-    """
-    try:
-        return await handler(request)
-    except (aiohttp.ClientOSError, aiohttp.ServerDisconnectedError) as error:
-        raise _Broken(error) from error
-
-
-async def _note_connected(
-    _session: aiohttp.ClientSession, context: SimpleNamespace, _parameters: object
-) -> None:
-    progress = context.trace_request_ctx
-    progress.is_connected = True
-    if not progress.expects:
-        progress.note_sent()
-
-
-async def _note_body(
-    _session: aiohttp.ClientSession, context: SimpleNamespace, _parameters: object
-) -> None:
-    context.trace_request_ctx.note_sent()
+    async def _connection(self, pool: _Pool, endpoint: str, address: Address) -> _Connection:
+        """Return an idle or a new connection. Raises Closed, NoAnswer and TimeoutError."""
+        connection = take_usable(pool.idle.get(address, []))
+        if connection is None:
+            tls = (self._tls or system_context()) if address.is_tls else None
+            host = address.host_header
+            try:
+                async with asyncio.timeout(self._connect_seconds):
+                    connection = Connection(await open_stream(address, tls), host)
+            except TimeoutError:
+                raise
+            except OSError as error:
+                raise address.failure(endpoint, error) from error
+            if pool.is_closed:
+                connection.close()
+                raise Closed
+        pool.busy.add(connection)
+        return connection
 
 
 def _restart(deadline: asyncio.Timeout, seconds: float | None) -> None:
-    now = asyncio.get_running_loop().time()
-    deadline.reschedule(None if seconds is None else now + seconds)
+    """Extend a timeout, because the server has made progress."""
+    if not deadline.expired():
+        deadline.reschedule(seconds and asyncio.get_running_loop().time() + seconds)
 
 
-async def _body(response: aiohttp.ClientResponse, request: Request) -> bytes:
-    """Return the body; empty for a wait whose connection breaks."""
-    if not request.waits:
-        return await response.read()
-    _keep_alive(response)
+def _no_answer(endpoint: str, error: Exception, connection: _Connection | None) -> NoAnswer:
+    """Describe a failed request, including whether the server may have executed it."""
+    unsent = connection is None or not connection.has_sent or refuses_certificate(error)
+    if isinstance(error, TimeoutError):
+        kind = NoSignOfLife if unsent and connection is not None else NoAnswer
+        reason = f"client: endpoint {endpoint} exceeded header timeout"
+        return kind(Attempt(endpoint, reason, unsent, unreachable=False))
+    is_closed = isinstance(error, ConnectionResetError)
+    reason = closed(endpoint) if is_closed else broken(error, endpoint)
+    # Without an error number, the server has closed the connection in an orderly way.
+    is_unreachable = isinstance(error, OSError) and bool(error.errno) and not is_tls_error(error)
+    return NoAnswer(Attempt(endpoint, reason, unsent, is_unreachable))
+
+
+async def _event(connection: _Connection) -> bytes:
+    """Return the body of a long poll, or nothing if its connection breaks."""
+    connection.stream.keep_alive()
     try:
-        return await response.read()
-    except (aiohttp.ClientError, OSError):
-        # No retry here: the caller knows from this answer's header at which index to continue.
+        return await connection.read_all()
+    except (OSError, BadAnswer):
+        # No retry here: the response header tells the caller at which index to continue.
+        connection.close()
         return b""
 
 
-def _is_unreachable(error: Exception) -> bool:
-    """Return whether the client could not connect. As in etcdctl, TLS errors do not count."""
-    if isinstance(error, aiohttp.ClientSSLError) or isinstance(error.__cause__, ssl.SSLError):
-        return False
-    return isinstance(error, OSError)
-
-
-def reason_of(error: Exception, endpoint: str) -> str:
-    """Return in one line why an endpoint gave no answer."""
-    match error:
-        case aiohttp.ClientConnectorDNSError():
-            return f"dial tcp: lookup {error.host}: {error.os_error.strerror or error.os_error}"
-        case aiohttp.ClientConnectorCertificateError():
-            return not_connected(error.certificate_error, (error.host, error.port or 0), endpoint)
-        case UnixClientConnectorError():
-            return not_connected(error.os_error, error.path, endpoint)
-        case aiohttp.ClientConnectorError():
-            return not_connected(error.os_error, (error.host, error.port or 0), endpoint)
-        case (
-            aiohttp.ServerDisconnectedError()
-            | ConnectionResetError()
-            | aiohttp.ClientOSError(errno=errno.ECONNRESET)
-        ):
-            return closed(endpoint)
-        case _:
-            return broken(error, endpoint)
-
-
-def _index(headers: Mapping[str, str]) -> int:
-    """Return X-Etcd-Index, or 0 if it is missing."""
-    text = headers.get("X-Etcd-Index", "")
-    return int(text) if text.isascii() and text.isdigit() else 0
-
-
-def _keep_alive(response: aiohttp.ClientResponse) -> None:
-    connection = response.connection
-    transport = None if connection is None else connection.transport
-    handle = None if transport is None else transport.get_extra_info("socket")
-    if handle is not None:
-        keep_alive(handle)
-
-
-async def _next_bytes(session: aiohttp.ClientSession, response: aiohttp.ClientResponse) -> bytes:
-    """Return what has arrived of a body; nothing if the connection has ended.
-
-    Raises Closed if the client has closed it.
-    """
-    data = b""
+async def _next_bytes(pool: _Pool, connection: _Connection) -> bytes:
+    """Return the next bytes of a stream, or none at its end. Raises Closed after `close`."""
     try:
-        data = await response.content.readany()
-    except (aiohttp.ClientError, OSError, RuntimeError):
-        pass  # RuntimeError, if the client is closed while this waits
-    if not data and session.closed:
+        data = await connection.read()
+    except (OSError, BadAnswer):
+        data = b""
+    if not data and pool.is_closed:
         raise Closed
     return data

@@ -11,12 +11,12 @@ import time
 from typing import Any, Final, cast
 
 # How long an address is tried alone before the next one starts (RFC 8305).
-_HEAD_START_SECONDS: Final = 0.25
+HEAD_START_SECONDS: Final = 0.25
 
 
 def connect_tcp(name: bytes, port: int, seconds: float | None) -> socket.socket:
     """Return a connected socket whose timeout is `seconds`. Raises OSError or TimeoutError."""
-    addresses = _look_up(name, port)
+    addresses = look_up(name, port)
     deadline = None if seconds is None else time.monotonic() + seconds
     errors: list[OSError] = []
     with selectors.DefaultSelector() as pending:
@@ -32,7 +32,7 @@ def connect_tcp(name: bytes, port: int, seconds: float | None) -> socket.socket:
                 if wait is not None and wait <= 0:
                     raise TimeoutError
                 if addresses:
-                    wait = min(wait or _HEAD_START_SECONDS, _HEAD_START_SECONDS)
+                    wait = min(wait or HEAD_START_SECONDS, HEAD_START_SECONDS)
                 for key, _ in pending.select(wait):
                     opened = cast(socket.socket, pending.unregister(key.fileobj).fileobj)
                     code = opened.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
@@ -47,14 +47,14 @@ def connect_tcp(name: bytes, port: int, seconds: float | None) -> socket.socket:
     raise errors[-1]
 
 
-def _look_up(name: bytes, port: int) -> list[Any]:
+def look_up(name: bytes, port: int) -> list[Any]:
     """Resolve a name. One with a dot at its end is also found without it, as in Go."""
     try:
         return list(socket.getaddrinfo(name, port, type=socket.SOCK_STREAM))
     except socket.gaierror:
         if not name.endswith(b"."):
             raise
-        return _look_up(name[:-1], port)
+        return look_up(name[:-1], port)
 
 
 def _start(found: Any) -> socket.socket:

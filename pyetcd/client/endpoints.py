@@ -102,7 +102,7 @@ class Endpoints:
 
         `timeout_seconds` limits the wait for the header of an answer, except for watches, and
         `connect_seconds` the wait for a connection; 0 means no limit. `transport` replaces the
-        connections of aiohttp, for which these two limits and `tls` are.
+        asyncio connections, to which these two limits and `tls` apply.
 
         Endpoints without a scheme get `default_scheme`, or https if there is `tls`. A client that
         has `tls` sends its password to https endpoints only.
@@ -301,7 +301,7 @@ class Endpoints:
 
     def _connections(self) -> Transport:
         if self.transport is None:
-            # Imported on first use, because pyetcdctl starts faster without aiohttp.
+            # Imported on first use, because pyetcdctl starts faster without asyncio.
             from pyetcd.client.connections import Connections
 
             self.transport = Connections(self._tls, self.timeout_seconds, self._connect_seconds)

@@ -1,28 +1,28 @@
 """`BlockingTransport` sends requests without an event loop.
 
-So pyetcdctl starts faster, and calls of the blocking client take a third of the time.
+This lets pyetcdctl start faster, and spares the blocking client a thread switch for each call.
 """
 
 import socket
 import sys
 import time
-from collections.abc import Callable, Coroutine, Iterator, Mapping
+from collections.abc import Callable, Coroutine, Mapping
 from functools import partial
 from typing import TYPE_CHECKING, Final, TypeVar
-from urllib.parse import unquote, urlsplit
 
 from pyetcd.client.dialing import connect_tcp
 from pyetcd.client.errors import Attempt, Closed
-from pyetcd.client.http import BadAnswer, Connection
-from pyetcd.client.lines import Lines
-from pyetcd.client.reasons import broken, closed, is_tls_error, not_connected, refuses_certificate
+from pyetcd.client.http import BadAnswer, Connection, etcd_index, is_silent, take_usable
+from pyetcd.client.lines import Lines, keep_alive
+from pyetcd.client.reasons import broken, closed, refuses_certificate
 from pyetcd.client.request import Answer, Request
 from pyetcd.client.transport import (
     CONTINUE_SECONDS,
+    Address,
     NoAnswer,
     NoSignOfLife,
     OnHeader,
-    socket_path,
+    split_url,
 )
 from pyetcd.system.socket_options import try_options
 
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-_PORTS: Final = {"http": 80, "https": 443}
+_RECEIVE_BYTES: Final = 1 << 16
 
 
 def complete(action: Coroutine[object, None, T]) -> T:
@@ -42,6 +42,40 @@ def complete(action: Coroutine[object, None, T]) -> T:
         result: T = ended.value
         return result
     raise AssertionError("the action waits for an event loop")
+
+
+class _SocketStream:
+    """A blocking socket as a `pyetcd.client.http.Stream`."""
+
+    def __init__(self, sock: socket.socket) -> None:
+        self._socket = sock
+        # Returns the timeout for the next call; set for each request.
+        self.remaining: Callable[[], float | None] = lambda: None
+
+    async def send(self, data: bytes) -> None:
+        self._socket.settimeout(self.remaining())
+        self._socket.sendall(data)
+
+    async def receive(self) -> bytes:
+        self._socket.settimeout(self.remaining())
+        return self._socket.recv(_RECEIVE_BYTES)
+
+    def is_idle(self) -> bool:
+        self._socket.setblocking(False)
+        return is_silent(self._socket)
+
+    def keep_alive(self) -> None:
+        keep_alive(self._socket)
+
+    def close(self) -> None:
+        self._socket.close()
+
+    def interrupt(self) -> None:
+        """Wake another thread that is waiting for a response."""
+        try:
+            self._socket.shutdown(socket.SHUT_RDWR)
+        except OSError:
+            pass  # The server or the other thread has closed it already.
 
 
 class BlockingTransport:
@@ -64,9 +98,8 @@ class BlockingTransport:
         self._answer_seconds = answer_seconds
         self._deadline = 0.0
         self.limit(total_seconds)
-        # By server
-        self._idle: dict[tuple[str, str], list[Connection]] = {}
-        self._busy: set[Connection] = set()
+        self._idle: dict[Address, list[Connection[_SocketStream]]] = {}
+        self._busy: set[Connection[_SocketStream]] = set()
         self._is_closed = False
 
     def limit(self, seconds: float) -> None:
@@ -77,7 +110,7 @@ class BlockingTransport:
         """Close all connections. Other threads that wait for an answer get the error Closed."""
         self._is_closed = True
         for connection in [*self._busy]:
-            connection.interrupt()
+            connection.stream.interrupt()
         for idle in [*self._idle.values()]:
             while idle:
                 idle.pop().close()
@@ -94,30 +127,26 @@ class BlockingTransport:
 
         Raises NoAnswer, and TimeoutError if the time of the command is over.
         """
-        parts = urlsplit(url)
-        path = socket_path(endpoint, url)
-        server = ("unix" if path else parts.scheme, path or parts.netloc)
-        idle = self._idle.setdefault(server, [])
-        connection = _usable(idle) or self._connect(endpoint, url, path)
+        address, target = split_url(endpoint, url)
+        idle = self._idle.setdefault(address, [])
+        connection = take_usable(idle) or self._connect(endpoint, address)
         self._busy.add(connection)
-        target = f"{parts.path or '/'}{f'?{parts.query}' if parts.query else ''}"
         limit = request.timeout_seconds or self._answer_seconds
 
         def remaining() -> float | None:
             return self._remaining(limit if connection.has_sent else CONTINUE_SECONDS)
 
+        connection.stream.remaining = remaining
         try:
             if self._is_closed:
                 raise Closed
-            status, fields, pieces = connection.exchange(
-                request.method, target, headers, request.body, remaining
-            )
+            status, fields = await connection.request(request.method, target, headers, request.body)
             if request.streams and status == 200:
                 limit = 0  # for the header only
-                connection.keep_alive()
-                lines = Lines(partial(self._next, pieces), connection.close, endpoint)
+                connection.stream.keep_alive()
+                lines = Lines(partial(self._next, connection), connection.close, endpoint)
                 return Answer(200, b"", lines=lines), ""
-            body = b"".join(pieces)
+            body = await connection.read_all()
         except (OSError, BadAnswer, ValueError) as error:
             connection.close()
             if self._is_closed:
@@ -140,49 +169,33 @@ class BlockingTransport:
             idle.append(connection)
         if self._is_closed:
             await self.close()  # Another thread has closed the others already.
-        index = fields.get("x-etcd-index", "")
-        answer = Answer(status, body, int(index) if index.isdigit() else 0)
+        answer = Answer(status, body, etcd_index(fields))
         if on_header is not None:
             on_header(answer.etcd_index)
         return answer, fields.get("location", "")
 
-    def _connect(self, endpoint: str, url: str, path: str) -> Connection:
-        """Return a new connection, through a unix socket if there is a path. Raises NoAnswer."""
-        parts = urlsplit(url)
-        # A URL has "%25" before the name of a network interface.
-        host, port = unquote(parts.hostname or ""), parts.port or _PORTS[parts.scheme]
+    def _connect(self, endpoint: str, address: Address) -> Connection[_SocketStream]:
+        """Return a new connection. Raises NoAnswer."""
         seconds = self._remaining(self._connect_seconds)
-        # As bytes, because Python would import a table of all characters to convert the text.
-        name = host.encode("ascii" if host.isascii() else "idna")
         try:
-            if path:
-                opened = _connect_to_file(path, seconds)
+            if address.path:
+                opened = _connect_to_file(address.path, seconds)
             else:
-                opened = connect_tcp(name, port, seconds)
+                opened = connect_tcp(address.ascii_host, address.port, seconds)
                 try_options(opened, {"TCP_NODELAY": 1})
-            if parts.scheme == "https":
-                opened = self._create_tls().wrap_socket(
-                    opened, server_hostname=host.removesuffix(".")
-                )
+            if address.is_tls:
+                name = address.host.removesuffix(".")
+                opened = self._create_tls().wrap_socket(opened, server_hostname=name)
         except TimeoutError:
             raise self._timed_out(endpoint, NoAnswer, unsent=True) from None
-        except socket.gaierror as error:
-            reason = f"dial tcp: lookup {host}: {error.strerror}"
-            raise NoAnswer(Attempt(endpoint, reason, unsent=True)) from error
         except OSError as error:
-            reason = not_connected(error, path or (host, port), endpoint)
-            # As in etcdctl, errors of TLS do not count.
-            is_unreachable = not is_tls_error(error)
-            attempt = Attempt(endpoint, reason, unsent=True, unreachable=is_unreachable)
-            raise NoAnswer(attempt) from error
-        # The network interface has a meaning only on this machine.
-        shown = f"[{host.partition('%')[0]}]" if ":" in host else name.decode()
-        return Connection(opened, f"{shown}:{port}")
+            raise address.failure(endpoint, error) from error
+        return Connection(_SocketStream(opened), address.host_header)
 
-    async def _next(self, pieces: Iterator[bytes]) -> bytes:
+    async def _next(self, connection: Connection[_SocketStream]) -> bytes:
         """Return what comes next of a stream; nothing if the connection has ended."""
         try:
-            return next(pieces, b"")
+            return await connection.read()
         except (OSError, BadAnswer) as error:
             # The kernel has lost the server if there is a number. Otherwise, time is up.
             if isinstance(error, TimeoutError) and error.errno is None:
@@ -203,18 +216,6 @@ class BlockingTransport:
             return TimeoutError()
         reason = f"client: endpoint {endpoint} exceeded header timeout"
         return kind(Attempt(endpoint, reason, unsent, unreachable=False))
-
-
-def _usable(idle: list[Connection]) -> Connection | None:
-    """Take a connection that the server has not closed, if there is one."""
-    while True:
-        try:
-            connection = idle.pop()
-        except IndexError:
-            return None
-        if connection.is_usable():
-            return connection
-        connection.close()
 
 
 def _connect_to_file(path: str, seconds: float | None) -> socket.socket:

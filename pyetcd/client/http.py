@@ -1,175 +1,251 @@
-"""A blocking HTTP/1.1 connection.
+"""An HTTP/1.1 client connection, shared by the asyncio and the blocking transport.
 
-Not that of `http.client`, because its import takes as long as half of a command: it loads the
-packages for TLS and e-mail.
+Libraries cost too much here: importing `http.client` takes half as long as a whole pyetcdctl
+command, and a request through aiohttp needs twice the CPU time.
 """
 
-import io
 import socket
 import time
-from collections.abc import Callable, Iterator, Mapping
-from typing import Final, TypeAlias
-
-from pyetcd.client.lines import keep_alive
+from collections.abc import Callable, Mapping
+from enum import Enum, auto
+from typing import Final, Generic, Protocol, TypeVar
 
 _MAX_LINE_BYTES: Final = 1 << 16
 _MAX_HEADERS: Final = 1000
-# Proxies forget older connections without a word, and a write there may or may not arrive.
+# Proxies silently drop older connections, and a write sent there may or may not arrive.
 _MAX_IDLE_SECONDS: Final = 15.0
 
 
 class BadAnswer(Exception):
-    """The server does not speak HTTP, or ended the connection in the middle of an answer."""
+    """The server does not speak HTTP, or closed the connection in the middle of a response."""
 
 
-class _Received(io.RawIOBase):
-    """The bytes from a socket, with a time limit for each piece."""
+class Stream(Protocol):
+    """The bytes of one connection. In the blocking transport, the coroutines never suspend."""
 
-    def __init__(self, sock: socket.socket, remaining: Callable[[], float | None]) -> None:
-        self._socket = sock
-        self._remaining = remaining
+    async def send(self, data: bytes) -> None:
+        """Send or queue all of the data. Raises OSError."""
 
-    def readable(self) -> bool:
-        return True
+    async def receive(self) -> bytes:
+        """Return the next bytes, or none at the end. Raises OSError; safe to cancel."""
 
-    def readinto(self, buffer: memoryview) -> int:  # type: ignore[override]
-        self._socket.settimeout(self._remaining())
-        return self._socket.recv_into(buffer)
+    def is_idle(self) -> bool:
+        """Return whether the stream is open and nothing waits to be received."""
+
+    def keep_alive(self) -> None:
+        """Enable TCP keepalive, to notice a lost server while a response is silent."""
+
+    def close(self) -> None:
+        """Close the stream at once."""
 
 
-# Only type checkers know that the class has a parameter.
-_Reader: TypeAlias = "io.BufferedReader[_Received]"
+S = TypeVar("S", bound=Stream)
 
 
-class Connection:
-    """Sends requests to one server, one after the other."""
+class _Part(Enum):
+    """What comes next in a response body."""
 
-    def __init__(self, sock: socket.socket, host: str) -> None:
-        """`host` is the value of the header Host."""
-        self._socket = sock
+    NOTHING = auto()
+    SIZED_BODY = auto()
+    BODY_UNTIL_CLOSE = auto()
+    CHUNK_SIZE = auto()
+    CHUNK = auto()
+    TRAILER = auto()
+
+
+class Connection(Generic[S]):
+    """Sends requests to one server, one at a time."""
+
+    def __init__(self, stream: S, host: str) -> None:
+        """`host` is the value of the Host header."""
+        self.stream = stream
         self._host = host
         # Whether the server can take another request
         self.is_open = True
-        # Whether the server may have begun with the last request
+        # Whether the server may have started to execute the last request
         self.has_sent = False
         self._used_at = time.monotonic()
+        self._received = bytearray()
+        self._next = _Part.NOTHING
+        # The size of the body or of the current chunk, and how much of it is still unread
+        self._size = self._unread = 0
+        self._is_last = False
 
     def close(self) -> None:
         self.is_open = False
-        self._socket.close()
+        self.stream.close()
 
-    def interrupt(self) -> None:
-        """End an exchange that another thread waits for."""
-        try:
-            self._socket.shutdown(socket.SHUT_RDWR)
-        except OSError:
-            pass  # The server has done so, or the other thread has closed it.
+    @property
+    def is_expired(self) -> bool:
+        """Whether the connection has been idle for too long to be reused."""
+        return time.monotonic() - self._used_at > _MAX_IDLE_SECONDS
 
     def is_usable(self) -> bool:
-        """Return whether the server has kept the connection since the last answer."""
-        if not self.is_open or time.monotonic() - self._used_at > _MAX_IDLE_SECONDS:
-            return False
-        self._socket.setblocking(False)
-        try:
-            self._socket.recv(1, socket.MSG_PEEK)
-        except BlockingIOError:
-            return True
-        except ValueError:
-            return True  # TLS has no such call.
-        except OSError:
-            pass
-        return False
+        """Return whether the server has kept the connection open since the last response."""
+        return self.is_open and not (self.is_expired or self._received) and self.stream.is_idle()
 
-    def keep_alive(self) -> None:
-        """Notice that the server's machine is gone while an answer has no end."""
-        keep_alive(self._socket)
-
-    def exchange(
+    async def request(
         self,
         method: str,
         target: str,
         headers: Mapping[str, str],
         body: bytes,
-        remaining: Callable[[], float | None],
-    ) -> tuple[int, dict[str, str], Iterator[bytes]]:
-        """Return the status, the headers with names in lower case, and the pieces of the body.
+        on_continue: Callable[[], None] | None = None,
+    ) -> tuple[int, dict[str, str]]:
+        """Return the status and the headers, with lower-case names; `read` returns the body.
 
-        The next request must wait for all pieces. `remaining` returns the seconds that are left, or
-        None. This and the pieces raise BadAnswer, OSError, and ValueError for a header with a line
-        end. With the header Expect, the body waits until the server asks for it.
+        With an Expect header, the body is held back until the server asks for it, which calls
+        `on_continue`. Raises BadAnswer, OSError, and ValueError for a header with a line break.
         """
+        self.has_sent = False
         lines = [f"{method} {target} HTTP/1.1", f"Host: {self._host}"]
         lines += (f"{name}: {value}" for name, value in headers.items())
         if body or method != "GET":
             lines.append(f"Content-Length: {len(body)}")
         if any("\r" in line or "\n" in line for line in lines):
-            raise ValueError("a header has a line end")
-        self.has_sent = "Expect" not in headers
-        self._socket.settimeout(remaining())
+            raise ValueError("a header contains a line break")
         head = "\r\n".join([*lines, "", ""]).encode("latin-1")
-        self._socket.sendall(head + body if self.has_sent else head)
-        received = io.BufferedReader(_Received(self._socket, remaining))
-        status, fields = _head(received)
+        self.has_sent = "Expect" not in headers
+        await self.stream.send(head + body if self.has_sent else head)
+        status, fields = await self._head()
         while status // 100 == 1:
             if not self.has_sent:
                 self.has_sent = True
-                self._socket.sendall(body)
-            status, fields = _head(received)
-        return status, fields, self._body(received, fields, has_body=status not in (204, 304))
+                if on_continue is not None:
+                    on_continue()
+                await self.stream.send(body)
+            status, fields = await self._head()
+        self._begin_body(status, fields)
+        return status, fields
 
-    def _body(
-        self, received: _Reader, fields: Mapping[str, str], *, has_body: bool
-    ) -> Iterator[bytes]:
-        # The server would take the next request for the body that it has not read.
-        is_last = not self.has_sent or fields.get("connection", "").lower() == "close"
-        if not has_body:
-            pass
+    async def read(self) -> bytes:
+        """Return the next piece of the body, or nothing at its end. Raises BadAnswer and OSError.
+
+        Safe to cancel, because the state only changes after each wait.
+        """
+        while self._next is not _Part.NOTHING:
+            if self._unread:
+                return await self._sized_piece()
+            if self._next is _Part.SIZED_BODY:
+                self._end_body()
+            elif self._next is _Part.BODY_UNTIL_CLOSE:
+                if self._received or await self._receive():
+                    return self._take(len(self._received))
+                self._end_body()
+            else:
+                self._read_chunk_line(await self._line())
+        return b""
+
+    async def read_all(self, on_piece: Callable[[], None] | None = None) -> bytes:
+        """Return the rest of the body; `on_piece` is called whenever more of it is expected."""
+        pieces = []
+        while piece := await self.read():
+            pieces.append(piece)
+            if on_piece is not None and (self._unread or self._next is not _Part.SIZED_BODY):
+                on_piece()
+        return b"".join(pieces)
+
+    async def _head(self) -> tuple[int, dict[str, str]]:
+        if not self._received and not await self._receive():
+            raise ConnectionResetError
+        line = await self._line()
+        version, _, rest = line.partition(b" ")
+        if not version.startswith(b"HTTP/1.") or not rest[:3].isdigit():
+            raise BadAnswer(f"malformed HTTP response {line[:80]!r}")
+        self._is_last = version == b"HTTP/1.0"
+        fields: dict[str, str] = {}
+        for _count in range(_MAX_HEADERS + 1):
+            line = await self._line()
+            if not line:
+                return int(rest[:3]), fields
+            name, _colon, value = line.decode("latin-1").partition(":")
+            fields[name.lower()] = value.strip()
+        raise BadAnswer("the HTTP response has too many headers")
+
+    def _begin_body(self, status: int, fields: Mapping[str, str]) -> None:
+        # If the request body was never sent, the server would take the next request for it.
+        self._is_last |= not self.has_sent or fields.get("connection", "").lower() == "close"
+        if status in (204, 304):
+            self._end_body()
         elif fields.get("transfer-encoding", "").lower() == "chunked":
-            while size := _number(_line(received).partition(b";")[0].strip(), 16):
-                yield _exactly(received, size)
-                _line(received)
-            while _line(received):
-                pass  # headers after the body
+            self._next = _Part.CHUNK_SIZE
         elif "content-length" in fields:
-            yield _exactly(received, _number(fields["content-length"].encode(), 10))
+            self._size = self._unread = _number(fields["content-length"].encode(), 10)
+            self._next = _Part.SIZED_BODY
         else:
-            while piece := received.read1():
-                yield piece
-            is_last = True
+            self._next, self._is_last = _Part.BODY_UNTIL_CLOSE, True
+
+    def _read_chunk_line(self, line: bytes) -> None:
+        if self._next is _Part.CHUNK:  # the line break after its data
+            self._next = _Part.CHUNK_SIZE
+        elif self._next is _Part.CHUNK_SIZE:
+            self._size = self._unread = _number(line.partition(b";")[0].strip(), 16)
+            self._next = _Part.CHUNK if self._size else _Part.TRAILER
+        elif not line:
+            self._end_body()
+
+    def _end_body(self) -> None:
+        self._next = _Part.NOTHING
         self._used_at = time.monotonic()
-        if is_last:
+        if self._is_last:
             self.close()
 
+    async def _sized_piece(self) -> bytes:
+        if not self._received and not await self._receive():
+            done = self._size - self._unread
+            raise BadAnswer(f"the connection ended after {done} of {self._size} bytes")
+        piece = self._take(self._unread)
+        self._unread -= len(piece)
+        return piece
 
-def _head(received: _Reader) -> tuple[int, dict[str, str]]:
-    """Return the status and the headers."""
-    if not received.peek(1):
-        raise ConnectionResetError
-    line = _line(received)
-    version, _, rest = line.partition(b" ")
-    if not version.startswith(b"HTTP/1.") or not rest[:3].isdigit():
-        raise BadAnswer(f"malformed HTTP response {line[:80]!r}")
-    fields: dict[str, str] = {}
-    while line := _line(received):
-        name, _, value = line.decode("latin-1").partition(":")
-        fields[name.lower()] = value.strip()
-        if len(fields) > _MAX_HEADERS:
-            raise BadAnswer("the HTTP response has too many headers")
-    return int(rest[:3]), fields
+    async def _line(self) -> bytes:
+        while (end := self._received.find(b"\n", 0, _MAX_LINE_BYTES)) < 0:
+            if len(self._received) >= _MAX_LINE_BYTES or not await self._receive():
+                raise BadAnswer(
+                    "the HTTP response ends in its header, or has a line that is too long"
+                )
+        return self._take(end + 1).rstrip(b"\r\n")
+
+    async def _receive(self) -> bool:
+        data = await self.stream.receive()
+        self._received += data
+        return bool(data)
+
+    def _take(self, size: int) -> bytes:
+        data = bytes(self._received[:size])
+        del self._received[:size]
+        return data
 
 
-def _line(received: _Reader) -> bytes:
-    line = received.readline(_MAX_LINE_BYTES)
-    if not line.endswith(b"\n"):
-        raise BadAnswer("the HTTP response ends in its header, or has a line that is too long")
-    return line.rstrip(b"\r\n")
+def take_usable(idle: list[Connection[S]]) -> Connection[S] | None:
+    """Remove and return the newest connection that is still usable, closing stale ones."""
+    while True:
+        try:
+            connection = idle.pop()
+        except IndexError:  # Checking first would race with other threads.
+            return None
+        if connection.is_usable():
+            return connection
+        connection.close()
 
 
-def _exactly(received: _Reader, size: int) -> bytes:
-    body = received.read(size)
-    if len(body) < size:
-        raise BadAnswer(f"the connection ended after {len(body)} of {size} bytes")
-    return body
+def is_silent(sock: socket.socket) -> bool:
+    """Return whether a non-blocking socket is open and has nothing to read."""
+    try:
+        sock.recv(1, socket.MSG_PEEK)
+    except BlockingIOError:
+        return True
+    except ValueError:
+        return True  # An `ssl.SSLSocket` cannot peek.
+    except OSError:
+        pass
+    return False
+
+
+def etcd_index(fields: Mapping[str, str]) -> int:
+    """Return the X-Etcd-Index header, or 0 if it is missing."""
+    text = fields.get("x-etcd-index", "")
+    return int(text) if text.isascii() and text.isdigit() else 0
 
 
 def _number(text: bytes, base: int) -> int:

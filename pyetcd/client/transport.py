@@ -4,9 +4,12 @@
 """
 
 from collections.abc import Callable, Mapping
-from typing import Final, Protocol, TypeAlias
+from socket import gaierror
+from typing import Final, NamedTuple, Protocol, TypeAlias
+from urllib.parse import unquote, urlsplit
 
 from pyetcd.client.errors import Attempt
+from pyetcd.client.reasons import is_tls_error, not_connected
 from pyetcd.client.request import Answer, Request
 
 # Receives X-Etcd-Index as soon as the header of an answer has arrived.
@@ -19,6 +22,7 @@ EXPECT: Final = {"Expect": "100-continue"}
 CONTINUE_SECONDS: Final = 2.0
 # HTTP needs a host, also for a server behind a unix socket.
 _URL_OF_SOCKETS: Final = "http://localhost"
+_PORTS: Final = {"http": 80, "https": 443}
 
 
 class NoAnswer(Exception):
@@ -52,6 +56,50 @@ class Transport(Protocol):
 
     async def close(self) -> None:
         """Close all connections."""
+
+
+class Address(NamedTuple):
+    """Where a request goes. Requests with equal addresses can share connections."""
+
+    host: str
+    port: int
+    is_tls: bool
+    # The path of a unix socket, or ""
+    path: str
+
+    @property
+    def ascii_host(self) -> bytes:
+        """The host for DNS. An ASCII name avoids the IDNA codec, which is slow to import."""
+        return self.host.encode("ascii" if self.host.isascii() else "idna")
+
+    @property
+    def host_header(self) -> str:
+        """The value of the Host header, without an IPv6 zone, which is only meaningful here."""
+        if ":" in self.host:
+            return f"[{self.host.partition('%')[0]}]:{self.port}"
+        return f"{self.ascii_host.decode()}:{self.port}"
+
+    def failure(self, endpoint: str, error: OSError) -> NoAnswer:
+        """Return the exception for a failed attempt to connect."""
+        if isinstance(error, gaierror):
+            reason = f"dial tcp: lookup {self.host}: {error.strerror}"
+        else:
+            reason = not_connected(error, self.path or (self.host, self.port), endpoint)
+        # As in etcdctl, TLS errors do not count as unreachable.
+        return NoAnswer(Attempt(endpoint, reason, unsent=True, unreachable=not is_tls_error(error)))
+
+
+def split_url(endpoint: str, url: str) -> tuple[Address, str]:
+    """Return the address and the request target of a URL. Raises NoAnswer for an invalid one."""
+    parts = urlsplit(url)
+    try:
+        port = parts.port or _PORTS[parts.scheme]
+    except ValueError as error:
+        raise NoAnswer(Attempt(endpoint, f"parse {url}: {error}", True, False)) from error
+    # A URL has "%25" before an IPv6 zone.
+    host = unquote(parts.hostname or "")
+    address = Address(host, port, parts.scheme == "https", socket_path(endpoint, url))
+    return address, f"{parts.path or '/'}{f'?{parts.query}' if parts.query else ''}"
 
 
 def base_url(endpoint: str) -> str:

@@ -23,8 +23,8 @@ import aiohttp
 import raft
 from pyetcd.bootstrap import Identity
 from pyetcd.bootstrap.data_dir import UNFINISHED, flush
+from pyetcd.bootstrap.http_errors import reason_of
 from pyetcd.certificates.clients import context_for
-from pyetcd.client.connections import reason_of
 from pyetcd.config.flags import FLAGS
 from pyetcd.maintenance.archive.directory import private
 from pyetcd.maintenance.creating import Target, create, require_empty

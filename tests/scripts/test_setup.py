@@ -166,9 +166,7 @@ def test_raft_alone_runs_in_a_new_environment_also_beside_pyetcd(tmp_path):
 
 @pytest.mark.slow
 def test_client_alone_runs_in_a_new_environment(tmp_path):
-    needed = ("aiohappyeyeballs", "aiosignal", "attrs", "dnspython", "frozenlist", "idna", "yarl")
-    others = ("aiohttp", "multidict", "packaging", "propcache", "typing_extensions")
-    python = new_environment(tmp_path / "environment", *needed, *others)
+    python = new_environment(tmp_path / "environment", "aiohappyeyeballs", "dnspython")
     pip("--python", python, "install", make_wheel(ROOT / "pyetcd" / "client", tmp_path / "client"))
     with Server() as etcd:
         assert run_program(python, CLIENT, etcd.url) == "b'v'\n"

@@ -50,7 +50,7 @@ class Client:
         `localhost` stands for `http://localhost:2379`, or with `tls` for `https://localhost:2379`.
         The timeout applies to each endpoint; use `asyncio.timeout` to limit a whole call.
         `trace` receives each request as a curl command. `rng` shuffles the endpoints, so that
-        clients spread over the members. `transport` replaces the connections of aiohttp.
+        clients spread over the members. `transport` replaces the asyncio connections.
 
         Raises BadSetting for an invalid endpoint, and for a http endpoint that would get the
         password although there is `tls`; raises NoEndpoints for an empty list.

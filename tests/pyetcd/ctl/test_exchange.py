@@ -1,16 +1,18 @@
 """The connections of commands that need no event loop."""
 
 import errno
-from collections.abc import Iterator
 
 import pytest
 
 from pyetcd.client.exchange import BlockingTransport, complete
+from pyetcd.client.http import Connection
+from tests.pyetcd.client.scripted import Scripted
 
 
-def failing(error: OSError) -> Iterator[bytes]:
-    yield b"first"
-    raise error
+def failing(error: OSError) -> Connection:
+    connection = Connection(Scripted([b"HTTP/1.1 200 OK\r\n\r\nfirst", error]), "host")
+    complete(connection.request("GET", "/", {}, b""))
+    return connection
 
 
 def test_stream_ends_when_the_kernel_has_lost_the_server() -> None:

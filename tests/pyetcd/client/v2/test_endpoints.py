@@ -92,7 +92,7 @@ async def test_write_without_answer_is_not_retried(failure: str) -> None:
 
 
 @pytest.mark.parametrize("method", ["set", "delete"])
-async def test_write_on_reused_connection_is_not_retried_by_aiohttp(method: str) -> None:
+async def test_write_on_reused_connection_is_not_retried(method: str) -> None:
     async with FakeMember() as member, client_of(member.url) as client:
         member.tell(event())
         await client.get("/a")

@@ -11,9 +11,6 @@ from pyetcd.client import AsyncClient, Client, ClientError
 from pyetcd.testing import Server
 from tests.raft.transport.members import until
 
-# With Python 3.14, aiohttp reports that a connection of the closed client was not closed before.
-pytestmark = pytest.mark.filterwarnings("ignore:Unclosed connection:ResourceWarning")
-
 CALLS: dict[str, Callable[[Any], Any]] = {
     "watch": lambda client: client.watch("k"),
     "lock": lambda client: client.lock("l"),

@@ -1,0 +1,130 @@
+"""Opens a TCP, TLS or unix-socket connection in an event loop."""
+
+import asyncio
+import socket
+import ssl
+import sys
+from collections import deque
+from ipaddress import IPv4Address
+from typing import Any, Final, cast
+
+from aiohappyeyeballs import start_connection
+
+from pyetcd.client.dialing import HEAD_START_SECONDS, look_up
+from pyetcd.client.http import is_silent
+from pyetcd.client.lines import keep_alive
+from pyetcd.client.transport import Address
+from pyetcd.system.socket_options import try_options
+
+# Reading pauses above this, so a watch that the program neglects does not fill its memory.
+_MAX_BUFFERED_BYTES: Final = 1 << 18
+
+
+class AsyncStream(asyncio.Protocol):
+    """An asyncio connection as a `pyetcd.client.http.Stream`."""
+
+    _transport: asyncio.Transport
+
+    def __init__(self, sock: socket.socket) -> None:
+        self._socket = sock
+        self._loop = asyncio.get_running_loop()
+        self._pieces: deque[bytes] = deque()
+        self._buffered_bytes = 0
+        self._is_paused = False
+        self._has_changed = asyncio.Event()
+        self._is_lost = False
+        self._error: Exception | None = None
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = cast(asyncio.Transport, transport)
+
+    def data_received(self, data: bytes) -> None:
+        self._pieces.append(data)
+        self._buffered_bytes += len(data)
+        if self._buffered_bytes > _MAX_BUFFERED_BYTES and not self._is_paused:
+            self._is_paused = True
+            self._transport.pause_reading()
+        self._has_changed.set()
+
+    def eof_received(self) -> None:
+        # `connection_lost` would wait until the server has read the rest of the request.
+        self._is_lost = True
+        self._has_changed.set()
+
+    def connection_lost(self, error: Exception | None) -> None:
+        if not self._is_lost:
+            self._is_lost, self._error = True, error
+        self._has_changed.set()
+
+    async def send(self, data: bytes) -> None:
+        """Queue the data. Not waiting for it to drain lets an early refusal be received."""
+        if not self._is_lost and not self._transport.is_closing():
+            self._transport.write(data)
+
+    async def receive(self) -> bytes:
+        while not self._pieces:
+            if self._error is not None:
+                raise self._error
+            if self._is_lost:
+                return b""
+            self._has_changed.clear()
+            if self._is_paused:
+                self._is_paused = False
+                self._transport.resume_reading()
+            await self._has_changed.wait()
+        self._buffered_bytes -= len(self._pieces[0])
+        return self._pieces.popleft()
+
+    def is_idle(self) -> bool:
+        # Asks the socket as well, because a blocked event loop has not noticed a close yet.
+        return not (self._is_lost or self._pieces) and is_silent(self._socket)
+
+    def keep_alive(self) -> None:
+        if not self._is_lost:
+            keep_alive(self._socket)
+
+    def close(self) -> None:
+        self._is_lost = True
+        if not self._loop.is_closed():
+            self._transport.abort()
+
+
+async def open_stream(address: Address, tls: ssl.SSLContext | None) -> AsyncStream:
+    """Connect to an address, with TLS if there is a context. Raises OSError."""
+    if address.path:
+        sock = await _connect_to_file(address.path)
+    else:
+        sock = await start_connection(
+            await _resolve(address), happy_eyeballs_delay=HEAD_START_SECONDS
+        )
+        try_options(sock, {"TCP_NODELAY": 1})
+    name = None if tls is None else address.host.removesuffix(".").partition("%")[0]
+    stream = AsyncStream(sock)
+    # The event loop owns the socket from here on, and closes it if the handshake fails.
+    await asyncio.get_running_loop().create_connection(
+        lambda: stream, sock=sock, ssl=tls, server_hostname=name
+    )
+    return stream
+
+
+async def _resolve(address: Address) -> list[Any]:
+    """Return results of `getaddrinfo`. An IPv4 address needs no thread for that."""
+    try:
+        IPv4Address(address.host)
+    except ValueError:
+        return await asyncio.to_thread(look_up, address.ascii_host, address.port)
+    place = (address.host, address.port)
+    return [(socket.AF_INET, socket.SOCK_STREAM, socket.IPPROTO_TCP, "", place)]
+
+
+async def _connect_to_file(path: str) -> socket.socket:
+    if sys.platform == "win32":
+        raise AssertionError("endpoints have no unix sockets on Windows")
+    sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+    try:
+        sock.setblocking(False)
+        await asyncio.get_running_loop().sock_connect(sock, path)
+    except BaseException:
+        sock.close()
+        raise
+    return sock

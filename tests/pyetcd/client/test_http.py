@@ -1,0 +1,87 @@
+"""The client's HTTP parser and its asyncio connections."""
+
+import asyncio
+import socket
+from collections.abc import Iterable
+from contextlib import suppress
+from random import Random
+
+import pytest
+
+from pyetcd.client.async_stream import open_stream
+from pyetcd.client.exchange import complete
+from pyetcd.client.http import BadAnswer, Connection
+from pyetcd.client.transport import Address
+from tests.cluster.processes import wait_for
+from tests.pyetcd.client.scripted import Scripted
+
+OK = b"HTTP/1.1 200 OK\r\n"
+SIZED = OK + b"Content-Length: 7\r\n\r\nab\r\ncde"
+CHUNKED = OK + b"Transfer-Encoding: chunked\r\n\r\n4;x=y\r\nab\r\n\r\n3\r\ncde\r\n0\r\nA: b\r\n\r\n"
+UNTIL_CLOSE = OK + b"\r\nab\r\ncde"
+
+
+def started(pieces: Iterable[bytes | BaseException]) -> Connection[Scripted]:
+    connection = Connection(Scripted(pieces), "host")
+    complete(connection.request("GET", "/", {}, b""))
+    return connection
+
+
+@pytest.mark.parametrize("response", [SIZED, CHUNKED, UNTIL_CLOSE])
+def test_body_is_the_same_wherever_the_response_is_split(response: bytes) -> None:
+    for at in range(1, len(response)):
+        connection = started([response[:at], response[at:]])
+        assert complete(connection.read_all()) == b"ab\r\ncde"
+        assert connection.is_usable() == (response is not UNTIL_CLOSE)
+
+
+@pytest.mark.parametrize("response", [SIZED, CHUNKED, UNTIL_CLOSE])
+def test_cancelled_reads_lose_nothing(response: bytes) -> None:
+    head, separator, rest = response.partition(b"\r\n\r\n")
+    pieces = [it for byte in rest for it in (asyncio.CancelledError(), bytes([byte]))]
+    connection = started([head + separator, *pieces])
+    body = b""
+    for _ in pieces:
+        with suppress(asyncio.CancelledError):
+            body += complete(connection.read())
+    assert body == b"ab\r\ncde"
+
+
+@pytest.mark.parametrize("response", [SIZED, CHUNKED])
+def test_truncated_response_is_an_error(response: bytes) -> None:
+    for at in range(len(response)):
+        with pytest.raises((BadAnswer, ConnectionResetError)):
+            complete(started([response[:at]]).read_all())
+
+
+def test_connection_with_surplus_bytes_is_not_reused() -> None:
+    connection = started([SIZED + SIZED])
+    assert complete(connection.read_all()) == b"ab\r\ncde"
+    assert not connection.is_usable()
+
+
+def test_damaged_responses_raise_nothing_but_bad_answer() -> None:
+    random = Random(1)
+    refused = 0
+    for _ in range(2000):
+        response = bytearray(random.choice([SIZED, CHUNKED]))
+        for _ in range(random.randint(1, 3)):
+            response[random.randrange(len(response))] = random.choice(b"\r\n:; -_0f9\xb2\xff")
+        try:
+            complete(started([bytes(response)]).read_all())
+        except BadAnswer:
+            refused += 1
+    assert 0 < refused < 2000
+
+
+@pytest.mark.asyncio
+async def test_close_is_noticed_even_if_the_event_loop_was_blocked() -> None:
+    """A write on such a connection would have an unknown outcome, and could not be retried."""
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        stream = await open_stream(Address(*server.getsockname(), False, ""), None)
+        accepted, _ = server.accept()
+        assert stream.is_idle()
+        accepted.close()
+        wait_for(lambda: not stream.is_idle(), 10, "the close")
+        stream.close()
+        await asyncio.sleep(0)

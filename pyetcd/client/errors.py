@@ -12,29 +12,29 @@ FORKED: Final = "this process was forked; create a new client after the fork"
 
 
 class ClientError(Exception):
-    """The client has no usable answer to a request."""
+    """The base class of the errors that a request can raise."""
 
 
 class BadSetting(ClientError):
-    """An endpoint, a certificate file or a domain given by the caller cannot be used."""
+    """An endpoint, certificate file or domain that the caller specified is invalid."""
 
 
 class Closed(ClientError, RuntimeError):
-    """The client was closed during a call, or another thread has left the block of a watch."""
+    """The client was closed, or another thread exited the `with` block of a watch."""
 
     def __init__(self, message: str = CLOSED) -> None:
         super().__init__(message)
 
 
 class NoEndpoints(ClientError):
-    """The client has no endpoint."""
+    """The list of endpoints is empty."""
 
     def __str__(self) -> str:
         return "client: no endpoints available"
 
 
 class NotEtcd(ClientError):
-    """The answer does not come from etcd."""
+    """The response did not come from an etcd server."""
 
     def __str__(self) -> str:
         return (
@@ -44,7 +44,12 @@ class NotEtcd(ClientError):
 
 
 class Refused(ClientError):
-    """The server refused a request without an error code, as the members and auth APIs do."""
+    """The server rejected the request, for example because of a missing permission.
+
+    Attributes:
+        status: The HTTP status code.
+        message: The server's reason.
+    """
 
     def __init__(self, status: int, message: str = "") -> None:
         super().__init__(status, message)
@@ -57,7 +62,7 @@ class Refused(ClientError):
 
 @dataclass(frozen=True, slots=True)
 class Attempt:
-    """The reason why one endpoint gave no usable answer."""
+    """Why a request failed at one endpoint."""
 
     endpoint: str
     reason: str
@@ -68,9 +73,12 @@ class Attempt:
 
 
 class Unavailable(ClientError):
-    """No endpoint gave a usable answer; `attempts` has the reasons.
+    """No endpoint was able to execute the request.
 
-    `maybe_done` is true for a write that may have been applied. The client does not retry it.
+    Attributes:
+        attempts: Why each endpoint failed.
+        maybe_done: Whether the request was a write that may have been applied. The client never
+            retries such a write.
     """
 
     def __init__(self, attempts: tuple[Attempt, ...], *, maybe_done: bool = False) -> None:
@@ -83,7 +91,7 @@ class Unavailable(ClientError):
 
     @property
     def lines(self) -> list[str]:
-        """The error as etcd's client words it, then the reason of each endpoint."""
+        """The message in the wording of etcd's client, followed by one line per endpoint."""
         lines = ["client: etcd cluster is unavailable or misconfigured"]
         lines += (f"error #{number}: {it.reason}" for number, it in enumerate(self.attempts))
         if self.maybe_done:

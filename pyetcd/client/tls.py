@@ -11,13 +11,14 @@ from pyetcd.client.errors import BadSetting
 def tls_context(
     *, ca_file: str = "", cert_file: str = "", key_file: str = "", crl_file: str = ""
 ) -> ssl.SSLContext:
-    """Return a context for https endpoints; without `ca_file`, it trusts the system's authorities.
+    """Return a TLS context for the `tls` argument of a client.
 
-    It refuses servers whose certificate is in `crl_file`, the list of revoked certificates of the
-    authority. If a file changes, the next connections use the new one, also after the program has
-    changed its working directory.
+    `ca_file` names the certificate authority (CA) to trust instead of the system's CAs. `cert_file`
+    and `key_file` are the client certificate for mutual TLS (mTLS). Servers whose certificates
+    appear in the revocation list `crl_file` are rejected. When a file changes, new connections use
+    the new contents, so certificates can be rotated without a restart.
 
-    Raises BadSetting for a file that is unreadable or invalid.
+    Raises BadSetting if a file is unreadable or invalid.
     """
     if bool(cert_file) != bool(key_file):
         raise BadSetting(

@@ -1,7 +1,7 @@
-"""Clients of etcd's v3 API, also for servers of etcd 3.4 and later.
+"""Clients for the v3 API of pyetcd and of etcd 3.4 or later.
 
-`AsyncClient` is for asyncio, and `Client` has the same methods for other programs. They send JSON
-through the gateway on the client port, so they need no gRPC library. Begin with `client`.
+`AsyncClient` is for asyncio, and `Client` offers the same methods as blocking calls. Both use the
+JSON gateway on the client port, so they need no gRPC library.
 """
 
 from importlib import import_module

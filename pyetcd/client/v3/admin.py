@@ -23,10 +23,17 @@ _ACCESS: Final[dict[str, Access]] = {"READ": "read", "WRITE": "write", "READWRIT
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """A member of the cluster."""
+    """A member of the cluster.
+
+    Attributes:
+        id: The member ID, which pyetcdctl prints in hexadecimal.
+        name: The member's name; empty until it has started for the first time.
+        peer_urls: The URLs at which other members reach it.
+        client_urls: The URLs that it advertises to clients.
+        is_learner: Whether it replicates the log without voting.
+    """
 
     id: int
-    # "" until the member has started
     name: str
     peer_urls: tuple[str, ...]
     client_urls: tuple[str, ...]
@@ -35,25 +42,34 @@ class Member:
 
 @dataclass(frozen=True, slots=True)
 class Status:
-    """The state of one member."""
+    """The status of one member.
+
+    Attributes:
+        member_id: The ID of the member that responded.
+        version: The etcd version that it reports.
+        leader: The ID of the leader, or 0 if there is none.
+        db_size: The size of its database in bytes.
+        revision: The current revision of its store.
+        raft_index: The index of the last committed Raft log entry.
+        raft_term: The current Raft term.
+        is_learner: Whether it replicates the log without voting.
+        errors: Active alarms and other problems, such as an exceeded quota.
+    """
 
     member_id: int
     version: str
-    # The ID of the leader, or 0
     leader: int
-    # The size of the database in bytes
     db_size: int
     revision: int
     raft_index: int
     raft_term: int
     is_learner: bool
-    # Such as a database that has reached its quota
     errors: tuple[str, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class Permission:
-    """What a role may do with a key, or with all keys from `key` up to `range_end`."""
+    """A role's access to one key, or to all keys from `key` up to but excluding `range_end`."""
 
     access: Access
     key: str
@@ -61,7 +77,7 @@ class Permission:
 
 
 class Admin:
-    """The base class of `AsyncClient` with the methods that change and describe the cluster."""
+    """The methods of `AsyncClient` that manage members, users and roles."""
 
     def __init__(self, gateway: GatewayClient) -> None:
         self._gateway = gateway
@@ -69,7 +85,7 @@ class Admin:
     # ------------------------------------------------------------------------------- the cluster
 
     async def status(self, endpoint: str = "") -> Status:
-        """Return the state of the member at a client URL, or of one that answers."""
+        """Return the status of the member at `endpoint`, or of any member that responds."""
         answer = await self._gateway.call(
             "maintenance/status", {}, idempotent=True, endpoint=endpoint
         )
@@ -89,57 +105,62 @@ class Admin:
         )
 
     async def compact(self, revision: int) -> None:
-        """Drop the history before a revision. Later reads and watches of it are refused."""
+        """Discard the history before `revision`, which can then no longer be read or watched."""
         await self._gateway.call("kv/compaction", {"revision": str(revision)})
 
     async def member_list(self) -> tuple[Member, ...]:
+        """Return all members of the cluster."""
         answer = await self._gateway.call("cluster/member/list", {}, idempotent=True)
         return tuple(_member_from(fields) for fields in messages_of(answer, "members"))
 
     async def member_add(
         self, peer_urls: str | Iterable[str], *, is_learner: bool = False
     ) -> Member:
-        """Add a member, and return it. Start its process after this call."""
+        """Add a member to the cluster and return it. Start its process after this call.
+
+        With `is_learner`, it replicates the log but does not vote until `member_promote` is called.
+        """
         fields = {"peerURLs": listed(peer_urls), "isLearner": is_learner}
         answer = await self._gateway.call("cluster/member/add", fields)
         return _member_from(answer.get("member"))
 
     async def member_update(self, member_id: int, peer_urls: str | Iterable[str]) -> None:
-        """Change the URLs at which the other members reach a member."""
+        """Change the peer URLs of a member."""
         fields = {"ID": str(member_id), "peerURLs": listed(peer_urls)}
         await self._gateway.call("cluster/member/update", fields)
 
     async def member_promote(self, member_id: int) -> None:
-        """Let a learner vote."""
+        """Promote a learner to a voting member. Raises Refused if it has not caught up yet."""
         await self._gateway.call("cluster/member/promote", {"ID": str(member_id)})
 
     async def member_remove(self, member_id: int) -> None:
-        """Remove a member from the cluster. Its process ends."""
+        """Remove a member from the cluster, which makes its process exit."""
         await self._gateway.call("cluster/member/remove", {"ID": str(member_id)})
 
     # ----------------------------------------------------------------------------- users and roles
 
     async def auth_enable(self) -> None:
-        """Refuse calls without a user. The user root must exist, and have the role root."""
+        """Enable authentication. The user `root` must exist and have the role `root`."""
         await self._gateway.call("auth/enable", {})
 
     async def auth_disable(self) -> None:
-        """Let everybody read and write everything."""
+        """Disable authentication, which gives every client full access."""
         await self._gateway.call("auth/disable", {})
 
     async def auth_status(self) -> bool:
-        """Return whether calls need a user."""
+        """Return whether authentication is enabled."""
         return (await self._gateway.call("auth/status", {}, idempotent=True)).get("enabled") is True
 
     async def user_add(self, name: str, password: str) -> None:
-        """Create a user without roles."""
+        """Create a user with no roles."""
         await self._gateway.call("auth/user/add", {"name": name, "password": password})
 
     async def user_delete(self, name: str) -> None:
+        """Delete a user."""
         await self._gateway.call("auth/user/delete", {"name": name})
 
     async def user_passwd(self, name: str, password: str) -> None:
-        """Change the password of a user."""
+        """Change a user's password."""
         await self._gateway.call("auth/user/changepw", {"name": name, "password": password})
 
     async def user_list(self) -> tuple[str, ...]:
@@ -147,21 +168,24 @@ class Admin:
         return texts_of(await self._gateway.call("auth/user/list", {}, idempotent=True), "users")
 
     async def user_get(self, name: str) -> tuple[str, ...]:
-        """Return the roles of a user."""
+        """Return the names of a user's roles."""
         answer = await self._gateway.call("auth/user/get", {"name": name}, idempotent=True)
         return texts_of(answer, "roles")
 
     async def user_grant_role(self, name: str, role: str) -> None:
+        """Grant a role to the user `name`."""
         await self._gateway.call("auth/user/grant", {"user": name, "role": role})
 
     async def user_revoke_role(self, name: str, role: str) -> None:
+        """Revoke a role from the user `name`."""
         await self._gateway.call("auth/user/revoke", {"name": name, "role": role})
 
     async def role_add(self, name: str) -> None:
-        """Create a role without permissions."""
+        """Create a role with no permissions."""
         await self._gateway.call("auth/role/add", {"name": name})
 
     async def role_delete(self, name: str) -> None:
+        """Delete a role, and revoke it from all users."""
         await self._gateway.call("auth/role/delete", {"role": name})
 
     async def role_list(self) -> tuple[str, ...]:
@@ -169,7 +193,7 @@ class Admin:
         return texts_of(await self._gateway.call("auth/role/list", {}, idempotent=True), "roles")
 
     async def role_get(self, name: str) -> tuple[Permission, ...]:
-        """Return the permissions of a role."""
+        """Return a role's permissions."""
         answer = await self._gateway.call("auth/role/get", {"role": name}, idempotent=True)
         return tuple(
             Permission(
@@ -184,7 +208,10 @@ class Admin:
     async def role_grant_permission(
         self, name: str, access: Access, key: str, *, prefix: bool = False
     ) -> None:
-        """Let a role use a key, or with `prefix` all keys that start with it."""
+        """Grant a role access to `key`, or with `prefix` to all keys that start with it.
+
+        `access` is "read", "write" or "readwrite".
+        """
         kind = access.upper()
         if kind not in _ACCESS:  # The server would take it for READ.
             raise ValueError(f"unknown access {access!r}; use {', '.join(_ACCESS.values())}")
@@ -192,7 +219,7 @@ class Admin:
         await self._gateway.call("auth/role/grant", {"name": name, "perm": permission})
 
     async def role_revoke_permission(self, name: str, key: str, *, prefix: bool = False) -> None:
-        """Revoke a permission, which was granted with the same key and `prefix`."""
+        """Revoke a permission from a role. `key` and `prefix` must match the original grant."""
         await self._gateway.call("auth/role/revoke", {"role": name, **_key_range(key, prefix)})
 
 

@@ -1,25 +1,22 @@
-"""`Client` is `AsyncClient` for programs without asyncio.
+"""`Client`, the blocking client for etcd's v3 API.
 
-Each method is made of the method of `AsyncClient` with the same name. Type checkers and editors
-know its arguments and its text from there.
+Each method calls the `AsyncClient` method of the same name. They are written out rather than
+generated, because editors and documentation tools only read source code. A test keeps the
+signatures in step.
 """
 
 import asyncio
 import ssl
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterator
-from contextlib import AbstractAsyncContextManager, AbstractContextManager
-from functools import wraps
-from inspect import Signature, signature
-from typing import TYPE_CHECKING, Any, Concatenate, Final, ParamSpec, TypeVar
+from collections.abc import Iterable, Iterator
+from contextlib import AbstractContextManager
+from typing import TYPE_CHECKING, Final
 
-from pyetcd.client.v3.admin import Status
+from pyetcd.client.v3.blocking_admin import BlockingAdmin
 from pyetcd.client.v3.client import DEFAULT_ENDPOINT, DEFAULT_TIMEOUT_SECONDS, AsyncClient
-from pyetcd.client.v3.loop_thread import LoopThread
+from pyetcd.client.v3.lease import DEFAULT_TTL_SECONDS, Lease
+from pyetcd.client.v3.lock import Lock
 from pyetcd.client.v3.mapping import LiveMapping, OnChange
-
-P = ParamSpec("P")
-T = TypeVar("T")
-F = TypeVar("F", bound=Callable[..., Any])
+from pyetcd.client.v3.wire import Compare, Event, KeyValue, Listing, Operation, TxnResult
 
 _V2_CLIENT: Final = "pyetcd.client.v2.Client, the asyncio client of the v2 API,"
 _V2_NAMES: Final = (
@@ -28,60 +25,15 @@ _V2_NAMES: Final = (
 )
 
 
-def _request(
-    method: Callable[Concatenate[AsyncClient, P], Coroutine[Any, Any, T]],
-) -> Callable[Concatenate[LoopThread, P], T]:
-    """Return a method that waits for a result."""
+class Client(BlockingAdmin):
+    """A blocking client for the keys, watches, leases, locks, elections and users of a cluster.
 
-    @wraps(method)
-    def call(self: LoopThread, /, *args: P.args, **options: P.kwargs) -> T:
-        return self._call(method, *args, **options)
+    If a member does not respond, the client fails over to the next one. It never retries a write
+    that may have been applied, and raises Unavailable instead. Any method raises Refused, with the
+    server's reason, if the request is rejected.
 
-    return call
-
-
-def _without_result(method: Callable[..., object]) -> Callable[[F], F]:
-    """Do the same as `wraps` for a method whose result is of another type than here."""
-    text = signature(method).replace(return_annotation=Signature.empty)
-
-    def wrap(call: F) -> F:
-        wraps(method)(call).__signature__ = text  # type: ignore[attr-defined]
-        return call
-
-    return wrap
-
-
-def _block(
-    method: Callable[Concatenate[AsyncClient, P], AbstractAsyncContextManager[T]],
-) -> Callable[Concatenate[LoopThread, P], AbstractContextManager[T]]:
-    """Return a method for `with` instead of `async with`."""
-
-    @_without_result(method)
-    def call(self: LoopThread, /, *args: P.args, **options: P.kwargs) -> AbstractContextManager[T]:
-        return self._enter(method(self._client, *args, **options))
-
-    return call
-
-
-def _iterator(
-    method: Callable[Concatenate[AsyncClient, P], AbstractAsyncContextManager[AsyncIterator[T]]],
-) -> Callable[Concatenate[LoopThread, P], AbstractContextManager[Iterator[T]]]:
-    """Return a method for `with` and `for` instead of `async with` and `async for`."""
-
-    @_without_result(method)
-    def call(
-        self: LoopThread, /, *args: P.args, **options: P.kwargs
-    ) -> AbstractContextManager[Iterator[T]]:
-        return self._iterate(method(self._client, *args, **options))
-
-    return call
-
-
-class Client(LoopThread):
-    """Keys, watches, leases, locks, elections and users of one cluster; see `AsyncClient`.
-
-    Several threads can use a client at the same time. A client that is no longer used closes
-    itself, at the latest at the end of the program.
+    A client is thread-safe, but cannot be used after a fork. Use it in a `with` statement or call
+    `close`; otherwise it is closed when it is garbage-collected or the program exits.
     """
 
     def __init__(
@@ -93,13 +45,15 @@ class Client(LoopThread):
         tls: ssl.SSLContext | None = None,
         timeout_seconds: float = DEFAULT_TIMEOUT_SECONDS,
     ) -> None:
-        """Create a client for the client URLs of one or more members; it connects on first use.
+        """Create a client, which connects on first use.
 
-        `localhost` stands for `http://localhost:2379`, or with `tls` for `https://localhost:2379`.
-        `tls_context` creates a value for `tls`. Each endpoint has `timeout_seconds` to answer.
+        `endpoints` are the client URLs of one or more members, as a list or a comma-separated
+        string. `localhost` is short for `http://localhost:2379`, or for `https://localhost:2379` if
+        `tls` is set. Create the `tls` argument with `tls_context`. `timeout_seconds` applies to
+        each endpoint that a request tries.
 
-        Raises BadSetting for an invalid endpoint, and for a http endpoint that would get the
-        password although there is `tls`; raises NoEndpoints for an empty list.
+        Raises BadSetting if an endpoint is invalid, or if `tls` is set but an http endpoint would
+        receive the password in plain text. Raises NoEndpoints if the list is empty.
         """
         super().__init__(
             AsyncClient(
@@ -114,71 +68,222 @@ class Client(LoopThread):
     def __repr__(self) -> str:
         return f"<Client {', '.join(self._client._endpoints.urls)}>"
 
-    get = _request(AsyncClient.get)
-    get_value = _request(AsyncClient.get_value)
-    get_prefix = _request(AsyncClient.get_prefix)
-    get_range = _request(AsyncClient.get_range)
-    count_prefix = _request(AsyncClient.count_prefix)
-    put = _request(AsyncClient.put)
-    delete = _request(AsyncClient.delete)
-    delete_prefix = _request(AsyncClient.delete_prefix)
-    txn = _request(AsyncClient.txn)
+    def get(self, key: str, *, revision: int = 0) -> KeyValue | None:
+        """Return a key with its value and metadata, or None if it does not exist.
 
-    watch = _iterator(AsyncClient.watch)
-    watch_prefix = _iterator(AsyncClient.watch_prefix)
+        `revision` reads a past state instead of the current one.
+        """
+        return self._call(AsyncClient.get, key, revision=revision)
+
+    def get_value(self, key: str, *, revision: int = 0) -> bytes:
+        """Return the value of a key. Raises KeyError if the key does not exist.
+
+        `revision` reads a past state instead of the current one.
+        """
+        return self._call(AsyncClient.get_value, key, revision=revision)
+
+    def get_prefix(
+        self, prefix: str, *, limit: int = 0, keys_only: bool = False, revision: int = 0
+    ) -> Listing:
+        """Return the keys that start with `prefix`, in ascending order.
+
+        A `limit` of 0 returns all keys, `keys_only` omits the values, and `revision` reads a past
+        state. The keys are in the `kvs` attribute of the result.
+        """
+        return self._call(
+            AsyncClient.get_prefix, prefix, limit=limit, keys_only=keys_only, revision=revision
+        )
+
+    def get_range(
+        self, first: str, end: str, *, limit: int = 0, keys_only: bool = False, revision: int = 0
+    ) -> Listing:
+        r"""Return the keys from `first` up to but excluding `end`, in ascending order.
+
+        As in etcd, an `end` of "\0" selects all keys from `first` on, and "" selects only `first`.
+
+        A `limit` of 0 returns all keys, `keys_only` omits the values, and `revision` reads a past
+        state. The keys are in the `kvs` attribute of the result.
+        """
+        return self._call(
+            AsyncClient.get_range, first, end, limit=limit, keys_only=keys_only, revision=revision
+        )
+
+    def count_prefix(self, prefix: str, *, revision: int = 0) -> int:
+        """Return the number of keys that start with `prefix`, now or at a past `revision`."""
+        return self._call(AsyncClient.count_prefix, prefix, revision=revision)
+
+    def put(
+        self,
+        key: str,
+        value: str | bytes,
+        *,
+        lease: Lease | int | None = None,
+        ttl_seconds: int | None = None,
+    ) -> int:
+        """Set a key, and return the revision of the write. A `str` value is stored as UTF-8.
+
+        `lease` attaches the key to a lease, given as a `Lease` or as the ID of one that another
+        program keeps alive. Alternatively, `ttl_seconds` makes the key expire after that time.
+        """
+        return self._call(AsyncClient.put, key, value, lease=lease, ttl_seconds=ttl_seconds)
+
+    def delete(self, key: str) -> bool:
+        """Delete a key, and return whether it existed."""
+        return self._call(AsyncClient.delete, key)
+
+    def delete_prefix(self, prefix: str) -> int:
+        """Delete all keys that start with `prefix`, and return how many there were."""
+        return self._call(AsyncClient.delete_prefix, prefix)
+
+    def txn(
+        self,
+        compare: Iterable[Compare],
+        then: Iterable[Operation],
+        otherwise: Iterable[Operation] = (),
+    ) -> TxnResult:
+        """Atomically execute `then` if all comparisons are true, and `otherwise` if not.
+
+        This is the building block for compare-and-swap. A failed comparison raises no exception, so
+        check the `succeeded` attribute of the result.
+        """
+        return self._call(AsyncClient.txn, compare, then, otherwise)
+
+    def watch(
+        self,
+        key: str,
+        *,
+        start_revision: int = 0,
+        wait_seconds: float | None = None,
+        with_previous: bool = False,
+    ) -> AbstractContextManager[Iterator[Event]]:
+        """Watch a key for changes.
+
+        Use it in a `with` statement, which provides an iterator of `Event` objects. The watch
+        starts with the next change, or at `start_revision`. It fails over to other members and
+        delivers every event exactly once, in order. `with_previous` adds the previous state of the
+        key to each event.
+
+        The iterator raises Compacted if the events that it needs have been compacted. It raises
+        TimeoutError if no event arrives within `wait_seconds`, and remains usable afterwards.
+        """
+        return self._iterate(
+            self._client.watch(
+                key,
+                start_revision=start_revision,
+                wait_seconds=wait_seconds,
+                with_previous=with_previous,
+            )
+        )
+
+    def watch_prefix(
+        self,
+        prefix: str,
+        *,
+        start_revision: int = 0,
+        wait_seconds: float | None = None,
+        with_previous: bool = False,
+    ) -> AbstractContextManager[Iterator[Event]]:
+        """Watch all keys that start with `prefix` for changes.
+
+        Use it in a `with` statement, which provides an iterator of `Event` objects. The watch
+        starts with the next change, or at `start_revision`. It fails over to other members and
+        delivers every event exactly once, in order. `with_previous` adds the previous state of the
+        key to each event.
+
+        The iterator raises Compacted if the events that it needs have been compacted. It raises
+        TimeoutError if no event arrives within `wait_seconds`, and remains usable afterwards.
+        """
+        return self._iterate(
+            self._client.watch_prefix(
+                prefix,
+                start_revision=start_revision,
+                wait_seconds=wait_seconds,
+                with_previous=with_previous,
+            )
+        )
 
     def mapping(self, prefix: str, *, on_change: OnChange | None = None) -> LiveMapping:
-        """Return a read-only dictionary of all keys that start with a prefix.
+        """Return a read-only dictionary of the keys with `prefix` that stays up to date.
 
-        It follows the cluster until it or the client is closed. `on_change` receives an `Event` for
-        each later change. If it is slow, it receives only the newest change of each key.
+        It is updated until it or the client is closed. `on_change` is called with an `Event` for
+        each later change, in a background thread. If it falls behind, it receives only the latest
+        change to each key.
         """
         callback = _in_thread(on_change) if callable(on_change) else on_change
         mapping = self._run(self._client.mapping(prefix, on_change=callback))
         mapping.client = self
         return mapping
 
-    lease = _block(AsyncClient.lease)
-    register = _block(AsyncClient.register)
-    lock = _block(AsyncClient.lock)
-    campaign = _block(AsyncClient.campaign)
-    leader = _request(AsyncClient.leader)
-    observe = _iterator(AsyncClient.observe)
+    def lease(self, ttl_seconds: int = DEFAULT_TTL_SECONDS) -> AbstractContextManager[Lease]:
+        """Create a lease and keep it alive for the duration of a `with` block.
 
-    history = _request(AsyncClient.history)
-    history_prefix = _request(AsyncClient.history_prefix)
-    revision_at = _request(AsyncClient.revision_at)
-    revert = _request(AsyncClient.revert)
-    revert_prefix = _request(AsyncClient.revert_prefix)
+        Keys attached to the lease are deleted when the block exits, or after `ttl_seconds` if the
+        program crashes.
 
-    def status(self, endpoint: str = "") -> Status:
-        """Return the state of the member at a client URL, or of one that answers."""
-        # In the event loop, because the lookup of its name could take longer than the timeout.
-        return self._run(self._client.status(endpoint))
+        If the lease is lost, the block is not interrupted: it keeps running, and LeaseLost is
+        raised when it exits. A long-running block should check `Lease.is_held`.
+        """
+        return self._enter(self._client.lease(ttl_seconds))
 
-    compact = _request(AsyncClient.compact)
-    member_list = _request(AsyncClient.member_list)
-    member_add = _request(AsyncClient.member_add)
-    member_update = _request(AsyncClient.member_update)
-    member_promote = _request(AsyncClient.member_promote)
-    member_remove = _request(AsyncClient.member_remove)
+    def register(
+        self, key: str, value: str | bytes, *, ttl_seconds: int = DEFAULT_TTL_SECONDS
+    ) -> AbstractContextManager[None]:
+        """Keep a key set for the duration of a `with` block, as for service discovery.
 
-    auth_enable = _request(AsyncClient.auth_enable)
-    auth_disable = _request(AsyncClient.auth_disable)
-    auth_status = _request(AsyncClient.auth_status)
-    user_add = _request(AsyncClient.user_add)
-    user_delete = _request(AsyncClient.user_delete)
-    user_passwd = _request(AsyncClient.user_passwd)
-    user_list = _request(AsyncClient.user_list)
-    user_get = _request(AsyncClient.user_get)
-    user_grant_role = _request(AsyncClient.user_grant_role)
-    user_revoke_role = _request(AsyncClient.user_revoke_role)
-    role_add = _request(AsyncClient.role_add)
-    role_delete = _request(AsyncClient.role_delete)
-    role_list = _request(AsyncClient.role_list)
-    role_get = _request(AsyncClient.role_get)
-    role_grant_permission = _request(AsyncClient.role_grant_permission)
-    role_revoke_permission = _request(AsyncClient.role_revoke_permission)
+        The key is deleted when the block exits, or after `ttl_seconds` if the program crashes. If
+        it expires or is deleted in the meantime, the client sets it again.
+        """
+        return self._enter(self._client.register(key, value, ttl_seconds=ttl_seconds))
+
+    def lock(
+        self,
+        name: str,
+        *,
+        value: str | bytes | None = None,
+        ttl_seconds: int = DEFAULT_TTL_SECONDS,
+        wait_seconds: float | None = None,
+    ) -> AbstractContextManager[Lock]:
+        """Acquire a distributed lock and hold it for the duration of a `with` block.
+
+        Waits indefinitely by default, and raises TimeoutError after `wait_seconds`. If the program
+        crashes, the lock is released after `ttl_seconds`. `value` identifies this program to
+        others, and defaults to `HOST:PID`.
+
+        If the lock is lost, the block is not interrupted: it keeps running, and LeaseLost is raised
+        when it exits. To keep a former holder from writing, guard writes with `Lock.condition` or
+        `Lock.token`. LeaseLost is also raised if this program's key is deleted while it is waiting.
+        """
+        return self._enter(
+            self._client.lock(name, value=value, ttl_seconds=ttl_seconds, wait_seconds=wait_seconds)
+        )
+
+    def campaign(
+        self, name: str, value: str | bytes, *, ttl_seconds: int = DEFAULT_TTL_SECONDS
+    ) -> AbstractContextManager[Lock]:
+        """Wait to win a leader election, and lead for the duration of a `with` block.
+
+        Other programs read `value` with `leader` or `observe`. If the program crashes, the next
+        candidate takes over after `ttl_seconds`.
+
+        If the leadership is lost, the block is not interrupted: it keeps running, and LeaseLost is
+        raised when it exits. A long-running block should check `Lock.is_held`.
+        """
+        return self._enter(self._client.campaign(name, value, ttl_seconds=ttl_seconds))
+
+    def leader(self, name: str) -> KeyValue | None:
+        """Return the key and value of an election's current leader, or None if there is none."""
+        return self._call(AsyncClient.leader, name)
+
+    def observe(
+        self, name: str, *, wait_seconds: float | None = None
+    ) -> AbstractContextManager[Iterator[KeyValue | None]]:
+        """Follow the leader of an election.
+
+        Use it in a `with` statement, which provides an iterator. It yields the current leader and
+        then each change, with None while there is no leader, and may skip very short terms. It
+        raises TimeoutError if nothing changes within `wait_seconds`, and remains usable afterwards.
+        """
+        return self._iterate(self._client.observe(name, wait_seconds=wait_seconds))
 
     if not TYPE_CHECKING:  # Otherwise type checkers would accept any name.
         # In release 0.1, `pyetcd.client.Client` was an asyncio client of the v2 API.

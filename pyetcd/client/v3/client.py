@@ -1,6 +1,6 @@
-"""`AsyncClient` calls etcd's v3 API.
+"""`AsyncClient`, the asyncio client for etcd's v3 API.
 
-Each method is also a method of `pyetcd.client.v3.Client`, for programs without asyncio.
+`pyetcd.client.v3.blocking` repeats each public method for programs without asyncio.
 """
 
 import asyncio
@@ -14,7 +14,7 @@ from pyetcd.client.v3.admin import Admin
 from pyetcd.client.v3.block import async_block
 from pyetcd.client.v3.gateway import GatewayClient
 from pyetcd.client.v3.lease import DEFAULT_TTL_SECONDS, Lease, hold, stay_registered
-from pyetcd.client.v3.lock import Leaders, Lock, acquire, owned
+from pyetcd.client.v3.lock import Leaders, Lock, acquire, check_name, owned
 from pyetcd.client.v3.mapping import LiveMapping, OnChange
 from pyetcd.client.v3.mirror import Mirror
 from pyetcd.client.v3.past import Past
@@ -45,11 +45,13 @@ DEFAULT_TIMEOUT_SECONDS: Final = 5.0
 
 
 class AsyncClient(Past, Admin):
-    """Keys, watches, leases, locks, elections and users of one cluster.
+    """An asyncio client for the keys, watches, leases, locks, elections and users of a cluster.
 
-    If a member does not answer, the client asks the next one. It never repeats a write that may
-    have been applied, but raises Unavailable. All methods raise Refused with etcd's reason if the
-    server refuses a request.
+    If a member does not respond, the client fails over to the next one. It never retries a write
+    that may have been applied, and raises Unavailable instead. Any method raises Refused, with the
+    server's reason, if the request is rejected.
+
+    A client belongs to one event loop. Use it in an `async with` statement, or call `close`.
     """
 
     def __init__(
@@ -61,13 +63,15 @@ class AsyncClient(Past, Admin):
         tls: ssl.SSLContext | None = None,
         timeout_seconds: float = DEFAULT_TIMEOUT_SECONDS,
     ) -> None:
-        """Create a client for the client URLs of one or more members; it connects on first use.
+        """Create a client, which connects on first use.
 
-        `localhost` stands for `http://localhost:2379`, or with `tls` for `https://localhost:2379`.
-        `tls_context` creates a value for `tls`. Each endpoint has `timeout_seconds` to answer.
+        `endpoints` are the client URLs of one or more members, as a list or a comma-separated
+        string. `localhost` is short for `http://localhost:2379`, or for `https://localhost:2379` if
+        `tls` is set. Create the `tls` argument with `tls_context`. `timeout_seconds` applies to
+        each endpoint that a request tries.
 
-        Raises BadSetting for an invalid endpoint, and for a http endpoint that would get the
-        password although there is `tls`; raises NoEndpoints for an empty list.
+        Raises BadSetting if an endpoint is invalid, or if `tls` is set but an http endpoint would
+        receive the password in plain text. Raises NoEndpoints if the list is empty.
         """
         self._endpoints = Endpoints(
             endpoints,
@@ -105,13 +109,19 @@ class AsyncClient(Past, Admin):
     # -------------------------------------------------------------------------------------- keys
 
     async def get(self, key: str, *, revision: int = 0) -> KeyValue | None:
-        """Return a key, or None if it does not exist; `revision` reads a past state."""
+        """Return a key with its value and metadata, or None if it does not exist.
+
+        `revision` reads a past state instead of the current one.
+        """
         request = {"key": encoded(key), "revision": counted("revision", revision)}
         answer = await self._gateway.call("kv/range", request, idempotent=True)
         return next(iter(kvs_from(answer)), None)
 
     async def get_value(self, key: str, *, revision: int = 0) -> bytes:
-        """Return the value of a key. Raises KeyError if it does not exist; see `get`."""
+        """Return the value of a key. Raises KeyError if the key does not exist.
+
+        `revision` reads a past state instead of the current one.
+        """
         found = await self.get(key, revision=revision)
         if found is None:
             raise KeyError(key)
@@ -120,9 +130,10 @@ class AsyncClient(Past, Admin):
     async def get_prefix(
         self, prefix: str, *, limit: int = 0, keys_only: bool = False, revision: int = 0
     ) -> Listing:
-        """Return the keys that start with a prefix, in their order; at most `limit` of them.
+        """Return the keys that start with `prefix`, in ascending order.
 
-        With `keys_only`, the values are empty; see also `get`.
+        A `limit` of 0 returns all keys, `keys_only` omits the values, and `revision` reads a past
+        state. The keys are in the `kvs` attribute of the result.
         """
         return await self._list(range_request(prefix), limit, keys_only, revision)
 
@@ -135,9 +146,12 @@ class AsyncClient(Past, Admin):
         keys_only: bool = False,
         revision: int = 0,
     ) -> Listing:
-        r"""Return the keys from `first` up to, but not including, `end`; see `get_prefix`.
+        r"""Return the keys from `first` up to but excluding `end`, in ascending order.
 
-        As in etcd, an `end` of "\0" selects all keys from `first` on, and "" only `first` itself.
+        As in etcd, an `end` of "\0" selects all keys from `first` on, and "" selects only `first`.
+
+        A `limit` of 0 returns all keys, `keys_only` omits the values, and `revision` reads a past
+        state. The keys are in the `kvs` attribute of the result.
         """
         key_range = {"key": first_key(first), "range_end": encoded(end)}
         return await self._list(key_range, limit, keys_only, revision)
@@ -149,7 +163,7 @@ class AsyncClient(Past, Admin):
         return Listing(int(past) or revision_of(answer), kvs_from(answer))
 
     async def count_prefix(self, prefix: str, *, revision: int = 0) -> int:
-        """Return the number of keys that start with a prefix; see `get`."""
+        """Return the number of keys that start with `prefix`, now or at a past `revision`."""
         options = {"count_only": True, "revision": counted("revision", revision)}
         request = range_request(prefix) | options
         return integer_of(await self._gateway.call("kv/range", request, idempotent=True), "count")
@@ -162,10 +176,10 @@ class AsyncClient(Past, Admin):
         lease: Lease | int | None = None,
         ttl_seconds: int | None = None,
     ) -> int:
-        """Set a key, and return the revision of this write. The key ends with its lease.
+        """Set a key, and return the revision of the write. A `str` value is stored as UTF-8.
 
-        `lease` can be the ID of a lease that another program has granted, and renews. With
-        `ttl_seconds` instead, the key ends after this time, because nobody renews it.
+        `lease` attaches the key to a lease, given as a `Lease` or as the ID of one that another
+        program keeps alive. Alternatively, `ttl_seconds` makes the key expire after that time.
         """
         if ttl_seconds is not None:
             if lease is not None:
@@ -181,7 +195,7 @@ class AsyncClient(Past, Admin):
         return integer_of(answer, "deleted") == 1
 
     async def delete_prefix(self, prefix: str) -> int:
-        """Delete all keys that start with a prefix, and return their number."""
+        """Delete all keys that start with `prefix`, and return how many there were."""
         answer = await self._gateway.call("kv/deleterange", range_request(prefix))
         return integer_of(answer, "deleted")
 
@@ -191,7 +205,11 @@ class AsyncClient(Past, Admin):
         then: Iterable[Operation],
         otherwise: Iterable[Operation] = (),
     ) -> TxnResult:
-        """Execute `then` if all conditions are true, and `otherwise` if not, in one revision."""
+        """Atomically execute `then` if all comparisons are true, and `otherwise` if not.
+
+        This is the building block for compare-and-swap. A failed comparison raises no exception, so
+        check the `succeeded` attribute of the result.
+        """
         request = txn_request(compare, then, otherwise)
         is_read = all("request_range" in it for it in (*request["success"], *request["failure"]))
         return txn_result(await self._gateway.call("kv/txn", request, idempotent=is_read))
@@ -206,12 +224,15 @@ class AsyncClient(Past, Admin):
         wait_seconds: float | None = None,
         with_previous: bool = False,
     ) -> AbstractAsyncContextManager[AsyncIterator[Event]]:
-        """Watch a key from the next change on, or from a revision on.
+        """Watch a key for changes.
 
-        The watch continues at another member if necessary, and returns each event once. If the
-        server has dropped an event, the iterator raises Compacted. If the next event takes longer
-        than `wait_seconds`, it raises TimeoutError, and can be used again. `with_previous` also
-        returns the key before each change.
+        Use it in an `async with` statement, which provides an async iterator of `Event` objects.
+        The watch starts with the next change, or at `start_revision`. It fails over to other
+        members and delivers every event exactly once, in order. `with_previous` adds the previous
+        state of the key to each event.
+
+        The iterator raises Compacted if the events that it needs have been compacted. It raises
+        TimeoutError if no event arrives within `wait_seconds`, and remains usable afterwards.
         """
         if not key:
             warn('an empty key never changes; use watch_prefix("") to watch all keys')
@@ -231,7 +252,16 @@ class AsyncClient(Past, Admin):
         wait_seconds: float | None = None,
         with_previous: bool = False,
     ) -> AbstractAsyncContextManager[AsyncIterator[Event]]:
-        """Watch all keys that start with a prefix; see `watch`."""
+        """Watch all keys that start with `prefix` for changes.
+
+        Use it in an `async with` statement, which provides an async iterator of `Event` objects.
+        The watch starts with the next change, or at `start_revision`. It fails over to other
+        members and delivers every event exactly once, in order. `with_previous` adds the previous
+        state of the key to each event.
+
+        The iterator raises Compacted if the events that it needs have been compacted. It raises
+        TimeoutError if no event arrives within `wait_seconds`, and remains usable afterwards.
+        """
         return EventStream(
             self._gateway,
             range_request(prefix),
@@ -241,10 +271,11 @@ class AsyncClient(Past, Admin):
         )
 
     async def mapping(self, prefix: str, *, on_change: OnChange | None = None) -> LiveMapping:
-        """Return a read-only dictionary of all keys that start with a prefix.
+        """Return a read-only dictionary of the keys with `prefix` that stays up to date.
 
-        It follows the cluster until it or the client is closed. `on_change` receives an `Event` for
-        each later change. If it is slow, it receives only the newest change of each key.
+        It is updated until it or the client is closed. `on_change` is called with an `Event` for
+        each later change, and may be a coroutine function. If it falls behind, it receives only the
+        latest change to each key.
         """
         if on_change is not None and not callable(on_change):
             raise TypeError(f"on_change must be a function, not {on_change!r}")
@@ -257,10 +288,12 @@ class AsyncClient(Past, Admin):
     # ------------------------------------------------------------------------------------ leases
 
     def lease(self, ttl_seconds: int = DEFAULT_TTL_SECONDS) -> AbstractAsyncContextManager[Lease]:
-        """Hold a lease during a block. After it, the keys of the lease are deleted.
+        """Create a lease and keep it alive for the duration of an `async with` block.
 
-        The client renews the lease. If this program crashes, its keys are deleted after the TTL. If
-        the lease is lost, the block is cancelled, and LeaseLost is raised after it.
+        Keys attached to the lease are deleted when the block exits, or after `ttl_seconds` if the
+        program crashes.
+
+        If the lease is lost, the block is cancelled at its next `await`, and LeaseLost is raised.
         """
         return hold(self._gateway, ttl_seconds)
 
@@ -268,9 +301,10 @@ class AsyncClient(Past, Admin):
     async def register(
         self, key: str, value: str | bytes, *, ttl_seconds: int = DEFAULT_TTL_SECONDS
     ) -> AsyncIterator[None]:
-        """Keep a key during a block, such as the address of a service that runs in it.
+        """Keep a key set for the duration of an `async with` block, as for service discovery.
 
-        If the key is lost because no member could be reached, it is set again later.
+        The key is deleted when the block exits, or after `ttl_seconds` if the program crashes. If
+        it expires or is deleted in the meantime, the client sets it again.
         """
         registered = asyncio.get_running_loop().create_future()
         task = asyncio.create_task(
@@ -294,13 +328,17 @@ class AsyncClient(Past, Admin):
         ttl_seconds: int = DEFAULT_TTL_SECONDS,
         wait_seconds: float | None = None,
     ) -> AsyncIterator[Lock]:
-        """Wait for a lock, and own it during a block. Raises TimeoutError after `wait_seconds`.
+        """Acquire a distributed lock and hold it for the duration of an `async with` block.
 
-        If the lock is lost, the block is cancelled, and LeaseLost is raised after it. LeaseLost is
-        also raised if the key of this program is deleted while it waits.
+        Waits indefinitely by default, and raises TimeoutError after `wait_seconds`. If the program
+        crashes, the lock is released after `ttl_seconds`. `value` identifies this program to
+        others, and defaults to `HOST:PID`.
 
-        Others see who owns the lock, or waits for it, by the value; the default is `HOST:PID`.
+        If the lock is lost, the block is cancelled at its next `await`, and LeaseLost is raised. To
+        keep a former holder from writing, guard writes with `Lock.condition` or `Lock.token`.
+        LeaseLost is also raised if this program's key is deleted while it is waiting.
         """
+        check_name(name)
         wait_seconds = check_wait(wait_seconds)
         async with self.lease(ttl_seconds) as lease:
             try:
@@ -318,11 +356,19 @@ class AsyncClient(Past, Admin):
     def campaign(
         self, name: str, value: str | bytes, *, ttl_seconds: int = DEFAULT_TTL_SECONDS
     ) -> AbstractAsyncContextManager[Lock]:
-        """Wait until this program leads, and lead during a block. `leader` returns the value."""
+        """Wait to win a leader election, and lead for the duration of an `async with` block.
+
+        Other programs read `value` with `leader` or `observe`. If the program crashes, the next
+        candidate takes over after `ttl_seconds`.
+
+        If the leadership is lost, the block is cancelled at its next `await`, and LeaseLost is
+        raised.
+        """
         return self.lock(name, value=value, ttl_seconds=ttl_seconds)
 
     async def leader(self, name: str) -> KeyValue | None:
-        """Return the key and value of an election's leader, or None."""
+        """Return the key and value of an election's current leader, or None if there is none."""
+        check_name(name)
         request = candidates_request(name)
         return next(
             iter(kvs_from(await self._gateway.call("kv/range", request, idempotent=True))), None
@@ -332,9 +378,13 @@ class AsyncClient(Past, Admin):
     async def observe(
         self, name: str, *, wait_seconds: float | None = None
     ) -> AsyncIterator[AsyncIterator[KeyValue | None]]:
-        """Return the leader of an election, and then each change; short terms can be missing.
+        """Follow the leader of an election.
 
-        If a change takes longer than `wait_seconds`, the iterator raises TimeoutError; see `watch`.
+        Use it in an `async with` statement, which provides an async iterator. It yields the current
+        leader and then each change, with None while there is no leader, and may skip very short
+        terms. It raises TimeoutError if nothing changes within `wait_seconds`, and remains usable
+        afterwards.
         """
+        check_name(name)
         async with Mirror(self._gateway, f"{name}/") as candidates:
             yield Leaders(candidates, wait_seconds)

@@ -24,7 +24,7 @@ _NOT_FOUND: Final = "etcdserver: requested lease not found"
 
 
 class LeaseLost(ClientError):
-    """A lease has ended before its block, or the key of a lock was deleted."""
+    """A lease expired or was revoked while in use, or the key of a lock was deleted."""
 
     def __init__(self, lease_id: int) -> None:
         super().__init__(lease_id)
@@ -35,7 +35,12 @@ class LeaseLost(ClientError):
 
 
 class Lease:
-    """A lease, which `hold` renews."""
+    """A lease that the client keeps alive. Pass it to `put` to attach a key to it.
+
+    Attributes:
+        id: The lease ID.
+        ttl_seconds: The TTL that the server granted, which may exceed the requested one.
+    """
 
     def __init__(self, gateway: GatewayClient, ttl_seconds: int) -> None:
         # The client chooses the ID, so that it can repeat the request. It must not use `random`,
@@ -56,11 +61,11 @@ class Lease:
 
     @property
     def is_held(self) -> bool:
-        """Whether the last renewal is younger than the TTL. This does not ask the server."""
+        """Whether the lease was renewed within its TTL. This does not contact the server."""
         return time.monotonic() < self._ends_at
 
     async def grant(self) -> None:
-        """Create the lease."""
+        """Create the lease on the server."""
         asked_at = time.monotonic()
         fields = {"ID": str(self.id), "TTL": str(self.ttl_seconds)}
         try:
@@ -74,7 +79,7 @@ class Lease:
         self._ends_at = asked_at + self.ttl_seconds
 
     async def renew(self) -> None:
-        """Renew the lease until it is lost."""
+        """Keep the lease alive, and return once it is lost."""
         while (seconds_left := self._ends_at - time.monotonic()) > 0:
             await asyncio.sleep(min(self.ttl_seconds / RENEWALS_PER_TTL, seconds_left))
             asked_at = time.monotonic()
@@ -107,9 +112,9 @@ class Lease:
         return await self._gateway.call(path, fields, idempotent=True, timeout_seconds=seconds)
 
     async def revoke(self) -> bool:
-        """End the lease, and delete its keys. Return False if the lease was lost before.
+        """Revoke the lease, which deletes its keys. Return False if it was already lost.
 
-        If no member does so, the lease ends after its TTL.
+        If no member responds, the lease expires after its TTL.
         """
         seconds_left = self._ends_at - time.monotonic()
         self._ends_at = 0.0

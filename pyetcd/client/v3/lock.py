@@ -14,7 +14,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 
-from pyetcd.client.endpoints import check_wait
+from pyetcd.client.endpoints import check_wait, warn
 from pyetcd.client.errors import ClientError, Unavailable
 from pyetcd.client.v3.gateway import GatewayClient
 from pyetcd.client.v3.lease import RENEWALS_PER_TTL, Lease, LeaseLost
@@ -35,23 +35,36 @@ from pyetcd.client.v3.wire import (
 
 @dataclass(frozen=True, slots=True)
 class Lock:
-    """A lock that this program owns, or an election that it has won."""
+    """A lock that this program holds, or an election that it has won.
+
+    Attributes:
+        key: The key that represents this holder. Deleting it releases the lock.
+        token: A fencing token, which increases with every new holder. Pass it to the protected
+            resource, so that the resource can reject writes from a previous holder.
+        lease: The lease that the key is attached to.
+    """
 
     key: str
-    # Each owner has a larger token than the one before. Pass it to the protected resource, so that
-    # it can refuse the writes of a former owner.
     token: int
     lease: Lease
 
     @property
     def is_held(self) -> bool:
-        """Whether the lease is held. This does not ask the server, but `condition` does."""
+        """Whether the lease was renewed within its TTL. Only `condition` checks with the server."""
         return self.lease.is_held
 
     @property
     def condition(self) -> Compare:
-        """The condition of a transaction that this program still owns the lock."""
+        """A `Compare` that makes a transaction succeed only while the lock is still held."""
         return Compare(self.key, "create_revision", "==", self.token)
+
+
+def check_name(name: object) -> None:
+    """Reject or warn about a lock or election name whose string form is not what was meant."""
+    if name is None:
+        raise TypeError("the name of a lock or election must be a str, not None")
+    if isinstance(name, bytes):
+        warn(f'the name {name!r} is bytes, so its keys start with "{name!r}/"; pass a str')
 
 
 async def acquire(

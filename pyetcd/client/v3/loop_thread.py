@@ -61,7 +61,7 @@ class LoopThread:
         self.close()
 
     def close(self) -> None:
-        """Close all connections. A second call does nothing."""
+        """Close all connections and mappings. Calling it again has no effect."""
         self._finalizer()
         self._thread.join()
 

@@ -20,9 +20,9 @@ OnChange: TypeAlias = Callable[[Event], Awaitable[object] | object]
 
 
 class LiveMapping(Mapping[str, bytes]):
-    """The values of all keys with a prefix, by key. It follows the cluster until it is closed.
+    """A read-only dictionary of all keys with a prefix, kept up to date until it is closed.
 
-    `AsyncClient.mapping` and `Client.mapping` create it. All threads can read it.
+    Create one with `Client.mapping` or `AsyncClient.mapping`. It can be read from any thread.
     """
 
     def __init__(self, mirror: Mirror, on_change: OnChange | None) -> None:
@@ -71,16 +71,15 @@ class LiveMapping(Mapping[str, bytes]):
 
     @property
     def stale_seconds(self) -> float:
-        """0 while the mapping follows the cluster, and otherwise the seconds since it last did.
+        """The time in seconds since the connection to the cluster was lost, or 0 if connected.
 
-        A broken connection is noticed at once. If a member stops without closing its connections,
-        this takes up to ten seconds.
+        A closed connection is noticed immediately, and a member that hangs within ten seconds.
         """
         self._present()
         return self._mirror.silent_seconds
 
     def close(self) -> None:
-        """Stop following the cluster. The mapping keeps its last state."""
+        """Stop updating the mapping, which keeps its last contents."""
         if not self._loop.is_closed():
             self._loop.call_soon_threadsafe(self.task.cancel)
 

@@ -1,7 +1,4 @@
-"""The part of the client that reads the past: who changed a key, when, and the way back.
-
-etcd has no such methods: its servers refuse them.
-"""
+"""The client's methods for reading history and reverting changes, which only pyetcd supports."""
 
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -22,42 +19,58 @@ from pyetcd.client.v3.wire import (
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """A past change of a key."""
+    """A past change to a key.
 
-    # After a deletion, only `key` and `mod_revision` have a value.
+    Attributes:
+        kv: The key after the change. For a deletion, only `key` and `mod_revision` are set.
+        is_deletion: Whether the key was deleted or expired.
+        time: When the change was made, or None if that is unknown.
+        user: Who made it; empty without authentication, or if a lease expired.
+    """
+
     kv: KeyValue
     is_deletion: bool = False
-    # None if it is unknown
     time: datetime | None = None
-    # "" without authentication, or if a lease has ended
     user: str = ""
 
 
 @dataclass(frozen=True, slots=True)
 class Reverted:
-    """What a revert has changed."""
+    """The result of a revert.
 
-    # The revision of the revert. Reverting to the one before also reverts all later changes.
+    Attributes:
+        revision: The revision of the revert. Reverting to the revision before it undoes the
+            revert, along with any later changes.
+        put: The number of keys that were written.
+        deleted: The number of keys that were deleted.
+        left_out: The number of keys that were skipped because they belong to expired leases,
+            locks or running programs.
+    """
+
     revision: int
-    # The numbers of keys
     put: int
     deleted: int
-    # Keys of ended leases, locks and running programs stay as they are.
     left_out: int
 
 
 class Past:
-    """Methods of `AsyncClient`."""
+    """The methods of `AsyncClient` that read history and revert changes."""
 
     def __init__(self, gateway: GatewayClient) -> None:
         self._gateway = gateway
 
     async def history(self, key: str, *, limit: int = 0) -> tuple[Change, ...]:
-        """Return the changes of a key that the cluster has kept, the newest first."""
+        """Return the retained changes to a key, newest first.
+
+        A `limit` of 0 returns all of them. Requires pyetcd; etcd refuses this request.
+        """
         return await self._changes({"key": encoded(key)}, limit)
 
     async def history_prefix(self, prefix: str, *, limit: int = 0) -> tuple[Change, ...]:
-        """Return the changes of all keys that start with a prefix; see `history`."""
+        """Return the retained changes to all keys that start with `prefix`, newest first.
+
+        A `limit` of 0 returns all of them. Requires pyetcd; etcd refuses this request.
+        """
         return await self._changes(range_request(prefix), limit)
 
     async def _changes(self, request: Json, limit: int) -> tuple[Change, ...]:
@@ -77,9 +90,10 @@ class Past:
         return tuple(found)
 
     async def revision_at(self, moment: datetime) -> int:
-        """Return the newest revision at a time, for `get` and others.
+        """Return the revision that was current at `moment`, for use with `get` or `revert`.
 
-        Raises LookupError if the cluster does not know its history at that time.
+        Raises LookupError if the retained history does not cover that time. Requires pyetcd; etcd
+        refuses this request.
         """
         request = {"time": str(int(moment.timestamp()))}
         answer = await self._gateway.call("history/moment", request, idempotent=True)
@@ -91,11 +105,18 @@ class Past:
         return revision
 
     async def revert(self, key: str, revision: int) -> Reverted:
-        """Give a key the value that it had at a revision, or delete it if it did not exist."""
+        """Restore the value that a key had at `revision`, or delete it if it did not exist then.
+
+        The revert is itself a new write, so it can be undone. Requires pyetcd; etcd refuses this
+        request.
+        """
         return await self._revert({"key": encoded(key)}, revision)
 
     async def revert_prefix(self, prefix: str, revision: int) -> Reverted:
-        """Do the same with all keys that start with a prefix, in one change."""
+        """Atomically restore all keys that start with `prefix` to their state at `revision`.
+
+        Keys that were created since then are deleted. Requires pyetcd; etcd refuses this request.
+        """
         return await self._revert(range_request(prefix), revision)
 
     async def _revert(self, request: Json, revision: int) -> Reverted:

@@ -30,8 +30,8 @@ from pyetcd.client.v3.wire import (
 class Compacted(ClientError):
     """The server no longer has the events that a watch needs.
 
-    They were compacted, or the cluster was restored from a backup. Read the keys again, and start a
-    new watch at the revision after that of the answer.
+    Either they were compacted, or the cluster was restored from a backup. Read the keys again and
+    start a new watch at the revision after that of the read.
     """
 
     def __init__(self, revision: int) -> None:

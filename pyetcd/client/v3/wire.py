@@ -7,8 +7,9 @@ false or empty. Keys are `str`; bytes that are not UTF-8 become surrogates (surr
 import binascii
 from collections.abc import Iterable
 from dataclasses import dataclass
-from typing import Any, Final, Literal, Protocol, TypeAlias, get_args
+from typing import TYPE_CHECKING, Any, Final, Literal, Protocol, TypeAlias, get_args
 
+from pyetcd.client.endpoints import warn
 from pyetcd.client.errors import NotEtcd
 
 # A message as `json` returns it
@@ -21,28 +22,38 @@ _OPERATORS: Final = {"==": "EQUAL", "!=": "NOT_EQUAL", "<": "LESS", ">": "GREATE
 
 @dataclass(frozen=True, slots=True)
 class KeyValue:
-    """A key with its value, at one revision."""
+    """A key and its value at one revision.
+
+    Attributes:
+        key: The key. Bytes that are not valid UTF-8 appear as surrogate escapes.
+        value: The value, which is empty if only keys were requested.
+        create_revision: The revision at which the key was created.
+        mod_revision: The revision of its last modification.
+        version: The number of writes since the key was created, starting at 1.
+        lease: The ID of the lease that the key is attached to, or 0.
+    """
 
     key: str
     value: bytes = b""
     create_revision: int = 0
-    # Of the last change.
     mod_revision: int = 0
-    # The number of changes since the key was created.
     version: int = 0
-    # The ID of the key's lease, or 0.
     lease: int = 0
 
 
 @dataclass(frozen=True, slots=True)
 class Event:
-    """A change of a key."""
+    """A change to a key, as reported by a watch.
 
-    # After a deletion, only `key` and `mod_revision` have a value.
+    Attributes:
+        kv: The key after the change. For a deletion, only `key` and `mod_revision` are set.
+        is_deletion: Whether the key was deleted or has expired.
+        previous: The key before the change, if the watch was started with `with_previous`. None
+            if the key is new or that revision has been compacted.
+    """
+
     kv: KeyValue
     is_deletion: bool = False
-    # The key before the change, for a watch `with_previous`. None if it did not exist, or if the
-    # server has compacted this revision.
     previous: KeyValue | None = None
 
 
@@ -50,7 +61,7 @@ class Event:
 class Compare:
     """A condition of a transaction, such as `Compare("stock", "value", "==", "3")`.
 
-    A missing key has the version 0 and the create revision 0, and no condition on its value holds.
+    A missing key has version 0 and create revision 0, and every comparison of its value is false.
     """
 
     key: str
@@ -90,7 +101,7 @@ AnyLease: TypeAlias = HasId | int
 
 @dataclass(frozen=True, slots=True)
 class Get:
-    """Reads a key in a transaction."""
+    """A transaction operation that reads a key; the result appears in `TxnResult.found`."""
 
     key: str
 
@@ -100,7 +111,7 @@ class Get:
 
 @dataclass(frozen=True, slots=True)
 class Put:
-    """Sets a key in a transaction."""
+    """A transaction operation that sets a key, optionally attaching it to a lease."""
 
     key: str
     value: str | bytes
@@ -112,7 +123,7 @@ class Put:
 
 @dataclass(frozen=True, slots=True)
 class Delete:
-    """Deletes a key in a transaction."""
+    """A transaction operation that deletes a key."""
 
     key: str
 
@@ -125,21 +136,58 @@ Operation: TypeAlias = Get | Put | Delete
 
 @dataclass(frozen=True, slots=True)
 class TxnResult:
-    """The result of a transaction."""
+    """The result of a transaction.
 
-    # Whether all conditions were true.
+    Check `succeeded` explicitly. Used as a boolean, a failed result is false and issues a
+    RuntimeWarning.
+
+    Attributes:
+        succeeded: Whether all comparisons were true.
+        revision: The revision of the store after the transaction.
+        found: For each `Get` that was executed, the key, or None if it does not exist.
+    """
+
     succeeded: bool
     revision: int
-    # For each `Get` that was executed, the key or None.
     found: tuple[KeyValue | None, ...]
+
+    def __bool__(self) -> bool:
+        if not self.succeeded:
+            warn(
+                "the result of a transaction whose comparison failed is false; test"
+                " `result.succeeded`, or `result is not None` if that is what you mean"
+            )
+        return self.succeeded
 
 
 @dataclass(frozen=True, slots=True)
 class Listing:
-    """Several keys at one revision of the store."""
+    """The result of a range read: a consistent view of several keys.
+
+    Iterate over and test `kvs`. Used as a boolean, an empty listing is false and issues a
+    RuntimeWarning.
+
+    Attributes:
+        revision: The revision that was read. A watch from the next one misses no change.
+        kvs: The keys, in ascending order.
+    """
 
     revision: int
     kvs: tuple[KeyValue, ...]
+
+    def __bool__(self) -> bool:
+        if not self.kvs:
+            warn(
+                "a listing without keys is false; test `listing.kvs`, or `listing is not None` if"
+                " that is what you mean"
+            )
+        return bool(self.kvs)
+
+    if not TYPE_CHECKING:  # Type checkers should still reject `for kv in listing`.
+
+        def __getitem__(self, index):
+            # `for` ends up here too. With __iter__, a listing would count as an Iterable.
+            raise TypeError("a Listing is not a sequence; its keys are in `.kvs`")
 
 
 def encoded(text: str | bytes) -> str:

@@ -1,12 +1,10 @@
 """Past revisions, members, users and roles, at pyetcd and at a real etcd."""
 
-import inspect
 from collections.abc import Iterator
 
 import pytest
 
-from pyetcd.client import AsyncClient, Client, Compare, Get, Member, Permission, Refused
-from pyetcd.client.v3.admin import Admin
+from pyetcd.client import Client, Compare, Get, Member, Permission, Refused
 from pyetcd.testing import Server
 from tests.pyetcd.client.v3.servers import SERVERS, command_of
 
@@ -104,16 +102,6 @@ def test_users_have_the_permissions_of_their_roles(server: Server) -> None:
     for name in ("reader", "root"):
         client.role_delete(name)
     assert client.user_list() == client.role_list() == ()
-
-
-def test_client_without_asyncio_has_the_same_signatures_and_texts() -> None:
-    names = [name for name in (*vars(AsyncClient), *vars(Admin)) if name[0] != "_"]
-    assert {"get", "lock", "user_add"} < {*names}
-    for name in names:
-        one, other = getattr(AsyncClient, name), vars(Client).get(name) or getattr(Client, name)
-        assert inspect.signature(one).parameters == inspect.signature(other).parameters, name
-        if name != "close":
-            assert one.__doc__ == other.__doc__, name
 
 
 def test_unknown_access_is_refused_before_a_role_gets_another_one(etcd: Server) -> None:

@@ -2,6 +2,7 @@
 
 import asyncio
 import pickle
+import warnings
 from collections.abc import Callable, Iterator
 from typing import Any
 
@@ -192,3 +193,43 @@ def test_block_that_a_forked_process_leaves_says_so(
 def test_password_of_another_type_is_refused_without_showing_it() -> None:
     with pytest.raises(TypeError, match=r"^password must be a str, not bytes$"):
         Client(URL, username="ann", password=b"hush")  # type: ignore[arg-type]
+
+
+def test_failed_transaction_and_empty_listing_are_false_with_a_warning(etcd: Server) -> None:
+    client = etcd.client
+    create = [Compare("k", "version", "==", 0)], [Put("k", "v")]
+    with warnings.catch_warnings(action="error"):
+        assert client.txn(*create)
+        assert client.get_prefix("k")
+    with pytest.warns(RuntimeWarning, match="test `result.succeeded`") as caught:
+        assert not client.txn(*create)
+    assert caught[0].filename == __file__
+    with pytest.warns(RuntimeWarning, match="test `listing.kvs`"):
+        assert not client.get_prefix("other")
+
+
+def test_iterating_over_a_listing_names_its_keys(etcd: Server) -> None:
+    with pytest.raises(TypeError, match=r"its keys are in `\.kvs`"):
+        list(etcd.client.get_prefix("k"))  # type: ignore[call-overload]
+
+
+@pytest.mark.parametrize(
+    "use",
+    [
+        lambda client: client.lock(None).__enter__(),
+        lambda client: client.campaign(None, "v").__enter__(),
+        lambda client: client.observe(None).__enter__(),
+        lambda client: client.leader(None),
+    ],
+)
+def test_none_is_not_the_name_of_a_lock(client: Client, use: Use) -> None:
+    with pytest.raises(TypeError, match="must be a str, not None"):
+        use(client)
+
+
+def test_other_names_keep_their_keys(etcd: Server) -> None:
+    client: Any = etcd.client
+    with client.lock(42) as lock:
+        assert lock.key.startswith("42/")
+    with pytest.warns(RuntimeWarning, match="is bytes"), client.lock(b"a") as lock:
+        assert lock.key.startswith("b'a'/")

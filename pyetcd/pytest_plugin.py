@@ -83,7 +83,7 @@ def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
 def pytest_configure(config: pytest.Config) -> None:
     """Describe the mark."""
     config.addinivalue_line(
-        "markers", "etcd_faults(seed): answers of etcd come late or are lost, and leaders change"
+        "markers", "etcd_faults(seed): delay or drop etcd's responses, and change leaders"
     )
 
 
@@ -113,14 +113,18 @@ def _logged() -> Iterator[None]:
 
 @pytest.fixture(scope="session")
 def etcd_server(pytestconfig: pytest.Config) -> Generator[Server, None, None]:
-    """One server for all tests. Use `etcd`, which empties it for each test."""
+    """A server shared by the whole test session. Most tests should use `etcd`, which resets it."""
     with _make_server(pytestconfig) as server:
         yield server
 
 
 @pytest.fixture
 def etcd(etcd_server: Server, request: pytest.FixtureRequest) -> Generator[Server, None, None]:
-    """An empty etcd server."""
+    """A running etcd server with no keys, leases or users.
+
+    Connect to `etcd.url`, or use the ready-made `etcd.client`. The server is shared between tests
+    and reset before each one. The fixture warns if a test leaks a watch or a thread.
+    """
     etcd_server.end_faults()
     if etcd_server.is_paused:
         etcd_server.resume()
@@ -144,7 +148,10 @@ def etcd(etcd_server: Server, request: pytest.FixtureRequest) -> Generator[Serve
 def etcd_cluster(
     etcd_cluster_factory: Callable[..., Cluster], request: pytest.FixtureRequest
 ) -> Generator[Cluster, None, None]:
-    """Three etcd servers, which are one cluster."""
+    """A new three-member cluster, which is shut down after the test.
+
+    Connect to `etcd_cluster.endpoints`.
+    """
     cluster = etcd_cluster_factory()
     with _faults(request, cluster):
         yield cluster
@@ -152,7 +159,10 @@ def etcd_cluster(
 
 @pytest.fixture
 def etcd_factory(request: pytest.FixtureRequest) -> Generator[Callable[..., Server], None, None]:
-    """A function that starts another server: `etcd_factory("--max-txn-ops=1000")`."""
+    """A function that starts an additional server, as in `etcd_factory("--max-txn-ops=1000")`.
+
+    It accepts `pyetcd` flags and `tls=True`. The servers are shut down after the test.
+    """
     with _logged(), ExitStack() as started:
 
         def start(*flags: str, tls: bool = False) -> Server:
@@ -167,7 +177,10 @@ def etcd_factory(request: pytest.FixtureRequest) -> Generator[Callable[..., Serv
 def etcd_cluster_factory(
     request: pytest.FixtureRequest,
 ) -> Generator[Callable[..., Cluster], None, None]:
-    """A function that starts a cluster: `etcd_cluster_factory(5)`."""
+    """A function that starts a cluster of a given size, as in `etcd_cluster_factory(5)`.
+
+    It also accepts `pyetcd` flags and `tls=True`. The clusters are shut down after the test.
+    """
     with _logged(), ExitStack() as started:
 
         def start(size: int = 3, *flags: str, tls: bool = False) -> Cluster:
@@ -180,16 +193,16 @@ def etcd_cluster_factory(
 
 @contextmanager
 def _faults(request: pytest.FixtureRequest, etcd: Server | Cluster) -> Iterator[None]:
-    """Inject faults if the test has the mark."""
+    """Inject faults if the test has the mark, and report a planned fault that never fired."""
     mark = request.node.get_closest_marker("etcd_faults")
-    if mark is None:
-        yield
-        return
-    etcd.inject_faults(*mark.args, **mark.kwargs)
+    if mark is not None:
+        etcd.inject_faults(*mark.args, **mark.kwargs)
     try:
         yield
+        etcd._warn_of_unused_fault()
     finally:
-        etcd.end_faults()
+        if mark is not None:
+            etcd.end_faults()
 
 
 def _announce(config: pytest.Config) -> None:

@@ -24,17 +24,17 @@ _TERM_SECONDS: Final = (0.1, 0.5)
 
 
 class Cluster(Startable):
-    """Several etcd servers, which talk to each other over sockets.
+    """A cluster of etcd servers for tests, which communicate over real sockets.
 
         with Cluster(3) as cluster:
             connect(cluster.endpoints)
             cluster.leader.kill()
 
-    `async with` does the same.
+    `async with` works too. `members` is the list of its `Server` objects.
     """
 
     def __init__(self, size: int = 3, *flags: str, tls: bool = False, command: str = "") -> None:
-        """The other arguments are those of `Server`, for all members."""
+        """Create `size` members without starting them; see `Server` for the other arguments."""
         if tls:
             flags += (*certificates().flags,)
         self._network = Network()
@@ -67,11 +67,11 @@ class Cluster(Startable):
 
     @property
     def endpoints(self) -> list[str]:
-        """The URLs of all members for clients."""
+        """The client URLs of all members."""
         return [member.url for member in self.members]
 
     def start(self) -> None:
-        """Start all members that do not run, and wait until they serve requests."""
+        """Start all stopped members, and wait until they serve requests."""
         for member in self.members:
             if not member.is_running:
                 member.start()
@@ -81,32 +81,37 @@ class Cluster(Startable):
         self._first_memberships = self._first_memberships or self._memberships()
 
     def close(self) -> None:
-        """Stop all members, and delete their data.
+        """Stop all members and delete their data.
 
-        Raises the error that ended a member, if there was one.
+        If a member has crashed, raises the error that caused it.
         """
         with ExitStack() as closing:
             for port in self._peer_ports:
                 closing.callback(port.close)
             for member in self.members:
                 closing.callback(member.close)
-            self.end_faults()
+            closing.callback(self.end_faults)
+            self._warn_of_unused_fault()
+
+    def _warn_of_unused_fault(self) -> None:
+        for member in self.members:
+            member._warn_of_unused_fault()
 
     # -------------------------------------------------------------------------------- leadership
 
     @property
     def leader(self) -> Server:
-        """The leader of a majority. Waits for an election if there is none."""
+        """The current leader. Waits for an election if there is none."""
         return self.wait_leader()
 
     @property
     def followers(self) -> list[Server]:
-        """The members that run and do not lead."""
+        """The running members other than the leader."""
         leader = self.leader
         return [member for member in self._answering() if member is not leader]
 
     def wait_leader(self, seconds: float = 20) -> Server:
-        """Wait until a majority follows one leader, and return it. Raises TimeoutError."""
+        """Wait until a quorum follows one leader, and return it. Raises TimeoutError."""
         deadline = time.monotonic() + seconds
         while (leader := self._find_leader()) is None:
             if time.monotonic() > deadline:
@@ -140,9 +145,9 @@ class Cluster(Startable):
     # ------------------------------------------------------------------------------------- tests
 
     def partition(self, *groups: Iterable[int]) -> None:
-        """Cut the connections between groups of members, such as `partition([0], [1, 2])`.
+        """Partition the network into groups of members, as in `partition([0], [1, 2])`.
 
-        The numbers are places in `members`. Members that are not in any group form another one.
+        The numbers are indexes into `members`. Members that are not listed form one more group.
         """
         self._check_in_process("partitioned")
         self._network.partition(
@@ -150,13 +155,13 @@ class Cluster(Startable):
         )
 
     def heal(self) -> None:
-        """Restore all connections."""
+        """Remove all network partitions."""
         self._network.partition([])
 
     def inject_faults(self, seed: int) -> None:
-        """Delay some answers, lose others, and change the leader now and then.
+        """Randomly delay or drop responses and change the leader, based on a seed.
 
-        The seed decides what happens. The members get other URLs until `end_faults` is called.
+        `endpoints` changes until `end_faults` is called, so connect after this call.
         """
         for number, member in enumerate(self.members):
             member.inject_faults(seed + number)
@@ -167,7 +172,7 @@ class Cluster(Startable):
         self._leader_changes.start()
 
     def end_faults(self) -> None:
-        """End what `inject_faults` has begun."""
+        """Cancel the effects of `inject_faults` and `disturb_next_write`."""
         if self._leader_changes is not None:
             self._faults_ended.set()
             self._leader_changes.join()
@@ -176,9 +181,10 @@ class Cluster(Startable):
             member.end_faults()
 
     def reset(self) -> None:
-        """Delete all keys, leases, users and added members, and end all watches.
+        """Delete all keys, leases, users and added members, and cancel all watches.
 
-        All members run and reach each other afterwards. The next revision is the first.
+        Afterwards, all members are running and connected, and revisions start again from the
+        beginning.
         """
         self.heal()
         for member in self.members:
@@ -201,7 +207,7 @@ class Cluster(Startable):
         return [backend.membership() for backend in self._backends]
 
     def advance(self, seconds: float) -> None:
-        """Let time pass for leases and TTLs. All that expires by then is gone when this returns."""
+        """Advance the clock for leases and TTLs. Anything that expires is gone on return."""
         self.leader.advance(seconds)
         self._catch_up()
 

@@ -1,6 +1,7 @@
 """Disturbs the next write of the v3 API."""
 
 import asyncio
+import warnings
 from collections.abc import Iterable
 from functools import partial
 from typing import Any, Final, Literal, NamedTuple, TypeAlias, cast, get_args
@@ -21,7 +22,11 @@ class Plan(NamedTuple):
     fault: Fault
     # b"" for all keys
     key: bytes
+    is_prefix: bool
     delay_seconds: float
+
+    def matches(self, key: bytes) -> bool:
+        return key.startswith(self.key) if self.is_prefix else self.key in (b"", key)
 
     async def disturb_answer(self) -> None:
         """Wait if the answer is late. Raises EOFError if the connection ends without it."""
@@ -36,19 +41,34 @@ class NextWrite:
     def __init__(self) -> None:
         self._plan: Plan | None = None
 
-    def plan(self, fault: Fault, key: str, delay_seconds: float) -> None:
+    def plan(self, fault: Fault, key: str, delay_seconds: float, *, is_prefix: bool) -> None:
         """See `Server.disturb_next_write`."""
         if fault not in get_args(Fault):
             raise ValueError(f"unknown fault {fault!r}; use {', '.join(get_args(Fault))}")
-        self._plan = Plan(fault, key.encode(errors="surrogateescape"), delay_seconds)
+        self._plan = Plan(fault, key.encode(errors="surrogateescape"), is_prefix, delay_seconds)
 
     def forget(self) -> None:
         self._plan = None
 
+    def warn_if_unused(self) -> None:
+        """Forget a plan that no write matched, and warn, since the test has not tested it."""
+        plan, self._plan = self._plan, None
+        if plan is None:
+            return
+        key = plan.key.decode(errors="surrogateescape")
+        if not key:
+            cause = "there was no later write through the v3 API"
+        elif plan.is_prefix:
+            cause = f"no later write had a key that starts with {key!r}"
+        else:
+            cause = f"no later write had exactly the key {key!r}; pass prefix=True for a prefix"
+        text = f"disturb_next_write({plan.fault!r}) had no effect: {cause}"
+        warnings.warn(text, RuntimeWarning, stacklevel=2)
+
     def take(self, request: Any) -> Plan | None:
         """Return what is planned for this write, and forget it."""
         plan = self._plan
-        if plan is None or not any(plan.key in (b"", key) for key in _written(request)):
+        if plan is None or not any(map(plan.matches, _written(request))):
             return None
         self._plan = None
         return plan

@@ -1,4 +1,4 @@
-"""One etcd server of a test, wherever it runs."""
+"""An etcd server for tests, in this process or in another one."""
 
 from typing import TYPE_CHECKING, TypeAlias
 from unittest import SkipTest
@@ -21,22 +21,23 @@ Backend: TypeAlias = "InProcess | Executable | Remote"
 
 
 class Server(Startable):
-    """An etcd server for tests. It is empty at the start.
+    """An etcd server for tests, which starts out empty.
 
         with Server() as etcd:
             connect(etcd.url)
 
-    `async with` does the same. The other methods take about a millisecond, except where they say
-    that they wait, so coroutines can call them, too.
+    `async with` works too. Unless they are documented to wait, methods return in about a
+    millisecond, so coroutines can call them directly.
     """
 
     def __init__(
         self, *flags: str, tls: bool = False, command: str = "", backend: "Backend | None" = None
     ) -> None:
-        """`flags` are those of the command `pyetcd`, such as "--max-txn-ops=1000".
+        """Create a server without starting it.
 
-        With `tls`, the URL is https, and clients need `ca_file`. `command` runs a real etcd, such
-        as "/usr/bin/etcd". `backend` replaces all of this.
+        `flags` are `pyetcd` command-line flags, such as "--max-txn-ops=1000". With `tls`, the URL
+        is https and clients must trust `ca_file`. `command` runs an external server, such as
+        "/usr/bin/etcd", instead of one in this process. `backend` overrides all other arguments.
         """
         if tls:
             flags += (*certificates().flags,)
@@ -54,37 +55,37 @@ class Server(Startable):
 
     @property
     def name(self) -> str:
-        """The name of the member."""
+        """The member name."""
         return self._backend.name
 
     @property
     def url(self) -> str:
-        """The URL for clients. It stays the same after a restart."""
+        """The client URL, which stays the same across restarts."""
         return self._backend.url if self._faults is None else self._faults.url
 
     @property
     def endpoints(self) -> list[str]:
-        """A list with the URL, for clients that expect several."""
+        """A list containing `url`, for clients that expect a list."""
         return [self.url]
 
     @property
     def host(self) -> str:
-        """The host in the URL."""
+        """The host part of `url`."""
         return urlsplit(self.url).hostname or ""
 
     @property
     def port(self) -> int:
-        """The port in the URL."""
+        """The port of `url`."""
         return urlsplit(self.url).port or 0
 
     @property
     def ca_file(self) -> str:
-        """The file with the authority that clients must trust, if the server has TLS."""
+        """The path of the CA certificate that clients must trust if the server uses TLS."""
         return certificates().ca_file
 
     @property
     def client(self) -> "Client":
-        """A client, which is closed together with the server. It sees no injected faults."""
+        """A client that is closed along with the server, and is unaffected by `inject_faults`."""
         # A test can have closed it, for example with `with etcd.client:`.
         if self._client is None or not self._client._finalizer.alive:
             self._client = gateway.client_of(self._backend.url, self._password)
@@ -93,52 +94,55 @@ class Server(Startable):
     # ------------------------------------------------------------------------------- start, stop
 
     def start(self) -> None:
-        """Start the server. After `stop` and `kill`, it has the same data as before."""
+        """Start the server. After `stop` or `kill`, it restarts with its previous data."""
         if self.is_running:
             raise RuntimeError(f"the etcd server {self.name} runs already")
         self._backend.start()
         self.is_running = True
 
     def stop(self) -> None:
-        """Answer the requests in flight, transfer the leadership, and stop the server."""
+        """Shut down gracefully, finishing requests in flight and transferring leadership."""
         self._check_answers()
         self._backend.stop()
         self.is_running = False
 
     def kill(self) -> None:
-        """Stop the server as SIGKILL does. Clients lose their connections without an answer."""
+        """Stop abruptly, as with SIGKILL. Clients lose their connections without a response."""
         self._check_runs()
         self._backend.kill()
         self.is_running = self.is_paused = False
 
     def pause(self) -> None:
-        """Stop the server as SIGSTOP does. Its connections stay open, but nobody answers."""
+        """Freeze the server, as with SIGSTOP. Connections stay open but get no responses."""
         self._check_answers()
         self._backend.pause()
         self.is_paused = True
 
     def resume(self) -> None:
-        """Continue after `pause`."""
+        """Resume the server after `pause`."""
         self._check_runs()
         self._backend.resume()
         self.is_paused = False
 
     def close(self) -> None:
-        """Stop the server if it runs, and delete its data.
+        """Stop the server if it is running, and delete its data.
 
-        Raises the error that ended the server, if there was one.
+        If the server has crashed, raises the error that caused it.
         """
-        self.end_faults()
-        self._set_password("")
-        self.is_running = self.is_paused = False
-        self._backend.close()
+        try:
+            self._warn_of_unused_fault()
+        finally:  # Warnings can be configured to raise.
+            self.end_faults()
+            self._set_password("")
+            self.is_running = self.is_paused = False
+            self._backend.close()
 
     # ------------------------------------------------------------------------------------- tests
 
     def reset(self) -> None:
-        """Delete all keys, leases, users and added members, and end all watches.
+        """Delete all keys, leases, users and added members, and cancel all watches.
 
-        The next revision is the first. Raises RuntimeError if the server refuses.
+        Revisions start again from the beginning. Raises RuntimeError if the server refuses.
         """
         self._check_answers()
         self._backend.reset()
@@ -146,36 +150,41 @@ class Server(Startable):
             self._set_password("")
 
     def enable_auth(self, password: str) -> None:
-        """Add the user root with this password, and refuse calls of the v3 API without a user.
+        """Create the user `root` with this password, and enable authentication for the v3 API.
 
-        `client` logs in as root. `reset` removes all users.
+        `client` then logs in as root. `reset` disables authentication again.
         """
         self._check_answers()
         self._backend.enable_auth(password)
         self._set_password(password)
 
     def advance(self, seconds: float) -> None:
-        """Let time pass for leases and TTLs. All that expires by then is gone when this returns."""
+        """Advance the clock for leases and TTLs. Anything that expires is gone on return."""
         self._check_answers()
         self._backend.advance(seconds)
 
     def inject_faults(self, seed: int) -> None:
-        """Delay some answers, and lose others. The seed decides which.
+        """Randomly delay or drop responses, reproducibly for a given seed.
 
-        The server gets another URL until `end_faults` is called.
+        `url` changes until `end_faults` is called, so connect after this call.
         """
         self.end_faults()
         self._faults = Faults(self._backend.url, seed)
 
     def disturb_next_write(
-        self, fault: Fault, *, key: str = "", delay_seconds: float = 1.0
+        self, fault: Fault, *, key: str = "", prefix: bool = False, delay_seconds: float = 1.0
     ) -> None:
-        """Disturb the next write of any client of the v3 API, or the next one of a key.
+        """Inject one fault into the next write that any client makes through the v3 API.
 
-        "refused" writes nothing, and the client learns that. Otherwise, the server does what the
-        client wants. After "lost", the client learns only that the request has timed out; "late"
-        delays the answer. Skips the test if the server was started by somebody else, or is another
-        process with TLS.
+        With "refused", the write is rejected and not applied. With "lost", it is applied, but the
+        client sees a timeout. With "late", it is applied and the response is delayed by
+        `delay_seconds`.
+
+        `key` restricts the fault to writes of exactly that key or, with `prefix`, of any key that
+        starts with it. If no write matches before the test ends, a RuntimeWarning is issued, unless
+        `end_faults` has cancelled the fault.
+
+        Skips the test with `--etcd-url`, and for an external server with TLS.
         """
         next_write = self._backend.next_write
         if next_write is None:
@@ -183,10 +192,15 @@ class Server(Startable):
                 f"nothing can disturb the writes to {self.url}: with a real etcd, this needs"
                 " --etcd-exec instead of --etcd-url, and a server without TLS"
             )
-        next_write.plan(fault, key, delay_seconds)
+        next_write.warn_if_unused()
+        next_write.plan(fault, key, delay_seconds, is_prefix=prefix)
+
+    def _warn_of_unused_fault(self) -> None:
+        if self._backend.next_write is not None:
+            self._backend.next_write.warn_if_unused()
 
     def end_faults(self) -> None:
-        """End what `inject_faults` and `disturb_next_write` have begun."""
+        """Cancel the effects of `inject_faults` and `disturb_next_write`."""
         if self._backend.next_write is not None:
             self._backend.next_write.forget()
         if self._faults is not None:
@@ -194,18 +208,18 @@ class Server(Startable):
             self._faults = None
 
     def watched(self) -> list[str]:
-        """Return the keys that clients watch, each as often as it is watched.
+        """Return the keys that are being watched, with one entry per watch.
 
-        Skips the test if the server is another process.
+        Skips the test if the server is an external process.
         """
         self._check_answers()
         return self._backend.watched()
 
     @property
     def log(self) -> str:
-        """The last lines of the log, if the server is another process.
+        """The last lines of the log, if the server is an external process.
 
-        The log of other servers goes to the loggers "pyetcd" and "raft".
+        Servers in this process log to the "pyetcd" and "raft" loggers instead.
         """
         return self._backend.log
 
@@ -213,21 +227,21 @@ class Server(Startable):
 
     @property
     def member_id(self) -> int:
-        """The ID of the member."""
+        """The member ID."""
         return self._backend.member_id
 
     @property
     def leader_id(self) -> int:
-        """The ID of the leader that the running server follows; 0 if it knows of none."""
+        """The ID of the leader that this server follows, or 0 if it knows of none."""
         return self._backend.leader_id
 
     def transfer_leadership(self, successor: "Server") -> None:
-        """Let another member lead. Raises RuntimeError if this one does not lead."""
+        """Transfer leadership to `successor`. Raises RuntimeError if this is not the leader."""
         self._check_answers()
         self._backend.transfer_leadership(successor.member_id)
 
     def catch_up(self) -> None:
-        """Wait until the member has published its URLs, and has applied all earlier writes."""
+        """Wait until the member has published its URLs and applied all earlier writes."""
         self._check_answers()
         self._backend.catch_up()
 

@@ -339,3 +339,17 @@ def test_plugin_loads_in_pytest_6(monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("Config", "Parser", "Pytester", "Stash", "StashKey", "TestReport"):
         monkeypatch.delattr(pytest, name)
     assert "etcd" in runpy.run_path(pyetcd.pytest_plugin.__file__)
+
+
+def test_fault_that_never_fired_is_reported_for_its_test(pytester: pytest.Pytester) -> None:
+    tests = """
+def test_typo(etcd):
+    etcd.disturb_next_write("lost", key="jobs/")
+    put(etcd)
+
+def test_next(etcd):
+    put(etcd)
+"""
+    result = run(pytester, tests)
+    result.assert_outcomes(passed=2)
+    result.stdout.fnmatch_lines(["*::test_typo", "*disturb_next_write('lost') had no effect*"])

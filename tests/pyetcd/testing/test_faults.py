@@ -3,6 +3,7 @@
 import asyncio
 import socket
 import time
+import warnings
 
 import pytest
 
@@ -62,3 +63,20 @@ def test_only_the_next_write_of_a_key_is_disturbed(etcd: Server) -> None:
 def test_unknown_fault_is_refused(etcd: Server) -> None:
     with pytest.raises(ValueError, match="use lost, refused, late"):
         etcd.disturb_next_write("slow")  # type: ignore[arg-type]
+
+
+def test_next_write_of_a_prefix_is_disturbed(etcd: Server) -> None:
+    etcd.disturb_next_write("refused", key="jobs/", prefix=True)
+    etcd.client.put("job", "")
+    with pytest.raises(Refused):
+        etcd.client.put("jobs/1", "")
+
+
+def test_fault_that_never_fired_is_reported_when_replaced_or_closed() -> None:
+    with warnings.catch_warnings(record=True, action="always") as caught, Server() as etcd:
+        etcd.disturb_next_write("lost", key="jobs/")
+        etcd.client.put("jobs/1", "")
+        etcd.disturb_next_write("late")
+    first, second = (str(it.message) for it in caught if it.category is RuntimeWarning)
+    assert "exactly the key 'jobs/'; pass prefix=True" in first
+    assert "no later write through the v3 API" in second

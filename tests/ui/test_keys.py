@@ -130,7 +130,7 @@ def test_folder_shows_its_size_and_returns_after_its_deletion(etcd, page):
     put(etcd, "/app/list/2", "two")
     put(etcd, "/application", "stays")
     page.goto(f"{etcd.url}/ui/#/keys")
-    page.get_by_role("button", name="What takes the space?").click()
+    page.get_by_role("button", name="Show sizes").click()
     page.get_by_role("button", name="/app/").click()
     page.get_by_text("3 keys · ").wait_for()
     assert page.locator(".usage button").all_text_contents() == ["large", "list/"]
@@ -235,7 +235,7 @@ def test_search_finds_parts_and_values_and_links_lead_to_it(etcd, page):
     page.get_by_text("2 keys with").wait_for()
     page.reload()
     option = page.get_by_role("option", name="/shop/prices")
-    option.get_by_text("in its value").wait_for()
+    option.locator(".excerpt", has_text="cart of JSON").locator("mark", has_text="JSON").wait_for()
     option.click()
     page.get_by_text("cart of JSON").wait_for()
     assert page.get_by_label("In values, too").is_checked()
@@ -378,7 +378,7 @@ def test_value_that_an_edit_would_damage_can_only_be_deleted(etcd, page):
     with page.expect_download() as download:
         page.get_by_role("button", name="Download").click()
     assert download.value.path().read_bytes() == b"\x80\n"
-    for name, value in ((r"\xff\x00", r"\x80\x0a"), ("lines", "a\nb")):
+    for name, value in ((r"\xff\x00", "0000  80 0a"), ("lines", "a\nb")):
         page.get_by_role("treeitem", name=name).click()
         page.locator("pre", has_text=value).wait_for()
         page.reload()
@@ -444,3 +444,32 @@ def test_watch_shows_changes_that_match_its_filter(etcd, page):
     # The watch ends with the view.
     changes.get_by_role("link", name="/app/a").click()
     page.get_by_role("heading", name="/app/a").wait_for()
+
+
+def test_names_that_differ_in_whitespace_look_different(etcd, page):
+    names = {"a": "a", "a ": "a␣", "a  b": "a␣␣b", "a b": "a b", "a\nb": "a↵b", "a\u200b": r"a\u{200b}"}
+    for name in names:
+        put(etcd, name)
+    page.goto(f"{etcd.url}/ui/#/keys")
+    for label in names.values():
+        page.get_by_role("treeitem", name=label, exact=True).click()
+        page.get_by_role("heading", name=label, exact=True).wait_for()
+
+
+def test_all_keys_can_be_imported_and_exported_from_the_first_view(etcd, page):
+    put(etcd, "/a", "1")
+    page.goto(f"{etcd.url}/ui/#/keys")
+    page.get_by_role("button", name="Import").wait_for()
+    page.get_by_role("button", name="Export all keys").click()
+    with page.expect_download() as download:
+        page.get_by_role("dialog", name="Export 1 key").get_by_role("button", name="Export").click()
+    assert "/a" in download.value.path().read_text()
+
+
+def test_watch_shows_the_changed_field_of_json(etcd, page):
+    put(etcd, "k", json.dumps({"padding": "x" * 500, "port": 80}))
+    page.goto(f"{etcd.url}/ui/#/watch")
+    page.get_by_text("Waiting for changes").wait_for()
+    put(etcd, "k", json.dumps({"padding": "x" * 500, "port": 81}))
+    assert page.locator(".changes ins").inner_text() == '+ "port": 81'
+    assert page.locator(".changes del").inner_text().endswith(' "port": 80')

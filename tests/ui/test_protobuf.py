@@ -79,13 +79,36 @@ def test_objects_of_kubernetes_have_the_names_of_their_fields(etcd, page):
             ],
             "restartPolicy": "Always",
             "hostNetwork": "true",
-            "99": "new",
         },
         "status": {"phase": "Running"},
     }
     # A text, which could be mistaken for a number
     assert 'n: "1"' in text
     page.get_by_text("cannot be edited here").wait_for()
+    assert all_fields(page)["spec"]["field_99"] == "new"
+
+
+def all_fields(page):
+    page.get_by_role("button", name="All fields").click()
+    return yaml.safe_load(page.locator("pre.value").inner_text())
+
+
+def test_unknown_fields_are_folded_and_then_follow_the_known_ones(etcd, page):
+    spec = field(1, field(1, "data")) + field(12, 0) + field(19, "default")
+    text = shown(etcd, page, kubernetes("v1", "Pod", field(2, spec)))
+    assert yaml.safe_load(text)["spec"] == {"volumes": "…", "schedulerName": "default"}
+    assert [*all_fields(page)["spec"].items()] == [
+        ("volumes", {1: "data"}),
+        ("schedulerName", "default"),
+        ("field_12", 0),
+    ]
+
+
+def test_string_that_is_also_a_valid_message_stays_a_string(etcd, page):
+    value = field(1, "x" * 32).decode()
+    container = field(7, field(1, "NAME") + field(2, value))
+    text = shown(etcd, page, kubernetes("v1", "Pod", field(2, field(2, container))))
+    assert yaml.safe_load(text)["spec"]["containers"][0]["env"][0]["value"] == value
 
 
 def test_settings_of_kubernetes_keep_their_lines(etcd, page):
@@ -94,8 +117,8 @@ def test_settings_of_kubernetes_keep_their_lines(etcd, page):
     text = shown(etcd, page, settings)
     assert yaml.safe_load(text + "\n")["data"] == {"nginx.conf": "server {\n  listen 80;\n}\n"}
     unknown = kubernetes("example.com/v1", "Other", field(1, META) + field(2, field(1, "it")))
-    found = yaml.safe_load(shown(etcd, page, unknown))
-    assert (found["kind"], found["metadata"]["name"], found[2]) == ("Other", "web-1", {1: "it"})
+    assert [*yaml.safe_load(shown(etcd, page, unknown))] == ["apiVersion", "kind", "metadata"]
+    assert all_fields(page)["field_2"] == {1: "it"}
 
 
 def test_other_protobuf_has_numbers_and_its_bytes(etcd, page):
@@ -104,11 +127,11 @@ def test_other_protobuf_has_numbers_and_its_bytes(etcd, page):
     )
     text = shown(etcd, page, message)
     assert yaml.safe_load(text) == {1: "hello", 2: -1, 3: [{1: "x" * 10}, "/w=="]}
-    page.get_by_role("button", name="Show bytes").click()
-    page.get_by_text(r"\x0a\x05hello").wait_for()
+    page.get_by_role("button", name="Hex").click()
+    page.get_by_text("0000  0a 05 68 65 6c 6c 6f").wait_for()
     for value in (b"k8s\0", b"k8s\0\x0a\x7f", b"\x1b[31mred", b"\x0a" * 5):
         assert shown(etcd, page, value)
-        assert not page.get_by_role("button", name="Show bytes").count()
+        assert not page.get_by_role("button", name="All fields").count()
     nested = b""
     for _ in range(3000):
         nested = field(1, nested)

@@ -18,15 +18,16 @@ def log_in(page, name, password):
 def test_new_user_can_log_in_and_sees_why_changes_are_refused(etcd, page):
     page.goto(f"{etcd.url}/ui/#/users")
     page.get_by_role("button", name="Add role").click()
-    page.get_by_label("Name").fill("reader")
+    page.get_by_label("Name").fill("editor")
+    page.get_by_label("Its users may").select_option("READWRITE")
     page.get_by_label("Key", exact=True).fill("app/")
     page.get_by_role("dialog").get_by_role("button", name="Add").click()
-    page.get_by_text("read keys that begin with").wait_for()
+    page.get_by_text("read and write keys that begin with").wait_for()
 
     page.get_by_role("button", name="Add user").click()
     page.get_by_label("Name").fill("alice")
     page.get_by_label("Password").fill("secret")
-    page.get_by_role("checkbox", name="reader").check()
+    page.get_by_role("checkbox", name="editor").check()
     page.get_by_role("dialog").get_by_role("button", name="Add").click()
     page.get_by_role("button", name="Edit alice").wait_for()
 
@@ -109,3 +110,27 @@ def test_change_whose_answer_is_cut_off_can_be_repeated(etcd, page):
     dialog.get_by_text("The answer was cut off").wait_for()
     dialog.get_by_role("button", name="Add").click()
     dialog.wait_for(state="detached")
+
+
+def test_keys_that_a_user_may_only_read_offer_no_changes(etcd, page):
+    client = etcd.client
+    for key in ("app/fixed", "app/own/1"):
+        client.put(key, "v")
+    client.role_add("r")
+    client.role_grant_permission("r", "read", "app/", prefix=True)
+    client.user_add("ann", "secret")
+    client.user_grant_role("ann", "r")
+    etcd.enable_auth("secret")
+    page.goto(f"{etcd.url}/ui/#/keys/app/own/1")
+    log_in(page, "ann", "secret")
+    page.locator(".detail.readonly pre.value").wait_for()
+    for name in ("Edit", "Delete", "New key"):
+        assert not page.get_by_role("button", name=name, exact=True).is_visible()
+
+    etcd.client.role_grant_permission("r", "write", "app/own/", prefix=True)
+    page.reload()
+    page.get_by_role("treeitem", name="fixed").click()
+    page.locator(".detail.readonly pre.value").wait_for()
+    assert page.get_by_role("button", name="New key").is_visible()
+    page.get_by_role("treeitem", name="1", exact=True).click()
+    page.get_by_role("button", name="Edit").wait_for()

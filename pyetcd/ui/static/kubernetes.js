@@ -5,7 +5,7 @@ import { guess, readFields, toBase64, toText } from "./protobuf.js";
 const MAGIC = "k8s\0";
 
 // The fields of common messages: NUMBER:NAME, and :TYPE if it is neither a text nor a number. A list ends
-// with "*". All other fields appear with their numbers.
+// with "*". An Opaque field is a message whose own fields are unknown.
 const TYPES = {
   Meta:
     "1:name 2:generateName 3:namespace 4:selfLink 5:uid 6:resourceVersion 7:generation 8:creationTimestamp:Time" +
@@ -21,28 +21,28 @@ const TYPES = {
   "v1/Pod": "1:metadata:Meta 2:spec:PodSpec 3:status:PodStatus",
   Template: "1:metadata:Meta 2:spec:PodSpec",
   PodSpec:
-    "1:volumes 2:containers:Container* 3:restartPolicy 4:terminationGracePeriodSeconds 6:dnsPolicy" +
+    "1:volumes:Opaque 2:containers:Container* 3:restartPolicy 4:terminationGracePeriodSeconds 6:dnsPolicy" +
     " 7:nodeSelector:Map 8:serviceAccountName 9:serviceAccount 10:nodeName 11:hostNetwork:Bool" +
-    " 14:securityContext 18:affinity 19:schedulerName 20:initContainers:Container* 22:tolerations:Toleration*" +
+    " 14:securityContext:Opaque 18:affinity:Opaque 19:schedulerName 20:initContainers:Container* 22:tolerations:Toleration*" +
     " 24:priorityClassName 25:priority 30:enableServiceLinks:Bool 31:preemptionPolicy",
   Toleration: "1:key 2:operator 3:value 4:effect 5:tolerationSeconds",
   Container:
     "1:name 2:image 3:command:Text* 4:args:Text* 5:workingDir 6:ports:Port* 7:env:Variable* 8:resources:Resources" +
-    " 9:volumeMounts:Mount* 10:livenessProbe 11:readinessProbe 13:terminationMessagePath 14:imagePullPolicy" +
-    " 15:securityContext 20:terminationMessagePolicy 22:startupProbe",
+    " 9:volumeMounts:Mount* 10:livenessProbe:Opaque 11:readinessProbe:Opaque 13:terminationMessagePath 14:imagePullPolicy" +
+    " 15:securityContext:Opaque 20:terminationMessagePolicy 22:startupProbe:Opaque",
   Port: "1:name 2:hostPort 3:containerPort 4:protocol 5:hostIP",
-  Variable: "1:name 2:value 3:valueFrom",
+  Variable: "1:name 2:value 3:valueFrom:Opaque",
   Resources: "1:limits:Quantities 2:requests:Quantities",
   Mount: "1:name 2:readOnly:Bool 3:mountPath 4:subPath",
   PodStatus:
     "1:phase 2:conditions:Condition* 3:message 4:reason 5:hostIP 6:podIP 7:startTime:Time" +
     " 8:containerStatuses:ContainerStatus* 9:qosClass 10:initContainerStatuses:ContainerStatus*",
   ContainerStatus:
-    "1:name 2:state 3:lastState 4:ready:Bool 5:restartCount 6:image 7:imageID 8:containerID 9:started:Bool",
+    "1:name 2:state:Opaque 3:lastState:Opaque 4:ready:Bool 5:restartCount 6:image 7:imageID 8:containerID 9:started:Bool",
 
   "v1/ConfigMap": "1:metadata:Meta 2:data:Map 3:binaryData:BytesMap 4:immutable:Bool",
   "v1/Secret": "1:metadata:Meta 2:data:BytesMap 3:type 5:immutable:Bool",
-  "v1/Service": "1:metadata:Meta 2:spec:ServiceSpec 3:status",
+  "v1/Service": "1:metadata:Meta 2:spec:ServiceSpec 3:status:Opaque",
   ServiceSpec:
     "1:ports:ServicePort* 2:selector:Map 3:clusterIP 4:type 5:externalIPs:Text* 7:sessionAffinity" +
     " 8:loadBalancerIP 10:externalName 17:ipFamilyPolicy 18:clusterIPs:Text* 19:ipFamilies:Text*",
@@ -51,7 +51,7 @@ const TYPES = {
   NamespaceSpec: "1:finalizers:Text*",
   NamespaceStatus: "1:phase",
   "v1/Event":
-    "1:metadata:Meta 2:involvedObject:Reference 3:reason 4:message 5:source 6:firstTimestamp:Time" +
+    "1:metadata:Meta 2:involvedObject:Reference 3:reason 4:message 5:source:Opaque 6:firstTimestamp:Time" +
     " 7:lastTimestamp:Time 8:count 9:type 10:eventTime:Time 12:action 14:reportingComponent 15:reportingInstance",
 
   "apps/v1/Deployment": "1:metadata:Meta 2:spec:DeploymentSpec 3:status:DeploymentStatus",
@@ -68,14 +68,16 @@ const TYPES = {
   ReplicaSetStatus:
     "1:replicas 2:fullyLabeledReplicas 3:observedGeneration 4:readyReplicas 5:availableReplicas" +
     " 6:conditions:WorkloadCondition*",
-  "apps/v1/StatefulSet": "1:metadata:Meta 2:spec:StatefulSetSpec 3:status",
+  "apps/v1/StatefulSet": "1:metadata:Meta 2:spec:StatefulSetSpec 3:status:Opaque",
   StatefulSetSpec: "1:replicas 2:selector:Selector 3:template:Template 5:serviceName 6:podManagementPolicy",
-  "apps/v1/DaemonSet": "1:metadata:Meta 2:spec:DaemonSetSpec 3:status",
+  "apps/v1/DaemonSet": "1:metadata:Meta 2:spec:DaemonSetSpec 3:status:Opaque",
   DaemonSetSpec: "1:selector:Selector 2:template:Template 4:minReadySeconds 6:revisionHistoryLimit",
 
   "coordination.k8s.io/v1/Lease": "1:metadata:Meta 2:spec:LeaseSpec",
   LeaseSpec: "1:holderIdentity 2:leaseDurationSeconds 3:acquireTime:Time 4:renewTime:Time 5:leaseTransitions",
 };
+// Stands for the content of an Opaque field
+const FOLDED = "…";
 // All other kinds have this, too.
 const ANY_KIND = "1:metadata:Meta";
 
@@ -90,7 +92,7 @@ const MAPS = {
 };
 const VALUES = {
   Bool: (value) => value !== 0n,
-  Text: (bytes) => toText(bytes) ?? toBase64(bytes),
+  Text: (value) => (typeof value === "bigint" ? value : (toText(value) ?? toBase64(value))),
   Time(bytes) {
     const { 1: [seconds] = [] } = byNumber(readFields(bytes) ?? []);
     return seconds ? new Date(Number(seconds) * 1000).toISOString().replace(".000", "") : null;
@@ -102,7 +104,8 @@ const VALUES = {
 };
 
 // Returns an object such as {apiVersion, kind, metadata}, or null if the bytes are none of Kubernetes.
-export function readKubernetes(bytes) {
+// With `isFolded`, it leaves out unknown fields; otherwise they follow the known ones, as field_NUMBER.
+export function readKubernetes(bytes, { isFolded = false } = {}) {
   if (!MAGIC.split("").every((it, index) => bytes[index] === it.charCodeAt(0))) return null;
   const { 1: [type] = [], 2: [raw] = [] } = byNumber(readFields(bytes.subarray(MAGIC.length)) ?? []);
   if (!type || !raw) return null;
@@ -110,28 +113,33 @@ export function readKubernetes(bytes) {
   const fields = readFields(raw);
   if (!version || !name || !fields) return null;
   const [apiVersion, kind] = [toText(version), toText(name)];
-  return { apiVersion, kind, ...toObject(fields, TYPES[`${apiVersion}/${kind}`] ?? ANY_KIND) };
+  return { apiVersion, kind, ...toObject(fields, TYPES[`${apiVersion}/${kind}`] ?? ANY_KIND, isFolded) };
 }
 
-function toObject(fields, type) {
+function toObject(fields, type, isFolded) {
   const known = new Map(type.split(" ").map((it) => it.split(":")).map(([number, ...it]) => [number, it]));
+  const isUnknown = ([number]) => !known.has(number);
+  const numbered = Object.entries(byNumber(fields)).sort((a, b) => isUnknown(a) - isUnknown(b));
   const object = {};
-  for (const [number, values] of Object.entries(byNumber(fields))) {
-    const [name = number, kind = ""] = known.get(number) ?? [];
+  for (const [number, values] of numbered) {
+    if (isFolded && !known.has(number)) continue;
+    // Not the bare number as the name, which JavaScript would order first.
+    const [name, kind = "Text"] = known.get(number) ?? [`field_${number}`, "Opaque"];
     if (kind === "Hidden") continue;
     const read = kind.replace("*", "");
+    const readOne = (value) => readValue(value, read, isFolded);
     if (read in MAPS) object[name] = Object.fromEntries(values.map(MAPS[read]));
-    else if (kind.endsWith("*") || values.length > 1) object[name] = values.map((it) => readValue(it, read));
-    else object[name] = readValue(values[0], read);
+    else if (isFolded && read === "Opaque") object[name] = values.some((it) => it.length) ? FOLDED : "";
+    else object[name] = kind.endsWith("*") || values.length > 1 ? values.map(readOne) : readOne(values[0]);
   }
   // Kubernetes writes fields without a value, too.
   return Object.fromEntries(Object.entries(object).filter(([, value]) => value !== "" && value !== null));
 }
 
-function readValue(value, type) {
+function readValue(value, type, isFolded) {
   if (type in VALUES) return VALUES[type](value);
   const fields = type in TYPES && readFields(value);
-  return fields ? toObject(fields, TYPES[type]) : guess(value);
+  return fields ? toObject(fields, TYPES[type], isFolded) : guess(value);
 }
 
 // Returns {NUMBER: [value, ...]}.

@@ -78,6 +78,7 @@ export class Finder {
   async #draw(signal) {
     const [text, deleted, values] = [this.#search.value, this.#showsDeleted, this.#values.control.checked];
     this.#values.hidden = !text;
+    this.element.classList.toggle("wide", deleted || Boolean(text && values));
     if (!text && !deleted) {
       this.#message.textContent = "";
       replace(this.#list, this.tree.element);
@@ -88,7 +89,7 @@ export class Finder {
     const limitation = hasV2Keys && !deleted ? " The search does not cover v2 keys." : "";
     this.#message.textContent = describe(rows.length, text, deleted) + limitation + this.#note;
     const onRestore = deleted ? (deletions) => this.#restore(deletions) : null;
-    this.#list.replaceChildren(drawResults(rows, { text, onOpen: this.onOpen, onRestore }));
+    this.#list.replaceChildren(drawResults(rows, { text, onOpen: this.onOpen, onRestore, signal }));
   }
 
   #updateSoon() {

@@ -7,6 +7,26 @@ import { decode, encode } from "../api.js";
 export const toText = (key) => decode(btoa(key)).text;
 export const fromText = (text) => atob(encode(text));
 
+// Spaces that HTML would collapse, or that nobody sees next to a slash or at an end
+const HIDDEN_SPACES = /(?<=^|\/) +| {2,}| (?=\/|$)/g;
+// Control and format characters and unusual spaces, except the joiners that scripts and emoji need
+const INVISIBLE = /(?![ \u200c\u200d])[\p{Cc}\p{Cf}\p{Z}]/gu;
+const SYMBOLS = { "\n": "↵", "\t": "⇥" };
+
+// Makes whitespace and invisible characters visible, so that different names look different.
+export function reveal(text) {
+  const spell = (character) => {
+    const code = character.codePointAt(0);
+    return code < 0x80 ? `\\x${code.toString(16).padStart(2, "0")}` : `\\u{${code.toString(16)}}`;
+  };
+  return text
+    .replace(HIDDEN_SPACES, (spaces) => "␣".repeat(spaces.length))
+    .replace(INVISIBLE, (it) => SYMBOLS[it] ?? spell(it));
+}
+
+// Returns a key for display only. Use `toText` for input fields and the clipboard.
+export const toLabel = (key) => reveal(toText(key));
+
 // Returns "1 key" or "2 keys".
 export const keys = (number) => (number === 1 ? "1 key" : `${number.toLocaleString("en")} keys`);
 

@@ -6,7 +6,7 @@ import { attempt, errorLine } from "../errors.js";
 import { drawComparison } from "./compare.js";
 import { FORMATS, writeFile } from "./files.js";
 import { importButton } from "./import.js";
-import { keys, toFileName, toPath, toText } from "./names.js";
+import { keys, toFileName, toLabel, toPath, toText } from "./names.js";
 import { drawPast } from "./past.js";
 import { renameButton } from "./rename.js";
 import { drawTitle } from "./title.js";
@@ -15,6 +15,8 @@ import { aboutLeft } from "./v3.js";
 // The v2 API does not list them.
 const ABOUT_HIDDEN =
   " Keys whose names begin with an underscore are hidden: they are deleted, too, and do not return.";
+
+const ABOUT_SIZES = "Sizes are memory use: the name and current value of each key, plus 200 bytes of overhead.";
 
 // Shows a folder; "" has all keys. `onOpen(child)` is called for a chosen child, and `onChange` after
 // each change by the user.
@@ -38,7 +40,7 @@ export function showFolder(root, { source, folder, signal, onOpen, onChange }) {
   async function measure() {
     const usage = await source.usage(folder, signal);
     const watch = h("a", { className: "button", href: `#/watch/${toPath(folder)}` }, "Watch");
-    const save = h("button", { onclick: () => askForFormat(usage.count) }, "Export");
+    const save = h("button", { onclick: () => askToExport(source, folder, usage.count, signal) }, "Export");
     const load = importButton({ place: bulk, folder, onChange: afterChange });
     const openCopy = (key) => onOpen({ key, isFolder: true });
     const rename = renameButton({ key: folder, isFolder: true, place: bulk, onChange: afterChange, onOpen: openCopy });
@@ -51,33 +53,21 @@ export function showFolder(root, { source, folder, signal, onOpen, onChange }) {
       ...(usage.count && folder ? [remove] : []),
     );
     const rows = usage.largest.map((child) => drawChild(child, usage.size));
-    largest.replaceChildren(...(rows.length ? [h("h3", {}, "Largest first"), ...rows] : []));
+    const about = source.history ? h("p", { className: "muted small" }, ABOUT_SIZES) : "";
+    largest.replaceChildren(...(rows.length ? [h("h3", {}, "Largest first"), about, ...rows] : []));
   }
 
   function drawChild(child, total) {
-    const name = toText(child.key.slice(folder.length)) || "(no name)";
+    const name = toLabel(child.key.slice(folder.length)) || "(no name)";
     const open = h("button", { className: "link grow", onclick: () => onOpen(child) }, name);
-    const share = h("progress", { role: "meter", max: total, value: child.size, "aria-label": "Share" });
+    const share = h("progress", { max: total, value: child.size, "aria-label": `Share of ${name}` });
     const size = child.isFolder ? describe(child) : bytes(child.size);
     return h("div", { className: "row usage" }, open, h("small", {}, size), share);
   }
 
-  function askForFormat(count) {
-    ask({
-      title: `Export ${keys(count)}`,
-      content: [choice("Format", "format", FORMATS)],
-      action: "Export",
-      async submit(form) {
-        const format = form.get("format");
-        const parts = await writeFile(source.entries(folder, { signal }), format);
-        saveFile(new Blob(parts, { type: "text/plain" }), `${toFileName(folder) || "keys"}.${format}`);
-      },
-    });
-  }
-
   function askToDelete(count) {
     ask({
-      title: `Delete ${toText(folder)}?`,
+      title: `Delete ${toLabel(folder)}?`,
       content: [h("p", {}, `This deletes ${keys(count)}. You can undo it.${source.history ? "" : ABOUT_HIDDEN}`)],
       action: "Delete",
       isDangerous: true,
@@ -105,6 +95,20 @@ export function showFolder(root, { source, folder, signal, onOpen, onChange }) {
     largest.replaceChildren();
     button.focus();
   }
+}
+
+// Asks for a format, and saves the `count` keys of a folder as a file.
+export function askToExport(source, folder, count, signal) {
+  ask({
+    title: `Export ${keys(count)}`,
+    content: [choice("Format", "format", FORMATS)],
+    action: "Export",
+    async submit(form) {
+      const format = form.get("format");
+      const parts = await writeFile(source.entries(folder, { signal }), format);
+      saveFile(new Blob(parts, { type: "text/plain" }), `${toFileName(folder) || "keys"}.${format}`);
+    },
+  });
 }
 
 const describe = ({ count, size }) => `${keys(count)} · ${bytes(size)}`;

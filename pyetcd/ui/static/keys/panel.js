@@ -8,7 +8,7 @@ import { follow } from "../follow.js";
 import { duration } from "../time.js";
 import { hasDraft, showEditor, whyNotEditable } from "./editor.js";
 import { History } from "./history.js";
-import { toFileName, toPath, toText } from "./names.js";
+import { toFileName, toLabel, toPath, toText } from "./names.js";
 import { renameButton } from "./rename.js";
 import { drawTitle } from "./title.js";
 import { drawValue } from "./value.js";
@@ -21,7 +21,7 @@ const ABOUT_V2_DELETION = "The v2 API keeps no history, so nobody can restore it
 export function showKey(root, { source, key, signal, onChange, onRename }) {
   let state = { entry: null, versions: null };
   let isEditing = false;
-  const facts = h("p", { className: "muted small" });
+  const facts = h("p", { className: "muted small facts" });
   const note = h("p", { className: "notice", role: "status" });
   const buttons = h("div", { className: "row" });
   const content = h("div", { className: "content" });
@@ -89,7 +89,7 @@ export function showKey(root, { source, key, signal, onChange, onRename }) {
 
   function askToDelete() {
     ask({
-      title: `Delete ${toText(key)}?`,
+      title: `Delete ${toLabel(key)}?`,
       content: [h("p", {}, source.history ? ABOUT_DELETION : ABOUT_V2_DELETION)],
       action: "Delete",
       isDangerous: true,
@@ -117,7 +117,7 @@ function describe({ entry, versions }) {
   return [
     `revision ${revision}`,
     version && `written ${version === "1" ? "once" : `${version} times`}`,
-    size === 1 ? "1 byte" : `${size.toLocaleString("en")} bytes`,
+    size === 1 ? "1-byte value" : `${size.toLocaleString("en")}-byte value`,
     ttl && `ends in ${duration(ttl)}`,
     obstacle && `cannot be edited here, because it ${obstacle}`,
   ]

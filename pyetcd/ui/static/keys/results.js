@@ -1,14 +1,21 @@
 // A flat list of keys: the results of a search, or deleted keys.
 
+import { decode } from "../api.js";
 import { changeButton } from "../dialog.js";
 import { h } from "../dom.js";
+import { ignoreApiError } from "../errors.js";
 import { List } from "./list.js";
-import { toText } from "./names.js";
-import { MAX_FOUND } from "./v3.js";
+import { toLabel, toText } from "./names.js";
+import { MAX_FOUND, readAt } from "./v3.js";
+
+// Characters of a value that are shown before and after a match
+const [BEFORE_MATCH, AFTER_MATCH] = [8, 60];
+// Rows that only scroll past are gone before their values are requested.
+const EXCERPT_MILLISECONDS = 150;
 
 // `rows` are {key, revision, lease, origin}. For deleted keys, the buttons call `onRestore(rows)`; otherwise it is
 // null. Keys of an ended lease have no button here: the view of the key asks first.
-export function drawResults(rows, { text, onOpen, onRestore }) {
+export function drawResults(rows, { text, onOpen, onRestore, signal }) {
   const lines = onRestore ? withGroups(rows) : rows;
   const parts = text.toLowerCase().split(/[\s*]+/).filter(Boolean);
   const model = {
@@ -19,19 +26,26 @@ export function drawResults(rows, { text, onOpen, onRestore }) {
       }
     },
   };
-  const isNamed = (key) => parts.every((it) => toText(key).toLowerCase().includes(it));
+  const drawValueMatch = (key) => {
+    const inValue = parts.filter((it) => !toText(key).toLowerCase().includes(it));
+    if (!inValue.length) return [];
+    const element = h("small", { className: "excerpt" }, "in its value");
+    const load = () => element.isConnected && showExcerpt(element, key, inValue, signal).catch(ignoreApiError);
+    if (!onRestore) setTimeout(load, EXCERPT_MILLISECONDS);
+    return [element];
+  };
   const create = ({ key, revision, lease, group, origin }) => {
     const more = group?.length === MAX_FOUND ? " or more" : "";
-    const name = group ? [`${group.length}${more} keys deleted together`] : marked(toText(key), parts);
+    const name = group ? [`${group.length}${more} keys deleted together`] : marked(toLabel(key), parts);
     const restore = () => onRestore(group ?? [{ key, revision }]);
     const button = changeButton(group ? "Restore all" : "Restore", restore);
     const className = group ? "line section" : "line";
-    const title = group ? "" : [toText(key), origin].filter(Boolean).join("\n");
+    const title = group ? "" : [toLabel(key), origin].filter(Boolean).join("\n");
     return h(
       "div",
       { className, role: "option", title },
       h("span", {}, ...name),
-      ...(group || isNamed(key) ? [] : [h("small", {}, "in its value")]),
+      ...(group ? [] : drawValueMatch(key)),
       ...(onRestore && origin ? [h("small", {}, origin)] : []),
       ...(onRestore ? [lease ? h("small", {}, "lease ended") : button] : []),
     );
@@ -41,6 +55,15 @@ export function drawResults(rows, { text, onOpen, onRestore }) {
   };
   const properties = { role: "listbox", "aria-label": "Keys" };
   return new List(model, { create, update: () => {}, choose }, properties).element;
+}
+
+// Shows the first match in the current value of a key, with some text around it.
+async function showExcerpt(element, key, parts, signal) {
+  const { text } = decode((await readAt(key, "0", signal)).value);
+  const at = text.search(new RegExp(parts.map(escape).join("|"), "i"));
+  if (at < 0) return;
+  const start = Math.max(0, at - BEFORE_MATCH);
+  element.replaceChildren(start ? "…" : "", ...marked(text.slice(start, at + AFTER_MATCH), parts));
 }
 
 // Adds a line above deleted keys that have the same revision.

@@ -2,12 +2,13 @@
 
 import { copyButton } from "../copy.js";
 import { h } from "../dom.js";
+import { reveal } from "./names.js";
 
 export const drawTitle = (text) =>
   h(
     "div",
     { className: "title" },
-    h("h2", {}, text),
+    h("h2", {}, reveal(text)),
     copyButton("Copy name", () => text),
     // With the search, which the address has
     copyButton("Copy link", () => location.href, "link"),

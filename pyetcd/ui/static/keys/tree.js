@@ -3,7 +3,7 @@
 import { flash, h } from "../dom.js";
 import { Folder } from "./folder.js";
 import { List } from "./list.js";
-import { toText } from "./names.js";
+import { toLabel } from "./names.js";
 
 export class Tree {
   #root;
@@ -110,7 +110,7 @@ export class Tree {
     element.setAttribute("aria-level", row.depth + 1);
     element.setAttribute("aria-selected", row.id === this.#selected);
     if (isFolder) element.setAttribute("aria-expanded", Boolean(folder));
-    name.textContent = row.isLoading ? "" : toText(row.name) || "(no name)";
+    name.textContent = row.isLoading ? "" : toLabel(row.name) || "(no name)";
     count.textContent = row.count ? row.count.toLocaleString("en") : "";
     if (row.changedAt && row.changedAt !== element.changedAt) flash(element);
     element.changedAt = row.changedAt;

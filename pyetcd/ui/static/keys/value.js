@@ -1,8 +1,9 @@
 // The value of a key, to be read.
 
-import { decode } from "../api.js";
+import { decode, decodeBytes } from "../api.js";
 import { copyable } from "../copy.js";
 import { h } from "../dom.js";
+import { hexDump } from "../hex.js";
 import { highlight } from "../highlight.js";
 import { withLineBreaks } from "../json.js";
 import { readable } from "../readable.js";
@@ -10,21 +11,37 @@ import { readable } from "../readable.js";
 // Longer values are cut until the user asks for the rest.
 const SHOWN_CHARACTERS = 50_000;
 
-// Draws a value in base64, with a button that copies the shown text.
+// Too narrow for 16 bytes in a line
+const NARROW = "(max-width: 1200px)";
+const ABOUT_BINARY = "A binary value.";
+
+// Draws a value in base64, with a button that copies the shown text. Binary values have several views.
 export function drawValue(base64) {
   const { text, about } = readable(base64);
-  const draw = (shown) => copyable(drawText(shown), "Copy value", shown);
-  if (!about) return draw(text);
-  const showBytes = () => element.replaceChildren(draw(decode(base64).text));
-  const button = h("button", { onclick: showBytes }, "Show bytes");
-  const note = h("div", { className: "row small muted" }, h("span", { className: "grow" }, about), button);
-  const element = h("div", { className: "content" }, draw(text), note);
-  return element;
+  const draw = (shown, isHex) => copyable(drawText(shown, isHex), "Copy value", shown);
+  if (!about && decode(base64).isText) return draw(text);
+  const drawHex = () => draw(hexDump(decodeBytes(base64), matchMedia(NARROW).matches ? 8 : 16), true);
+  const folded = readable(base64, { isFolded: true }).text;
+  // By the labels of their buttons. The first one is shown at first.
+  const views = about
+    ? { ...(folded !== text && { "Known fields": () => draw(folded) }), "All fields": () => draw(text), Hex: drawHex }
+    : { Hex: drawHex, "Escaped text": () => draw(text) };
+  const place = h("div", { className: "content" });
+  const buttons = Object.keys(views).map((label) => h("button", { onclick: () => choose(label) }, label));
+  function choose(label) {
+    for (const button of buttons) button.setAttribute("aria-pressed", button.textContent === label);
+    place.replaceChildren(views[label]());
+  }
+  choose(buttons[0].textContent);
+  const note = h("p", { className: "small muted" }, about || ABOUT_BINARY);
+  return h("div", { className: "content" }, h("div", { className: "tabs" }, ...buttons), place, note);
 }
 
-function drawText(text) {
-  const shown = withLineBreaks(text.slice(0, SHOWN_CHARACTERS));
-  const value = h("pre", { className: "value" }, ...highlight(shown));
+function drawText(text, isHex) {
+  const start = text.slice(0, SHOWN_CHARACTERS);
+  const value = isHex
+    ? h("pre", { className: "value hex", tabIndex: 0 }, start)
+    : h("pre", { className: "value" }, ...highlight(withLineBreaks(start)));
   if (text === "") value.append(h("span", { className: "muted" }, "(empty)"));
   if (text.length <= SHOWN_CHARACTERS) return value;
   const label = `Show all ${text.length.toLocaleString("en")} characters`;

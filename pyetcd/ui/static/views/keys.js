@@ -3,13 +3,14 @@
 import { getSession } from "../api.js";
 import { changeButton } from "../dialog.js";
 import { h } from "../dom.js";
-import { ignoreApiError } from "../errors.js";
+import { attempt, errorLine, ignoreApiError } from "../errors.js";
 import { follow } from "../follow.js";
+import { readWriteAccess } from "../keys/access.js";
 import { showEditor } from "../keys/editor.js";
 import { Finder } from "../keys/finder.js";
 import { importButton } from "../keys/import.js";
 import { fromPath, toPath } from "../keys/names.js";
-import { showFolder } from "../keys/overview.js";
+import { askToExport, showFolder } from "../keys/overview.js";
 import { showKey } from "../keys/panel.js";
 import { Tree } from "../keys/tree.js";
 import * as v2 from "../keys/v2.js";
@@ -21,6 +22,7 @@ const NARROW = "(max-width: 760px)";
 const V2_PATH = "?v2";
 // The address of the overview of all keys
 const ALL_PATH = "?all";
+const ALL = { source: v3, key: "", isFolder: true };
 
 const ABOUT_KEYS = "Choose a key to see its value and its history, or a folder to see its size.";
 const ABOUT_EMPTY = "There are no keys yet.";
@@ -50,6 +52,27 @@ export async function show(root, { path: whole, signal }) {
   const read = () => (document.hidden ? null : tree.refresh());
   const refresh = follow(finder.element, { read, draw: () => {}, seconds: 1, signal });
   let leave = new AbortController();
+  // What the detail card shows, and whether the user may write it
+  let shown = ALL;
+  let mayWrite = () => true;
+
+  // Hides the buttons whose changes the member would refuse. The v2 API has users of its own.
+  function showAccess() {
+    const isReadOnly = ({ source, key, isFolder }) => source === v3 && !mayWrite(key, isFolder);
+    newKey.hidden = sections.length === 1 && isReadOnly(ALL);
+    finder.element.classList.toggle("readonly", isReadOnly(ALL));
+    detail.classList.toggle("readonly", isReadOnly(shown));
+  }
+
+  // Called for each key that is opened, because roles can change.
+  async function checkAccess(row) {
+    shown = row;
+    showAccess();
+    mayWrite = (await readWriteAccess(signal).catch(ignoreApiError)) ?? (() => true);
+    showAccess();
+  }
+
+  addEventListener("login", () => checkAccess(shown), { signal });
 
   // Shows a key or a folder, and lets the address lead to it.
   function open(row) {
@@ -61,6 +84,7 @@ export async function show(root, { path: whole, signal }) {
 
   function draw({ source, key, isFolder = false }) {
     tree.select(source, key);
+    checkAccess({ source, key, isFolder });
     const options = { source, signal: leaveKey(), onChange: update };
     const openChild = (child) => {
       open({ source, ...child });
@@ -87,6 +111,7 @@ export async function show(root, { path: whole, signal }) {
   function addKey() {
     leaveKey();
     const { source = v3, folder } = tree.place;
+    checkAccess({ ...ALL, source });
     const content = h("div", { className: "content" });
     const title = h("h2", {}, source === v2 ? "New v2 key" : "New key");
     detail.replaceChildren(h("header", {}, title), content);
@@ -103,16 +128,20 @@ export async function show(root, { path: whole, signal }) {
   }
 
   function showHelp() {
+    checkAccess(ALL);
     const isEmpty = !tree.length;
     const aboutEmpty = getSession() ? ABOUT_HIDDEN : ABOUT_EMPTY;
     const button = changeButton("Write the first key", addKey);
     const imported = h("div", { className: "content" });
     const load = importButton({ place: imported, onChange: update });
-    const showAll = () => open({ source: v3, key: "", isFolder: true });
-    const usage = h("button", { onclick: showAll }, "What takes the space?");
+    const problem = errorLine();
+    const exportAll = async () => askToExport(v3, "", (await v3.usage("", signal)).count, signal);
+    const save = h("button", { onclick: () => attempt(problem, exportAll, signal) }, "Export all keys");
+    const usage = h("button", { onclick: () => open(ALL) }, "Show sizes");
     detail.replaceChildren(
       h("p", { className: "muted" }, isEmpty ? aboutEmpty : ABOUT_KEYS),
-      h("div", { className: "row" }, ...(isEmpty ? [button, load] : [usage])),
+      h("div", { className: "row" }, ...(isEmpty ? [button, load] : [load, save, usage])),
+      problem,
       imported,
     );
   }

@@ -3,7 +3,7 @@
 import { call } from "../api.js";
 import { ask, dangerButton } from "../dialog.js";
 import { h, replace } from "../dom.js";
-import { toPath, toText } from "../keys/names.js";
+import { toLabel, toPath } from "../keys/names.js";
 import { follow } from "../follow.js";
 import { duration } from "../time.js";
 
@@ -89,7 +89,7 @@ class Item {
     this.#drawnKeys = keys;
     const links = keys.slice(0, SHOWN_KEYS).map((key) => {
       const name = atob(key);
-      return h("a", { href: `#/keys/${toPath(name)}` }, h("code", {}, toText(name)));
+      return h("a", { href: `#/keys/${toPath(name)}` }, h("code", {}, toLabel(name)));
     });
     const others = keys.length - links.length;
     if (others) links.push(`and ${others.toLocaleString("en")} more`);

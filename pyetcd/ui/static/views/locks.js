@@ -5,7 +5,7 @@ import { ask, dangerButton } from "../dialog.js";
 import { h, replace } from "../dom.js";
 import { ApiError } from "../errors.js";
 import { follow } from "../follow.js";
-import { toPath, toText } from "../keys/names.js";
+import { toLabel, toPath } from "../keys/names.js";
 import * as v3 from "../keys/v3.js";
 import { memberUrls } from "../settings.js";
 import { duration } from "../time.js";
@@ -68,7 +68,7 @@ function drawLock([name, candidates], onChange) {
   return h(
     "section",
     { className: "card" },
-    h("header", {}, h("h2", {}, toText(atob(name))), h("span", { className: "muted small" }, queue)),
+    h("header", {}, h("h2", {}, toLabel(atob(name))), h("span", { className: "muted small" }, queue)),
     h("ol", { className: "items" }, ...items),
   );
 }
@@ -86,7 +86,7 @@ function drawBlocker({ key, lease }, onChange) {
   const remove = () => deleteButton({ action: "Delete", name: key, key, about: ABOUT_DELETION, onChange });
   const place = h("strong", { className: "bad" }, "blocks");
   const end = lease ? "until its lease ends" : "has no lease";
-  return drawPlace(place, key, toText(atob(key)), h("small", { className: "muted" }, end), lease ? "" : remove());
+  return drawPlace(place, key, toLabel(atob(key)), h("small", { className: "muted" }, end), lease ? "" : remove());
 }
 
 function drawPlace(place, key, text, ...others) {
@@ -96,7 +96,7 @@ function drawPlace(place, key, text, ...others) {
 
 // A button that deletes a key, which ends its place in the queue.
 function deleteButton({ action, name, key, about, onChange }) {
-  const label = `${action} ${toText(atob(name))}`;
+  const label = `${action} ${toLabel(atob(name))}`;
   const remove = () =>
     ask({
       title: `${label}?`,

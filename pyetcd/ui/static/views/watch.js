@@ -1,15 +1,18 @@
 // The changes of keys, as they happen.
 
-import { decodeBytes, stream } from "../api.js";
+import { decode, decodeBytes, stream } from "../api.js";
 import { h } from "../dom.js";
 import { ApiError, ignoreApiError } from "../errors.js";
-import { fromPath, fromText, toPath, toText } from "../keys/names.js";
+import { withLineBreaks } from "../json.js";
+import { fromPath, fromText, toLabel, toPath, toText } from "../keys/names.js";
 import { origins } from "../keys/v3.js";
 import { prefixRange } from "../ranges.js";
 
 const SHOWN_CHANGES = 200;
 // The beginning of a value that is shown, in characters of base64
 const SHOWN_VALUE = 400;
+// Larger values are not compared with their previous ones; also in characters of base64.
+const COMPARED_VALUE = 20_000;
 const RETRY_MILLISECONDS = 1000;
 // Without input, before a typed prefix is used
 const TYPING_MILLISECONDS = 300;
@@ -42,7 +45,7 @@ export function show(root, { path, signal }) {
     leave = new AbortController();
     const end = AbortSignal.any([signal, leave.signal]);
     range = prefixRange(fromText(prefix.control.value));
-    const request = { ...range };
+    const request = { ...range, prev_kv: true };
     waiting = [];
     number = 0;
     list.replaceChildren();
@@ -107,7 +110,8 @@ export function show(root, { path, signal }) {
       const found = await origins(range, revisions.at(-1), revisions[0], signal);
       for (const item of items) {
         item.isDated = true;
-        item.querySelector(".origin").textContent = found.get(item.event.kv.mod_revision) ?? "";
+        const origin = item.querySelector(".origin");
+        origin.title = origin.textContent = found.get(item.event.kv.mod_revision) ?? "";
       }
     } finally {
       isAsking = false;
@@ -181,13 +185,32 @@ function drawChange(event) {
   const { type, kv } = event;
   const key = atob(kv.key);
   const isDeletion = type === "DELETE";
-  const value = new TextDecoder().decode(decodeBytes(kv.value?.slice(0, SHOWN_VALUE)));
+  const value = () => drawDifference(event) ?? [new TextDecoder().decode(decodeBytes(kv.value?.slice(0, SHOWN_VALUE)))];
   return h(
     "li",
     { event },
     h("small", { className: "muted" }, kv.mod_revision),
-    h("a", { href: `#/keys/${toPath(key)}` }, toText(key)),
-    h("span", { className: isDeletion ? "deleted" : "value" }, isDeletion ? "deleted" : value),
+    h("a", { href: `#/keys/${toPath(key)}` }, toLabel(key)),
+    h("span", { className: isDeletion ? "deleted" : "value" }, ...(isDeletion ? ["deleted"] : value())),
     h("small", { className: "muted origin" }),
   );
+}
+
+// Returns the removed and added lines of a JSON or multi-line value, or null if the value itself says more.
+function drawDifference({ kv, prev_kv: previous }) {
+  const values = [previous?.value, kv.value];
+  if (values.some((it) => !it || it.length > COMPARED_VALUE)) return null;
+  const texts = values.map(decode);
+  if (texts.some(({ isText }) => !isText)) return null;
+  const toLines = ({ text }) => withLineBreaks(text).trim().split("\n").map((it) => it.trim().replace(/,$/, ""));
+  const [before, after] = texts.map(toLines);
+  if (after.length === 1) return null;
+  // Sets instead of a real diff, because hundreds of changes can arrive for each frame.
+  const drawOnly = (tag, sign, lines, others) => {
+    const common = new Set(others);
+    const only = lines.filter((line) => !common.has(line)).join(", ");
+    return only ? [h(tag, {}, `${sign} ${only.slice(0, SHOWN_VALUE)}`)] : [];
+  };
+  const parts = [...drawOnly("del", "−", before, after), ...drawOnly("ins", "+", after, before)];
+  return parts.length ? parts : null;
 }

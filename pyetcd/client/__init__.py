@@ -1,9 +1,7 @@
-"""Python clients of etcd.
+"""Python clients for pyetcd and etcd.
 
-v3/             the v3 API: `from pyetcd.client import AsyncClient, Client`
-v2/             the v2 API, for asyncio
-endpoints.py    finds a member that answers; both use it
-connections.py  sends the requests
+`Client` and `AsyncClient` use the v3 API, and `pyetcd.client.v2` has an asyncio client for the v2
+API. They share `endpoints`, which handles failover and retries, and `http`.
 """
 
 from importlib import import_module

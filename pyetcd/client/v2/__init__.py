@@ -1,7 +1,7 @@
-"""An asyncio client of etcd's v2 API.
+"""An asyncio client for etcd's v2 API.
 
-`Client` reads and writes keys, members and users. `Watcher`, `Lock` and `Election` are built on it.
-Begin with `client`: it turns each call into a `Request`, which `pyetcd.client.endpoints` sends.
+`Client` reads and writes keys, and manages members and users. `Watcher`, `Lock` and `Election` are
+built on top of it.
 """
 
 from importlib import import_module

@@ -20,7 +20,7 @@ PATH: Final = "/v2/auth"
 
 
 class Auth:
-    """Calls of the auth API; use `Client.auth`."""
+    """Manages users, roles and authentication. Available as `Client.auth`."""
 
     def __init__(self, endpoints: Endpoints) -> None:
         self._endpoints = endpoints
@@ -30,7 +30,7 @@ class Auth:
         await self._send("PUT", "enable")
 
     async def disable(self) -> None:
-        """Disable authentication, so that everyone may read and write everything."""
+        """Disable authentication, which gives every client full access."""
         await self._send("DELETE", "enable")
 
     async def users(self) -> tuple[str, ...]:
@@ -39,6 +39,7 @@ class Auth:
         return tuple(_name(user, "user") for user in list_of(json_object(body), "users"))
 
     async def user(self, name: str) -> User:
+        """Return a user with its roles."""
         return user_from(json_object(await self._send("GET", f"users/{name}")))
 
     async def add_user(self, name: str, password: str) -> None:
@@ -47,9 +48,11 @@ class Auth:
         await self._send("PUT", f"users/{name}", fields, secret=True)
 
     async def remove_user(self, name: str) -> None:
+        """Delete a user."""
         await self._send("DELETE", f"users/{name}")
 
     async def set_password(self, name: str, password: str) -> None:
+        """Change a user's password."""
         await self.add_user(name, password)
 
     async def grant_user(self, name: str, roles: str | Iterable[str]) -> User:
@@ -68,6 +71,7 @@ class Auth:
         return tuple(_name(role, "role") for role in list_of(json_object(body), "roles"))
 
     async def role(self, name: str) -> Role:
+        """Return a role with its permissions."""
         return role_from(json_object(await self._send("GET", f"roles/{name}")))
 
     async def add_role(self, name: str) -> None:
@@ -76,12 +80,13 @@ class Auth:
         await self._send("PUT", f"roles/{name}", fields)
 
     async def remove_role(self, name: str) -> None:
+        """Delete a role."""
         await self._send("DELETE", f"roles/{name}")
 
     async def grant_role(
         self, name: str, *, read: str | Iterable[str] = (), write: str | Iterable[str] = ()
     ) -> Role:
-        """Let a role read and write keys, such as `/a` or `["/b", "/app/*"]`; return the role."""
+        """Grant access to key patterns, such as `"/a"` or `["/b", "/app/*"]`; return the role."""
         return await self._change_role(name, "grant", _permissions(read, write))
 
     async def revoke_role(

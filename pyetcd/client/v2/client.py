@@ -28,9 +28,9 @@ DEFAULT_TIMEOUT_SECONDS: Final = 5.0
 
 
 class Client:
-    """Keys, members and users of one cluster.
+    """An asyncio client for the v2 keys, members and users of a cluster.
 
-    Use a client in one event loop only, and close it, or use it as a context manager.
+    A client belongs to one event loop. Use it in an `async with` statement, or call `close`.
     """
 
     def __init__(
@@ -45,15 +45,16 @@ class Client:
         rng: "random.Random | None" = None,
         transport: Transport | None = None,
     ) -> None:
-        """Create a client for the client URLs of one or more members; it connects on first use.
+        """Create a client, which connects on first use.
 
-        `localhost` stands for `http://localhost:2379`, or with `tls` for `https://localhost:2379`.
-        The timeout applies to each endpoint; use `asyncio.timeout` to limit a whole call.
-        `trace` receives each request as a curl command. `rng` shuffles the endpoints, so that
-        clients spread over the members. `transport` replaces the asyncio connections.
+        `endpoints` are the client URLs of one or more members. `localhost` is short for
+        `http://localhost:2379`, or for `https://localhost:2379` if `tls` is set. `timeout_seconds`
+        applies to each endpoint; use `asyncio.timeout` to limit a whole call. `trace` is called
+        with each request as a curl command. `rng` shuffles the endpoints to spread clients across
+        members. `transport` replaces the asyncio connections.
 
-        Raises BadSetting for an invalid endpoint, and for a http endpoint that would get the
-        password although there is `tls`; raises NoEndpoints for an empty list.
+        Raises BadSetting if an endpoint is invalid, or if `tls` is set but an http endpoint would
+        receive the password in plain text. Raises NoEndpoints if the list is empty.
         """
         if endpoints is DEFAULT_ENDPOINTS:
             # The scheme depends on `tls`.
@@ -94,10 +95,10 @@ class Client:
         return self._endpoints.urls
 
     async def sync(self) -> None:
-        """Replace the endpoints by the client URLs that the members advertise.
+        """Replace the endpoints with the client URLs that the members advertise.
 
-        Raises NoEndpoints, and keeps the endpoints, if the members advertise none. Raises
-        BadSetting if they advertise only http URLs, and this client uses TLS.
+        Raises NoEndpoints if they advertise none, in which case the endpoints are unchanged. Raises
+        BadSetting if this client uses TLS and they advertise only http URLs.
         """
         members = await self.members.list()
         urls = (url for member in members for url in member.client_urls)
@@ -117,8 +118,8 @@ class Client:
     ) -> Event:
         """Return a key, or a directory with its children; `recursive` includes all levels.
 
-        `in_order` sorts the children by key. `quorum` makes the read linearizable: it sees every
-        write that was acknowledged before.
+        `in_order` sorts the children by key. `quorum` makes the read linearizable, so that it
+        reflects every write acknowledged before it.
         """
         query = (
             ("quorum", _text(quorum)),
@@ -137,9 +138,9 @@ class Client:
         prev_value: str | None = None,
         prev_index: int | None = None,
     ) -> Event:
-        """Set a key, if the conditions on its current state hold.
+        """Set a key, optionally as a compare-and-swap on `prev_value` or `prev_index`.
 
-        With `prev_exist=True` the key must exist, and with `prev_exist=False` it must not.
+        With `prev_exist=True` the key must already exist, and with `prev_exist=False` it must not.
         """
         query = _conditions(prev_exist, prev_value, prev_index)
         return await self._send("PUT", key, query, [("value", value), *_ttl(ttl_seconds)])
@@ -194,10 +195,10 @@ class Client:
         recursive: bool = False,
         on_header: OnHeader | None = None,
     ) -> Event | None:
-        """Return the first event at or after `wait_index`, or the next one if that is 0.
+        """Return the first event at or after `wait_index`, or the next event if it is 0.
 
-        Returns None if the server ends the wait without an event. `on_header` receives the index of
-        the store when the wait began. For more than one event, use `Watcher`.
+        Returns None if the server closes the long poll without an event. `on_header` is called with
+        the store's index at the start of the wait. To receive more than one event, use `Watcher`.
         """
         query = (
             ("recursive", _text(recursive)),

@@ -16,7 +16,7 @@ PREFIX: Final = "/_elections"
 
 
 class Election:
-    """An election, for its candidates and for programs that follow the leader."""
+    """A leader election, used both by candidates and by programs that follow the leader."""
 
     def __init__(
         self,
@@ -36,7 +36,10 @@ class Election:
         self._prefix = prefix
 
     async def campaign(self, value: str) -> Lock:
-        """Wait for leadership and return its lock; release the lock to resign, and watch `lost`."""
+        """Wait to become the leader, and return the lock that represents the leadership.
+
+        Release the lock to resign, and monitor its `lost` attribute to notice losing it.
+        """
         lock = Lock(
             self._client,
             self._name,

@@ -31,7 +31,7 @@ class LockLost(Exception):
 
 
 class Lock:
-    """A lock that this program may hold: `async with Lock(client, "reports"): ...`."""
+    """A distributed lock, used as in `async with Lock(client, "reports"): ...`."""
 
     def __init__(
         self,
@@ -89,7 +89,7 @@ class Lock:
             raise
 
     async def release(self) -> None:
-        """Release the lock. If no endpoint answers, the lock is free after the TTL."""
+        """Release the lock. If no endpoint responds, it is released when its TTL expires."""
         await self._stop_keeper()
         self._first = False
         try:

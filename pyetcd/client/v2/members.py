@@ -12,16 +12,18 @@ PATH: Final = "/v2/members"
 
 
 class Members:
-    """Calls of the members API; use `Client.members`."""
+    """Lists and changes the members of the cluster. Available as `Client.members`."""
 
     def __init__(self, endpoints: Endpoints) -> None:
         self._endpoints = endpoints
 
     async def list(self) -> tuple[Member, ...]:
+        """Return all members of the cluster."""
         answer = await self._send("GET", PATH, None, 200)
         return tuple(member_from(item) for item in list_of(json_object(answer.body), "members"))
 
     async def leader(self) -> Member:
+        """Return the member that is currently the leader."""
         answer = await self._send("GET", f"{PATH}/leader", None, 200)
         return member_from(json_object(answer.body))
 
@@ -31,10 +33,11 @@ class Members:
         return member_from(json_object(answer.body))
 
     async def update(self, member_id: str, peer_urls: str | Iterable[str]) -> None:
+        """Change the peer URLs of a member."""
         await self._send("PUT", f"{PATH}/{member_id}", {"peerURLs": listed(peer_urls)}, 204)
 
     async def remove(self, member_id: str) -> None:
-        """Remove a member, whose ID can never join again. Removing it twice is no error."""
+        """Remove a member permanently. Removing it a second time is not an error."""
         await self._send("DELETE", f"{PATH}/{member_id}", None, 204, 410)
 
     async def _send(self, method: str, path: str, value: object, *expected: int) -> Answer:

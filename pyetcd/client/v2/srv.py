@@ -19,11 +19,11 @@ LIFETIME_SECONDS: Final = 5.0
 async def discover(
     domain: str, resolver: "dns.asyncresolver.Resolver | None" = None, *, suffix: str = ""
 ) -> tuple[str, ...]:
-    """Return the endpoints of a domain in the order in which clients try them.
+    """Return a domain's endpoints from its DNS SRV records, in the order to try them.
 
-    Those of one priority are in random order, according to their weights. A short domain is also
-    looked up in the search domains of this machine. `suffix` is that of the services. Raises
-    BadSetting, with the reasons, if there are none.
+    Records with the same priority are shuffled according to their weights. An unqualified domain is
+    also looked up in this machine's search domains. `suffix` is appended to the service names.
+    Raises BadSetting, with the reasons, if no records are found.
     """
     import dns.asyncresolver
     import dns.exception

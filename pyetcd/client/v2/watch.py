@@ -23,7 +23,7 @@ class Watcher:
     def __init__(
         self, client: Client, key: str, *, recursive: bool = False, after_index: int = 0
     ) -> None:
-        """Start after an index of the store; with 0, start with the next event."""
+        """Create a watcher that starts after `after_index`, or with the next event if it is 0."""
         self._client = client
         self._key = key
         self._recursive = recursive

@@ -40,7 +40,7 @@ class Node:
 
 @dataclass(frozen=True, slots=True)
 class Event:
-    """The answer to a request on a key, or a change that a watch reports."""
+    """The response to a key operation, or a change reported by a watch."""
 
     action: str
     node: Node

@@ -237,7 +237,7 @@ def test_search_finds_parts_and_values_and_links_lead_to_it(etcd, page):
     option = page.get_by_role("option", name="/shop/prices")
     option.locator(".excerpt", has_text="cart of JSON").locator("mark", has_text="JSON").wait_for()
     option.click()
-    page.get_by_text("cart of JSON").wait_for()
+    page.locator("pre", has_text="cart of JSON").wait_for()
     assert page.get_by_label("In values, too").is_checked()
 
 
@@ -447,7 +447,14 @@ def test_watch_shows_changes_that_match_its_filter(etcd, page):
 
 
 def test_names_that_differ_in_whitespace_look_different(etcd, page):
-    names = {"a": "a", "a ": "a␣", "a  b": "a␣␣b", "a b": "a b", "a\nb": "a↵b", "a\u200b": r"a\u{200b}"}
+    names = {
+        "a": "a",
+        "a ": "a␣",
+        "a  b": "a␣␣b",
+        "a b": "a b",
+        "a\nb": "a↵b",
+        "a\u200b": r"a\u{200b}",
+    }
     for name in names:
         put(etcd, name)
     page.goto(f"{etcd.url}/ui/#/keys")

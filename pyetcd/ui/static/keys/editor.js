@@ -19,7 +19,7 @@ export const hasDraft = (source, key) => drafts.has(source.idOf(key));
 // Returns why an edit would damage a value, or "".
 export function whyNotEditable(value) {
   const { text, isText } = decode(value);
-  if (!isText || readable(value).about) return "is no text";
+  if (!isText || readable(value).about) return "is binary";
   // A text area has only one form of line ends.
   const isMixed = new Set(text.match(/\r\n|\r|\n/g)).size > 1 || /\r(?!\n)/.test(text);
   return isMixed ? "has several forms of line ends" : "";

@@ -28,7 +28,7 @@ PAGES = (
     "raft-library.md",
     "testing.md",
 )
-# Old and new output: the changes that docs/upgrades.md lists under "Scripts", and version numbers.
+# Old and new output: the changes that the changelog lists for scripts, and version numbers.
 DOCUMENTED = {
     "2 PUT hello\n3 PUT goodbye\n4 DELETE\n5 PUT goodbye\n": (
         "2  …  PUT hello\n3  …  PUT goodbye\n4  …  DELETE\n5  …  PUT goodbye\n"

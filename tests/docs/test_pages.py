@@ -251,6 +251,31 @@ def test_programs_with_users_do_not_notice_authentication(reader: Reader) -> Non
 
 
 @pytest.mark.slow
+def test_lost_root_password_is_reset_by_the_page(reader: Reader) -> None:
+    page = (ROOT / "docs" / "users.md").read_text().partition("### Reset a lost root password")[2]
+    commands = re.findall(r"^    (.*)$", page.partition("\n## ")[0], re.MULTILINE)
+    tls = (ROOT / "docs" / "tls.md").read_text()
+    reader.read(CLUSTER, alone=True)
+    reader.read(f"""```sh
+{blocks(tls)[0].text}pyetcdctl user add root:forgotten
+pyetcdctl auth enable
+cat >> infra0.env <<END
+{blocks(page)[0].text}END
+```
+```sh
+# In terminal infra0, after Ctrl-C:
+env $(cat infra0.env) pyetcd
+```
+```sh
+until curl -f http://127.0.0.1:2379/readyz; do sleep 0.2; done
+{commands[0]}
+echo new | {commands[1]} --interactive=false
+pyetcdctl --endpoints=127.0.0.2:2379 --user root:new put k v
+```
+""")
+
+
+@pytest.mark.slow
 def test_commands_of_recovery_page_bring_the_data_back(reader: Reader) -> None:
     reader.read(CLUSTER, alone=True)
     reader.read((ROOT / "docs" / "recovery.md").read_text(), alone=True)

@@ -11,8 +11,8 @@ from tests.releases.offers import NEEDS, OFFERS, offers
 
 FIRST = OFFERS / "0.1.0.txt"
 RELEASES = sorted(set(OFFERS.glob("*.txt")) - {FIRST})
-UPGRADES = (Path(__file__).parents[2] / "docs" / "upgrades.md").read_text()
-# The facts that later releases have changed, and the words of docs/upgrades.md about each of them.
+CHANGELOG = (Path(__file__).parents[2] / "CHANGELOG.md").read_text()
+# The facts that later releases have changed, and the words of the changelog about each of them.
 DOCUMENTED = {
     r"pyetcdctl endpoint status .* column (4 is SIZE|[56] is BOOL|[789] is NUMBER|10 is )": (
         "`endpoint status`"
@@ -33,9 +33,9 @@ DOCUMENTED = {
     r"pyetcdctl put key value --lease 0x0: exit code 0": "`put --lease 0x0`",
     r"pyetcdctl put --lease defaults to nothing": '`put --lease ""`',
     r"pyetcdctl put key --ignore-value: exit code 0": "`put --ignore-value`",
-    r"pyetcd -(bcrypt-cost|log-format|self-signed-cert-validity) is a text": "`-bcrypt-cost`",
-    r"pyetcd -(experimental-)?snapshot-catchup-entries is a text": "`-snapshot-catchup-entries`",
-    r"pyetcd -(experimental-)?warning-(apply|unary-request)-duration is a text": "`-warning-",
+    r"pyetcd -(bcrypt-cost|log-format|self-signed-cert-validity) is a text": "`--bcrypt-cost`",
+    r"pyetcd -(experimental-)?snapshot-catchup-entries is a text": "`--snapshot-catchup-entries`",
+    r"pyetcd -(experimental-)?warning-(apply|unary-request)-duration is a text": "`--warning-",
     r"pyetcd\.client\.(Async)?Client\.lock\(value\) defaults to b''": "`lock`",
     r"raft\.CoreConfig.*inflight_bytes\) defaults to 16777216": "`CoreConfig.max_inflight_bytes`",
 }
@@ -81,7 +81,7 @@ def test_upgrade_page_names_each_change(offered: set[str]) -> None:
         assert facts, f"{pattern} matches nothing"
         # Otherwise the pattern would also excuse the next change.
         assert not facts & offered, f"{pattern} matches what is still offered"
-    assert [words for words in DOCUMENTED.values() if words not in UPGRADES] == []
+    assert [words for words in DOCUMENTED.values() if words not in CHANGELOG] == []
 
 
 @pytest.mark.parametrize("release", RELEASES, ids=lambda path: path.stem)

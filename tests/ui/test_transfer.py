@@ -127,6 +127,9 @@ def test_import_goes_into_the_open_folder_unless_the_user_says_otherwise(etcd, p
     page.get_by_text("server/port only in /qa/").wait_for()
     page.get_by_text("replicas differs").click()
     page.get_by_text("+ 9").wait_for()
+    page.get_by_role("button", name="Undo").click()
+    page.get_by_text("1 key deleted").wait_for()
+    assert read(etcd, b"/qa/") == {b"/qa/replicas": b"1"}
 
 
 def test_files_written_by_hand_and_by_pyetcdctl_are_imported(etcd, page):

@@ -20,6 +20,13 @@ _STANDARD_TAG: Final = "tag:yaml.org,2002:"
 _JSON_START: Final = re.compile(r"\s*[{\[]")
 _JSON_SPACE: Final = re.compile(r"[ \t\r\n]*")
 _JSON_SCALARS: Final = json.JSONDecoder(parse_int=str, parse_float=str, parse_constant=str)
+# Lines that often explain a syntax error in or just after them
+_MISTAKES: Final = {
+    r"\s*```": "is a Markdown fence",
+    r"\s*/[/*] ": "is a comment, which only YAML allows, and only after #",
+    r".*:\xa0": "has a no-break space after its colon",
+    r' *\t\s*[^\s"\]{}]': "is indented with a tab instead of spaces",
+}
 
 T = TypeVar("T")
 # Work that returns a T. Each step handles one value, and yields the number of bytes that it adds.
@@ -49,11 +56,17 @@ def parse(data: bytes) -> Steps[Node | None]:
         return (yield from _Yaml(text).document())
     except json.JSONDecodeError as error:
         cause = f"invalid JSON in column {error.colno}: {error.msg.removesuffix(' at')}"
-        raise InvalidFile(cause, error.lineno) from None
+        if text[: error.pos].rstrip().endswith(",") and text.startswith(("}", "]"), error.pos):
+            cause = "invalid JSON: remove the comma before the closing bracket"
+        raise InvalidFile(cause + _likely_cause(text, error.lineno), error.lineno) from None
     except yaml.MarkedYAMLError as error:
         start, end = (it.line + 1 if it else 0 for it in (error.context_mark, error.problem_mark))
-        context = f" ({error.context} from line {start})" if error.context and start else ""
-        raise InvalidFile(f"invalid YAML: {error.problem}{context}", end) from None
+        context = (
+            f" ({error.context} from line {start})" if error.context and 0 < start < end else ""
+        )
+        raise InvalidFile(
+            f"invalid YAML: {error.problem}{context}{_likely_cause(text, end)}", end
+        ) from None
     except yaml.reader.ReaderError as error:
         character = chr(error.character)
         cause = f"YAML allows the character {character!r} only as an escape in double quotes"
@@ -64,7 +77,9 @@ def from_base64(node: Node) -> bytes:
     """Return the bytes of a scalar in base64, which may be wrapped. Raises InvalidFile."""
     try:
         if isinstance(node.content, str):
-            return binascii.a2b_base64(b"".join(node.content.encode().split()), strict_mode=True)
+            return binascii.a2b_base64(
+                node.content.encode().translate(None, b" \t\r\n"), strict_mode=True
+            )
     except ValueError:
         pass
     raise InvalidFile("invalid base64", node.line)
@@ -83,6 +98,16 @@ def _decoded(data: bytes) -> str:
         line = error.object[: error.start].decode(encoding, "replace").count("\n") + 1
         name = encoding.removesuffix("-sig").upper()
         raise InvalidFile(f"the text is not valid {name}; save the file as UTF-8", line) from None
+
+
+def _likely_cause(text: str, line: int) -> str:
+    """Return what to append to a syntax error, whose own message rarely names the mistake."""
+    lines = text.split("\n", line)
+    for number in (line, line - 1, 1):
+        for pattern, cause in _MISTAKES.items() if 0 < number <= len(lines) else ():
+            if re.match(pattern, lines[number - 1][:1000]):
+                return f"; line {number} {cause}"
+    return ""
 
 
 def _check_depth(depth: int, line: int) -> None:

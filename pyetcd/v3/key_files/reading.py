@@ -140,7 +140,8 @@ def _record(name: str, node: Node) -> KeyValue | None:
 def _binary_name(name: str, node: Node) -> bytes:
     """Return the `key` of a record, provided that the record's name is an escaped form of it."""
     try:
-        key = from_base64(node)
+        # A longer key cannot match, and would take long to escape.
+        key = from_base64(node)[: len(name) + 1]
     except InvalidFile:
         key = b""
     # The web UI escapes names differently from pyetcdctl.

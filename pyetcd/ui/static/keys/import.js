@@ -90,7 +90,9 @@ async function plan(entries, folder, bulk) {
     outside && `Warning: this writes ${keys(outside)} outside ${toText(folder)}.`,
   ];
   const apply = () => {
-    const ranges = [prefixRange(commonPrefix(changes.map(({ key }) => key)))];
+    // As narrow as possible, because an undo needs permission for its whole range.
+    const common = commonPrefix(changes.map(({ key }) => key));
+    const ranges = [changes.length === 1 ? { key: btoa(common) } : prefixRange(common)];
     return bulk.write(changes.map((it) => [it]), { verb: "written", ranges });
   };
   const label = `Write ${keys(changes.length)}${replaced ? `, replacing ${replaced.toLocaleString("en")}` : ""}`;

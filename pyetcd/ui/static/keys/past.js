@@ -40,7 +40,7 @@ export function drawPast({ folder, signal, onChange }) {
     const { put = 0, deleted = 0, keys: outcomes } = await ask("revert", { ...request, dry_run: true });
     const label = labelOf(Number(put), Number(deleted));
     return {
-      summary: `${keys(Number(count))} changed since revision ${revision}. Reverting reverses these changes.`,
+      summary: `${keys(Number(count))} changed since revision ${revision}.`,
       changes: differences.map(describeDifference),
       count: Number(count),
       leftOut: outcomes,

@@ -56,6 +56,9 @@ SWEEP_SECONDS: Final = 0.25
 PATIENCE_SECONDS: Final = 3.0
 # Proposals that reached no log are retried this often, until they time out.
 RETRY_SECONDS: Final = 0.05
+# No client's budget counts the proposals of clients that have left. So much of them keeps waiting
+# for a result, which a client that has closed only its own side of the connection can still read.
+MAX_ABANDONED_BYTES: Final = 16 << 20
 
 # Later than any sweep.
 _LAST_SWEEP: Final = 1 << 64
@@ -354,9 +357,21 @@ class Pending:
         for reader in _take_due(self._readers, self.sweeps):
             self.failed_reads += 1
             reader.answer(self._timeouts.error())
+        self._drop_abandoned()
         self._cut_off_sweeps = self._cut_off_sweeps + 1 if self._timeouts.is_cut_off() else 0
         if self._cut_off_sweeps * SWEEP_SECONDS > PATIENCE_SECONDS:
             self._refuse_unsent()
+
+    def _drop_abandoned(self) -> None:
+        """Free the proposals of clients that have left, which pile up while nothing commits."""
+        size = 0
+        for proposal in list(self._waiters.values()):
+            if proposal.place is Place.QUEUED:
+                self._is_worthwhile(proposal)
+            elif proposal.client is not None and proposal.client.has_left:
+                size += len(proposal.data)
+                if size > MAX_ABANDONED_BYTES:
+                    self._refuse(proposal, self._timeouts.error())
 
     def _refuse_unsent(self) -> None:
         """Refuse what only waits for a majority, so that clients ask another member."""

@@ -4,6 +4,7 @@ import pytest
 
 from pyetcd.errors import EtcdError, KeyNotFound, NotSent, RaftInternal
 from pyetcd.scheduler import Scheduler
+from pyetcd.server import proposals
 from pyetcd.server.proposals import SWEEP_SECONDS
 from pyetcd.sim import Load
 from pyetcd.sim.loop import ProcessLoop
@@ -89,6 +90,27 @@ def test_write_is_not_retried_after_its_client_has_left(was_proposed: bool):
     assert len(member.server.cluster.members) == 3
     refusals = [it.cause for it in results if isinstance(it, RaftInternal)]
     assert ["the client has left" in cause for cause in refusals] == [True, True]
+
+
+@pytest.mark.parametrize(("was_proposed", "kept"), [(False, 0), (True, 2)])
+def test_writes_of_clients_that_have_left_do_not_pile_up(monkeypatch, was_proposed, kept):
+    monkeypatch.setattr(proposals, "MAX_ABANDONED_BYTES", 2500)
+    cluster = SimulatedCluster()
+    member = cluster.leader
+    cluster.isolate(member)
+    if not was_proposed:
+        cluster.run(2)
+    patient, *others = [RecordedCall(PutResponse, {}) for _ in range(10)]
+    results: list[RaftInternal] = []
+    for call in (*others, patient):
+        member.server.propose(enqueue("v" * 1000), results.append, client=call)
+        call.has_left = call is not patient
+    cluster.run(SWEEP_SECONDS + 0.01)
+    assert member.server.pending.count == 1 + kept
+    # A write that may be in a log must not be reported as one without effect.
+    expected = "request timed out" if was_proposed else "the client has left"
+    assert [expected in it.cause for it in results] == [True] * (9 - kept)
+    assert not any(isinstance(it, NotSent) for it in results)
 
 
 def test_proposals_that_the_leader_refuses_are_retried():

@@ -225,6 +225,8 @@ class _Stream:
         # A long event and those after it: their sizes and pieces. They follow those in `_waiting`.
         self._long: deque[tuple[int, Iterator[bytes]]] = deque()
         self._long_size = 0
+        # The part of it that the client is charged for
+        self._held_size = 0
 
     def begin(self, head: bytes, watcher: PathWatcher) -> None:
         self._watcher = watcher
@@ -257,10 +259,22 @@ class _Stream:
     def _add_long(self, event: Event) -> None:
         if not self._long:
             self._watches.scheduler.add(self._send_long(), self._request)
-        if len(self._long) >= CAPACITY or self._long_size > 2 * MAX_BACKLOG_BYTES:
-            self._stream.give_up("has fallen too far behind")
+        is_behind = len(self._long) >= CAPACITY or self._long_size > 2 * MAX_BACKLOG_BYTES
         self._long.append((event.size, self._watches.pieces(event)))
         self._long_size += event.size
+        if is_behind or not self._charge():
+            self._stream.give_up("has fallen too far behind")
+
+    def _charge(self) -> bool:
+        """Charge for the long events; return False if that exceeds the client's budget.
+
+        Only a stalled client is charged, because all others share the same few events.
+        """
+        if self._stream.is_backlogged:
+            if not self._stream.hold(self._long_size - self._held_size):
+                return False
+            self._held_size = self._long_size
+        return True
 
     def _send_long(self) -> Work:
         """Send long events in pieces, and all that come meanwhile."""
@@ -273,6 +287,9 @@ class _Stream:
             if self._long:
                 self._long.popleft()
                 self._long_size -= size
+                released = min(size, self._held_size)
+                self._held_size -= released
+                self._stream.release(released)
         self._long.clear()
         self._long_size = 0
 

@@ -478,6 +478,24 @@ def test_stream_that_does_not_read_keeps_few_long_events():
     assert client.store.watcher_count == 0
 
 
+def test_events_that_wait_for_a_stalled_stream_count_towards_its_budget():
+    client = Client()
+    wire = client.begin("GET", "/?wait=true&recursive=true&stream=true")
+    budget = wire.listener.budget
+    idle = budget.used
+    wire.transport.blocked = True
+    for number in range(5):
+        client.begin("PUT", f"/{number}", b"value=" + b"x" * 1_000_000)
+        for _ in range(5):
+            client.run_timers()
+    assert budget.used > 4_000_000
+    budget.limit = budget.used + 500_000
+    client.begin("PUT", "/last", b"value=" + b"x" * 1_000_000)
+    assert wire.transport.aborted
+    wire.settle()
+    assert budget.used <= idle
+
+
 @pytest.mark.sources_only("replaces a method")
 @pytest.mark.parametrize("options", ["", "&stream=true"])
 def test_bug_in_sending_an_event_ends_only_that_watch(options: str, monkeypatch):

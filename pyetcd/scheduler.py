@@ -312,6 +312,8 @@ def in_pieces(
         if piece is not None:
             send(piece)
         yield reader
+        if reader.is_closed:
+            break  # What the next piece needs may have been released.
     done()
 
 

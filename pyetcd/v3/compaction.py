@@ -6,6 +6,9 @@ frees the memory at its own pace.
 With --auto-compaction-retention, the history may fill its whole allowance (see `Budget`). Without
 it, the history stays within the lower `history_limit`, except for keys that were deleted in the
 last hour: a deletion frees as much of the quota as its history needs, so it can be reverted.
+
+Compacted versions stay in memory while a response or a snapshot needs them. Its client is cut off
+shortly before they would make the member refuse everybody's writes.
 """
 
 import logging
@@ -26,6 +29,8 @@ log = logging.getLogger(__name__)
 CHECK_SECONDS: Final = 5.0
 # For how long deleted keys are protected
 PROTECTED_SECONDS: Final = 3600
+# How long an interrupted response can take to release its versions
+_INTERRUPT_SECONDS: Final = 0.25
 # The compactions while the history is replaced once. Each one writes to the log.
 _STEPS: Final = 100
 # A compaction drops at least so many revisions if the history has a number of them.
@@ -46,6 +51,7 @@ class AutoCompaction:
         self._early = ThrottledLog(log, server.budget.clock)
         self._is_freeing = False
         self._is_compacting = False
+        self._is_interrupting = False
 
     def start(self) -> None:
         """Check the history's size after each change, and its age every few seconds."""
@@ -85,7 +91,9 @@ class AutoCompaction:
     def _on_update(self) -> None:
         store = self._store
         if store.is_discarding:
-            if not self._is_freeing and store.can_discard:
+            if not store.can_discard:
+                self._interrupt_readers_if_needed()
+            elif not self._is_freeing:
                 self._is_freeing = True
                 self._server.scheduler.add(self._free())
         elif (
@@ -93,6 +101,19 @@ class AutoCompaction:
             or store.history_size - store.deleted_size > self._limit()
         ):
             self._begin_compaction()
+
+    def _interrupt_readers_if_needed(self) -> None:
+        budget = self._budget
+        tolerated = budget.history_allowance + budget.slack * 3 // 4
+        if budget.history_size > tolerated and not self._is_interrupting:
+            self._is_interrupting = True
+            # Not now, because the applier may be in the middle of a batch.
+            self._server.call_later(0.0, self._store.interrupt_readers)
+            self._server.call_later(_INTERRUPT_SECONDS, self._after_interrupt)
+
+    def _after_interrupt(self) -> None:
+        self._is_interrupting = False
+        self._budget.update()
 
     def _limit(self) -> int:
         """Return the limit for all history except recent deletions."""

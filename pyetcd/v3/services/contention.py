@@ -228,6 +228,9 @@ class _InnerCall:
     def fail(self, error: V3Error) -> None:
         self._done(error)
 
+    def give_up(self, reason: str) -> None:
+        """Do nothing, because drawing a response does not wait for the client."""
+
     def on_cancel(self, callback: Callable[[], None]) -> None:
         """Do nothing, because the other service answers soon."""
 

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 from functools import partial
-from typing import cast
+from typing import Final, cast
 
 from pyetcd.config import Config
 from pyetcd.scheduler import Work
@@ -51,6 +51,9 @@ from pyetcd.v3.store.branch import Branch
 from pyetcd.v3.store.ranges import is_plain
 from pyetcd.v3.transport.call import REFERENCE_BYTES, Call, charge
 
+# What a key counts in a response without values, which cannot share the store's versions
+_COPY_BYTES: Final = 120
+
 
 class KVService(Service):
     """The methods of the service."""
@@ -67,14 +70,18 @@ class KVService(Service):
         if request.range_end:
             self._charge_for(request, call)
         if request.serializable:
-            call.answer(self._range(request))
+            self.answer(call, self._range(request))
         else:
             self.read(request, call, self._range)
 
-    def _charge_for(self, request: RangeRequest, call: Call) -> None:
-        """Charge for a sorted or filtered range, which collects its keys before it responds."""
+    def _charge_for(self, request: RangeRequest, call: Call, *, at_once: bool = False) -> None:
+        """Charge for a range that collects its keys: to sort or filter them, or within a write."""
         if not is_plain(request):
             charge(call, REFERENCE_BYTES * self.store.keys.count(request.key, request.range_end))
+        if at_once and not request.count_only:
+            count = self.store.keys.count(request.key, request.range_end)
+            count = min(count, request.limit) if request.limit > 0 else count
+            charge(call, count * (_COPY_BYTES if request.keys_only else REFERENCE_BYTES))
 
     def _range(self, request: RangeRequest) -> Message:
         return self._range_with(self.header(), request)
@@ -96,7 +103,7 @@ class KVService(Service):
         if request.range_end:
             self._charge_for(request, call)
         if request.serializable:
-            call.answer(self._range_stream(request))
+            self.answer(call, self._range_stream(request))
         else:
             self.read(request, call, self._range_stream)
 
@@ -144,7 +151,7 @@ class KVService(Service):
             yield from self.store.check_ranges(ranges, at_once=content.can_write)
             for it in ranges:
                 if it.range_end:
-                    self._charge_for(it, call)
+                    self._charge_for(it, call, at_once=content.can_write)
 
     def _execute_after(
         self, steps: Iterator[None], request: TxnRequest, content: TxnContent, call: Call
@@ -164,7 +171,7 @@ class KVService(Service):
             if size == 0 or self._has_space(size, call):
                 self.write(request, call, request, self._executed)
         elif _is_serializable(request):
-            call.answer(self._read_txn(request))
+            self.answer(call, self._read_txn(request))
         else:
             self.read(request, call, self._read_txn)
 

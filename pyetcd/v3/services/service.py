@@ -21,10 +21,11 @@ from pyetcd.v3.errors import (
     has_timed_out,
     unavailable,
 )
-from pyetcd.v3.messages import Message
+from pyetcd.v3.messages import Message, Parts
 from pyetcd.v3.messages.rpc import ResponseHeader
 from pyetcd.v3.messages.wire import add_number
 from pyetcd.v3.services.guard import Guard
+from pyetcd.v3.services.slow_readers import with_history
 from pyetcd.v3.store import Store
 from pyetcd.v3.transport.call import Call
 from raft import NO_ROOM
@@ -65,6 +66,12 @@ class Service:
         header = _Header(server.cluster_id, server.member_id, self.store.revision, server.term)
         header.ids = self._encoded_ids
         return header
+
+    def answer(self, call: Call, response: Message) -> None:
+        """End a call with a response that can refer to any number of versions."""
+        if isinstance(response, Parts):
+            response = with_history(response, call, self.store)
+        call.answer(response)
 
     def crash_later(self, call: Call, error: Exception) -> None:
         """End a call because of a bug in its watcher, once the store has applied its write."""
@@ -128,7 +135,7 @@ class Service:
         except V3Error as error:
             call.fail(error)
         else:
-            call.answer(response)
+            self.answer(call, response)
 
 
 class _Write:
@@ -155,7 +162,7 @@ class _Write:
         service, call = self._service, self._call
         error = service.refusal(result)
         if error is None:
-            call.answer(self._respond(result))
+            service.answer(call, self._respond(result))
         elif isinstance(result, PermissionsChanged):
             # The command was not applied.
             again = partial(

@@ -18,7 +18,9 @@ from pyetcd.v3.machine.database import DatabaseFile
 from pyetcd.v3.machine.users import V3Auth
 from pyetcd.v3.messages.maintenance import SnapshotRequest, SnapshotResponse
 from pyetcd.v3.services.guard import Guard
+from pyetcd.v3.services.slow_readers import keep_history_for
 from pyetcd.v3.store import FrozenStore, Store
+from pyetcd.v3.store.readers import Reader
 from pyetcd.v3.transport.call import REFERENCE_BYTES, Call, charge
 from pyetcd.version import CLUSTER_VERSION
 
@@ -37,6 +39,7 @@ class SnapshotStream:
         self._guard = guard
         self._call = call
         self._frozen: FrozenStore | None = None
+        self._history: Reader | None = None
         charge(call, _ENCODER_BYTES + REFERENCE_BYTES * store.key_count)
         call.patience_seconds = SNAPSHOT_SECONDS
         call.on_cancel(self._release)
@@ -69,6 +72,7 @@ class SnapshotStream:
                 self._call.remote_address,
             )
         self._frozen = self._store.freeze()
+        self._history = keep_history_for(self._call, self._store)
         file = capture(self._server, self._frozen, auth, has_v2=has_v2)
         yield from in_pieces(_encode(file), self._call, self._call.send, self._end)
 
@@ -77,8 +81,9 @@ class SnapshotStream:
         self._call.end()
 
     def _release(self) -> None:
-        if self._frozen is not None:
-            self._frozen.release()
+        for holder in (self._frozen, self._history):
+            if holder is not None:
+                holder.release()
 
 
 def capture(

@@ -4,6 +4,8 @@ Do not compile this module. A reader can end because its iterator is dropped, an
 generator does not run `finally`.
 """
 
+from collections.abc import Callable
+
 
 class Readers:
     """The readers of one store."""
@@ -12,10 +14,19 @@ class Readers:
         self.count = 0
         # The number of readers, by the compacted revision at which they began
         self._counts: dict[int, int] = {}
+        # By the ID of a reader that can be interrupted: that revision, and how to interrupt it
+        self.interruptible: dict[int, tuple[int, Callable[[], None]]] = {}
 
     def oldest_needed(self, compact_revision: int) -> int:
         """Return the oldest revision that a current or future reader can need."""
         return min([compact_revision, *self._counts])
+
+    def interrupt_oldest(self, compact_revision: int) -> None:
+        """Ask the readers that keep the oldest compacted versions to end."""
+        oldest = self.oldest_needed(compact_revision)
+        for revision, interrupt in list(self.interruptible.values()):
+            if revision == oldest < compact_revision:
+                interrupt()
 
     def add(self, revision: int, change: int) -> None:
         """Change the number of readers that began at a compacted revision."""
@@ -36,10 +47,16 @@ class Reader:
         self._revision = compact_revision
         readers.add(compact_revision, 1)
 
+    def on_interrupt(self, callback: Callable[[], None]) -> None:
+        """Let `callback` be called if memory is short; it should soon lead to `release`."""
+        if self._readers is not None:
+            self._readers.interruptible[id(self)] = self._revision, callback
+
     def release(self) -> None:
         """Let the store discard old versions again. A second call does nothing."""
         if self._readers is not None:
             self._readers.add(self._revision, -1)
+            self._readers.interruptible.pop(id(self), None)
             self._readers = None
 
     def __del__(self) -> None:

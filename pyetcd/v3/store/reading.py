@@ -74,6 +74,10 @@ class ReadableStore:
         """Keep all revisions that are readable now until the result is released."""
         return Reader(self._readers, self.compact_revision)
 
+    def interrupt_readers(self) -> None:
+        """Ask the readers that keep the oldest compacted versions to end; see `on_interrupt`."""
+        self._readers.interrupt_oldest(self.compact_revision)
+
     def header(self) -> ResponseHeader:
         """Return a header with the revision."""
         return ResponseHeader(revision=self.revision)

@@ -47,6 +47,9 @@ class Call(Protocol):
     def has_room(self) -> bool:
         """Whether the next message of a large response may follow. If not, its timeout runs."""
 
+    def give_up(self, reason: str) -> None:
+        """Fail a response that its client reads too slowly, and log that the client `reason`."""
+
     def hold(self, size: int) -> bool:
         """Charge the client for memory until `release` or the end of the call.
 

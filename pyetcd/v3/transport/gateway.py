@@ -209,6 +209,10 @@ class HttpCall:
             return True
         return self._stream.has_room and not self.is_backlogged
 
+    def give_up(self, reason: str) -> None:
+        if self._stream is not None:
+            self._stream.give_up(reason)
+
     def hold(self, size: int) -> bool:
         return self._request.hold(size)
 

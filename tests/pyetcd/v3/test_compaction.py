@@ -3,14 +3,23 @@ from dataclasses import replace
 import pytest
 
 from pyetcd.config import parse
+from pyetcd.scheduler import in_pieces
 from pyetcd.server import budget
 from pyetcd.v3.compaction import CHECK_SECONDS, PROTECTED_SECONDS, AutoCompaction
-from pyetcd.v3.errors import NO_SPACE, RESOURCE_EXHAUSTED
+from pyetcd.v3.errors import NO_SPACE, RESOURCE_EXHAUSTED, UNAVAILABLE
 from pyetcd.v3.machine.commands import Compact
-from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest, RangeRequest
+from pyetcd.v3.messages import Message
+from pyetcd.v3.messages.maintenance import SnapshotRequest
+from pyetcd.v3.messages.rpc import (
+    DeleteRangeRequest,
+    PutRequest,
+    RangeRequest,
+    RequestOp,
+    TxnRequest,
+)
 from pyetcd.v3.services import quota
 from tests.pyetcd.server.cluster import SimulatedCluster, propose
-from tests.pyetcd.v3.services.clients import Client, set_quota
+from tests.pyetcd.v3.services.clients import RESPONSES, Client, RecordedCall, set_quota
 
 # A quarter of it is the limit for the history.
 QUOTA = 200_000
@@ -115,6 +124,62 @@ def test_writes_wait_for_history_that_a_reader_keeps():
     reader.release()
     cluster.run(CHECK_SECONDS + 1)
     assert not rewrite(client, 5)
+
+
+class StalledCall(RecordedCall):
+    """A call whose client reads nothing of a large response."""
+
+    def __init__(self, client: Client, name: str, request: Message) -> None:
+        super().__init__(RESPONSES[name], {})
+        self.buffered_bytes = 1 << 30
+        self._scheduler = client.member.server.scheduler
+        client.methods[name](request, self)
+        client.cluster.run(0.1)
+
+    def answer(self, message: Message) -> None:
+        self._scheduler.add(in_pieces(message.parts, self, lambda _: None, self.end), self)
+
+
+LISTING = RangeRequest(b"f/", b"f0")
+LARGE_RESPONSES = [
+    ("Maintenance.Snapshot", SnapshotRequest()),
+    ("KV.Range", LISTING),
+    ("KV.RangeStream", RangeRequest(b"f/", b"f0", serializable=True)),
+    ("KV.Txn", TxnRequest(success=[RequestOp(LISTING), RequestOp(None, PutRequest(b"b"))])),
+    ("KV.DeleteRange", DeleteRangeRequest(b"f/", b"f0", prev_kv=True)),
+]
+
+
+@pytest.mark.parametrize(("name", "request_"), LARGE_RESPONSES)
+def test_stalled_client_is_cut_off_before_writes_fail(name, request_):
+    cluster = SimulatedCluster(1)
+    client = start(cluster, QUOTA)
+    client.member.server.budget.slack = QUOTA
+    for number in range(300):
+        client.store.put(PutRequest(b"f/%d" % number))
+    call = StalledCall(client, name, request_)
+    assert not rewrite(client, 25)
+    assert client.store.compact_revision > 0
+    assert call.ended is None
+    for _ in range(25):
+        assert not rewrite(client, 1)
+        cluster.run(0.1)
+    assert call.ended == (UNAVAILABLE, "the client reads too slowly")
+    assert client.store.reader_count == 0
+
+
+def test_client_is_not_cut_off_for_history_that_an_older_reader_keeps():
+    cluster = SimulatedCluster(1)
+    client = start(cluster, QUOTA)
+    rewrite(client, 3)
+    older = client.store.keep_history()
+    propose(client.member, Compact(client.store.revision))
+    cluster.run(0.1)
+    call = StalledCall(client, "Maintenance.Snapshot", SnapshotRequest())
+    assert rewrite(client, 40)
+    cluster.run(1)
+    assert call.ended is None
+    older.release()
 
 
 @pytest.mark.slow

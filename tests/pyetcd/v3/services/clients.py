@@ -70,7 +70,7 @@ class RecordedCall:
     def release(self, size: int) -> None:
         self.held_bytes -= size
 
-    def give_up(self) -> None:
+    def give_up(self, reason: str = "") -> None:
         self.fail(V3Error(UNAVAILABLE, "the client reads too slowly"))
         self._was_dropped = True
         self.cancel()

@@ -24,6 +24,8 @@ from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.services.clients import Client, RecordedCall
 
 SORTED = RangeRequest(b"k", b"l", sort_target=SortTarget.MOD)
+WRITE = RequestOp(request_put=PutRequest(b"a"))
+NAMES = RequestOp(request_range=RangeRequest(b"k", b"l", keys_only=True))
 STEPS = METHOD_BYTES + STEPS_BYTES
 
 
@@ -43,6 +45,8 @@ def client() -> Client:
         ("KV.Range", SORTED, 1000),
         ("KV.RangeStream", SORTED, 1000),
         ("KV.Txn", TxnRequest(success=[RequestOp(request_range=SORTED)]), 1000),
+        ("KV.Txn", TxnRequest(success=[WRITE, RequestOp(RangeRequest(b"k", b"l"))]), 1000),
+        ("KV.Txn", TxnRequest(success=[WRITE, NAMES]), 30_000),
         ("Lock.Lock", LockRequest(b"lock", 7), 1000),
         ("Maintenance.Snapshot", SnapshotRequest(), 100_000),
         ("Browse.Search", SearchRequest(b"k"), 100_000),

@@ -167,12 +167,11 @@ class SlowRequests:
 
     def on_end(self, followed: "_Followed") -> None:
         """Remember a request that was followed, if it was slow."""
-        waiter = followed.waiter
         cause = max(followed.waits, key=followed.waits.__getitem__)
         seconds = max(self._loop.time() - followed.since, followed.waits[cause])
         # A change that was slow to apply has a limit of its own.
         if seconds >= self.slow_seconds or Cause.ITSELF in followed.waits:
-            self._add(waiter.request, waiter.client, seconds, cause)
+            self._add(followed.request, followed.client, seconds, cause)
 
     def _add(self, request: object, client: Client | None, seconds: float, cause: Cause) -> None:
         self.count += 1
@@ -202,10 +201,12 @@ class SlowRequests:
 class _Followed:
     """Takes the place of the function that receives the result of a slow request."""
 
-    __slots__ = ("_done", "_slow", "since", "waiter", "waits")
+    __slots__ = ("_done", "_slow", "client", "request", "since", "waits")
 
     def __init__(self, slow: SlowRequests, waiter: Waiter, since: float) -> None:
-        self.waiter = waiter
+        # Not the waiter, which refers to this object: a cycle would keep the request in memory.
+        self.request = waiter.request
+        self.client = waiter.client
         self.since = since
         # Seconds by cause
         self.waits: dict[Cause, float] = {}

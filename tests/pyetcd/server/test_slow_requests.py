@@ -1,8 +1,11 @@
 """Slow requests are remembered, with what they waited for."""
 
+import gc
+
 import pytest
 
 from pyetcd.server.slow_requests import MAX_PER_SECOND, Cause, SlowRequest
+from pyetcd.server.waiting import Waiter
 from pyetcd.sim.member import SimulatedMember
 from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest, RangeRequest
 from raft.sim import SECOND
@@ -35,6 +38,17 @@ def test_write_to_a_slow_disk_waits_for_the_disk(caplog: pytest.LogCaptureFixtur
     assert slow.client == "127.0.0.1:1"
     assert 0.2 < slow.seconds < 1.1
     assert "apply request took too long: Put k from 127.0.0.1:1 took" in caplog.text
+
+
+@pytest.mark.usefixtures("collector_off")
+def test_slow_request_is_freed_without_the_garbage_collector():
+    cluster = SimulatedCluster(1, slow_us=500_000)
+    client = Client(cluster, cluster.leader)
+    client.member.process.slow_until = cluster.world.clock.now + SECOND
+    request = PutRequest(b"k", b"v")
+    client.ask("KV.Put", request)
+    assert latest(client.member)
+    assert not any(isinstance(it, Waiter) for it in gc.get_referrers(request))
 
 
 @pytest.mark.parametrize(("limit", "count"), [(0.2, 1), (30, 0)])

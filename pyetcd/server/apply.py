@@ -274,7 +274,7 @@ class Applier:
             self._change_members(request.command)
         except MembershipError as refusal:
             log.info("configuration entry %d is void: %s", entry.index, refusal)
-            result = refusal
+            result = refusal.with_traceback(None)
         waiter = self.waiters.pop(request.request_id, None)
         if waiter is not None:
             waiter.answer(result)
@@ -341,7 +341,7 @@ class Applier:
                 try:
                     cluster.update(member_id, peer_urls)
                 except MembershipError as refusal:
-                    return refusal
+                    return refusal.with_traceback(None)
                 self._advance_indexes(1)
                 self._observer.on_member_updated(cluster.members[member_id])
             case SetVersion(version):

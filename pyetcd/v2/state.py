@@ -68,7 +68,8 @@ class V2State:
         try:
             return self._execute(command, now)
         except (EtcdError, AuthError) as error:
-            return error
+            # A traceback would lead to the callers, which keep the result: a reference cycle.
+            return error.with_traceback(None)
 
     def _execute(self, command: KeyCommand | AuthCommand, now: int) -> Event | Written | None:
         store = self.store

@@ -148,7 +148,8 @@ class V3State:
         try:
             return self._execute(command, now, user)
         except V3Error as error:
-            return error
+            # A traceback would lead to the callers, which keep the result: a reference cycle.
+            return error.with_traceback(None)
         finally:
             if store.revision != before:
                 self.revision_times.note_change(now, before, user)

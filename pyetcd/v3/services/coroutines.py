@@ -55,8 +55,9 @@ async def until_or_cancel(start: Callable[[Resume], Callable[[], object]]) -> An
     try:
         return await _Wait(lambda resume: stops.append(start(resume)), is_cancellable=True)
     finally:
-        for stop in stops:
-            stop()
+        # Removed, because they can refer to this wait.
+        while stops:
+            stops.pop()()
 
 
 class _Wait:
@@ -91,7 +92,8 @@ class _Runner:
             self._call.fail(V3Error(CANCELED, "context canceled"))
         except V3Error as error:
             self._close()
-            self._call.fail(error)
+            # The frames of its traceback can refer to the error, which is a reference cycle.
+            self._call.fail(error.with_traceback(None))
         except Exception as bug:
             self._close()
             self._call.crash(bug)

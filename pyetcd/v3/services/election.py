@@ -97,6 +97,8 @@ class _Observer:
         store = self._kv.store
         if self._watcher is not None:
             store.unwatch(self._watcher)
+            # Its callbacks refer to this object.
+            self._watcher = None
         if self._is_canceled:
             return
         try:

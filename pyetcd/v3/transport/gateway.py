@@ -357,6 +357,8 @@ class HttpCall:
         if self._has_ended:
             return False
         self._has_ended = True
+        # Both refer to this call.
+        self._receiver = self._cancel = None
         if self._deadline is not None:
             self._deadline.cancel()
         self._counts.end(code, self._begun_at)

@@ -447,7 +447,12 @@ class StreamCall(GrpcCall):
             self._receiver = cast(StreamMethod, route.function)(self)
             self.limit_time()
         except V3Error as error:
-            self.fail(error)
+            _stop(self, error)
+
+    def finish(self, trailers: tuple[Field, ...]) -> None:
+        # It refers to this call.
+        self._receiver = None
+        super().finish(trailers)
 
     def on_data(self, data: bytes) -> None:
         """Give all complete messages to the receiver."""

@@ -43,7 +43,7 @@ from pyetcd.v3.transport.call import Methods
 from pyetcd.v3.transport.grpc import GrpcServer
 from tests.http import never, read_responses
 from tests.http2 import OneConnection, ServerThread, field, head
-from tests.pyetcd.v3.fake_services import FakeServices, Timers
+from tests.pyetcd.v3.fake_services import FakeServices, Timers, Watch
 
 METHODS = {method.name: (path.decode(), method) for path, method in SERVICES.items()}
 
@@ -693,6 +693,22 @@ def test_deadline_ends_a_call_that_waits(timeout: bytes, times: list[float], err
     assert error in connection.take()
     assert services.pending
     assert services.cancelled == services.pending
+
+
+def test_stream_with_an_invalid_deadline_is_cancelled() -> None:
+    services = FakeServices()
+
+    def watch(call: Any) -> Watch:
+        services.watches.append(Watch(services, call))
+        return services.watches[0]
+
+    methods = GrpcServer({"Watch.Watch": watch}, Scheduler(Timers().call_later, float))
+    connection = OneConnection(methods.open)
+    connection.receive(f.PREFACE + f.frame(f.SETTINGS, 0, f.CONNECTION, b""))
+    connection.receive(head(1, call_of("Watch.Watch") + field(b"grpc-timeout", b"5"), end=False))
+    connection.turn()
+    assert b"invalid grpc-timeout" in connection.take()
+    assert not services.watches
 
 
 @pytest.mark.parametrize(

@@ -86,6 +86,7 @@ COMPILED = {
         "pyetcd/v2/store/store.py",
         "pyetcd/v2/store/tree.py",
         "pyetcd/v2/store/watch.py",
+        "pyetcd/v3/transport/sampler.py",
         "pyetcd/v3/transport/counts.py",
         "pyetcd/v3/transport/grpc.py",
         "pyetcd/v3/messages/wire.py",

@@ -40,6 +40,7 @@ V3: Final = {
     "mirror": ("v3.mirror", "Copy all keys and then all changes to another cluster, until Ctrl-C."),
     "make-mirror": ("v3.mirror", ""),
     "health": ("v3.health", "Tell whether the cluster is healthy, and what to do if it is not."),
+    "top": ("v3.top", "Print the busiest clients and key prefixes of the last minute."),
     "endpoint": ("v3.endpoint", "Show the state of each endpoint."),
     "defrag": (
         "v3.endpoint",

@@ -10,6 +10,7 @@ from pyetcd.monitoring.activity import Activity
 from pyetcd.server.server import MemberServer
 from pyetcd.v3.compaction import AutoCompaction
 from pyetcd.v3.leader_clock import LeaderClock
+from pyetcd.v3.load import Load
 from pyetcd.v3.machine.compaction_times import CompactionTimes
 from pyetcd.v3.machine.requests import max_fields
 from pyetcd.v3.machine.state import V3State
@@ -46,7 +47,10 @@ class V3Api:
         """
         self._quota = Quota(server, state, config)
         state.compaction_times = CompactionTimes(perf_counter, server.wall_clock)
-        served = wrap_methods(methods(server, state, self._quota, config, passwords, v2_access))
+        self._load = load = Load()
+        self._call_later = server.call_later
+        served = methods(server, state, self._quota, config, passwords, v2_access, load)
+        served = wrap_methods(served)
         # As in etcd, so that a write that is slightly too large gets the error for that
         max_message_bytes = config.max_request_bytes + (512 << 10)
         fields = max_fields(config.max_txn_operations)
@@ -62,6 +66,8 @@ class V3Api:
             max_message_bytes=max_message_bytes,
             max_fields=fields,
         )
+        for counts in grpc.counts.values():
+            counts.sampler = load.sampler
         self.max_body_bytes = gateway.max_body_bytes
         self.routes = gateway.routes
         self.ui_routes = gateway.ui_routes
@@ -78,7 +84,8 @@ class V3Api:
         return Activity(store.revision, self._range_counts.started, store.watcher_count)
 
     def start(self) -> None:
-        """Begin to date and to compact the history, and to check for free space."""
+        """Begin to date and to compact the history, to check for free space, and to sample load."""
         self.clock.start()
         self._compaction.start()
         self._quota.start()
+        self._load.start(self._call_later)

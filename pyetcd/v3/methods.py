@@ -25,6 +25,7 @@ from pyetcd.v3.machine.permissions import (
 from pyetcd.v3.messages import browse, history, key_file, maintenance, rpc
 from pyetcd.v3.messages.candidates import CandidatesRequest, CandidatesResponse
 from pyetcd.v3.messages.slow_requests import SlowRequestsRequest, SlowRequestsResponse
+from pyetcd.v3.messages.top import TopRequest, TopResponse
 from pyetcd.v3.row import (
     Effect,
     Json,
@@ -199,6 +200,10 @@ METHODS: Final = by_name(
     Row("SlowRequests.List",
         JsonOrGet(SlowRequestsRequest, SlowRequestsResponse, "/v3/maintenance/slow"),
         "slow_requests.list",
+        root_only,        KEYS,    READS,            LEARNERS,          FINITE),
+    Row("Load.Top",
+        Json(TopRequest, TopResponse, "/v3/maintenance/top"),
+        "top.top",
         root_only,        KEYS,    READS,            LEARNERS,          FINITE),
 
     Row("Browse.History",

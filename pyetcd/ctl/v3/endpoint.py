@@ -179,12 +179,12 @@ def _slow_row(url: str, each: SlowRequest) -> list[str]:
 def health(settings: Settings, args: tuple[str, ...], cluster: bool) -> None:
     """Check whether each endpoint can commit; the exit code is 1 if one cannot."""
 
-    urls, user = _urls(settings, cluster)
+    urls, user = endpoint_urls(settings, cluster)
 
     def check(url: str) -> tuple[str, str, str]:
         """Return the URL, the time that it took, and an error or nothing."""
         start = time.monotonic_ns()
-        problem, error = _ask(settings, url, user, _problem)
+        problem, error = ask_endpoint(settings, url, user, _problem)
         return url, to_text(time.monotonic_ns() - start), problem or error
 
     with ThreadPoolExecutor(_MAX_CHECKS) as threads:
@@ -244,10 +244,12 @@ def defrag(settings: Settings, args: tuple[str, ...], cluster: bool, data_dir: s
         return
 
     is_complete = True
-    urls, user = _urls(settings, cluster)
+    urls, user = endpoint_urls(settings, cluster)
     for url in urls:
         start = time.monotonic_ns()
-        error = _ask(settings, url, user, lambda it: it.execute(maintenance.DefragmentRequest()))[1]
+        error = ask_endpoint(
+            settings, url, user, lambda it: it.execute(maintenance.DefragmentRequest())
+        )[1]
         took = to_text(time.monotonic_ns() - start)
         if error:
             text = f"Failed to defragment etcd member[{url}]. took {took}. ({error})"
@@ -284,9 +286,9 @@ def _report(
     `purpose` has the name of the answers in JSON, and what has failed if one is missing.
     """
     found: list[tuple[str, Any]] = []
-    urls, user = _urls(settings, is_cluster)
+    urls, user = endpoint_urls(settings, is_cluster)
     for url in urls:
-        answer, error = _ask(settings, url, user, lambda it: it.execute(request))
+        answer, error = ask_endpoint(settings, url, user, lambda it: it.execute(request))
         if answer is None:
             click.echo(f"Failed to {purpose[1].format(url)} ({error})", err=True)
         else:
@@ -298,7 +300,7 @@ def _report(
         raise Failed(Exit.ERROR)
 
 
-def _ask(
+def ask_endpoint(
     settings: Settings,
     url: str,
     user: tuple[str, str],
@@ -316,7 +318,7 @@ def _ask(
         return None, describe(error)
 
 
-def _urls(settings: Settings, is_cluster: bool) -> tuple[Sequence[str], tuple[str, str]]:
+def endpoint_urls(settings: Settings, is_cluster: bool) -> tuple[Sequence[str], tuple[str, str]]:
     """Return the endpoints to ask, and the user."""
     urls, user = find_now(settings)
     if not is_cluster:

@@ -8,6 +8,7 @@
     lock_listing.py     who owns and who waits for locks and elections
     slow_requests.py    the recent slow requests
     watch_delivery.py   sends the events of watches; `watch_events.py` encodes them
+    top.py              the busiest clients and prefixes
     snapshot.py         the database that `maintenance.py` sends
     service.py          what the classes share: headers, writes, reads and errors of the cluster
     waiting.py          what coroutine methods wait for, with the permission re-check and the retry
@@ -33,6 +34,7 @@ from inspect import iscoroutinefunction
 from pyetcd.authentication.passwords import Passwords
 from pyetcd.config import Config
 from pyetcd.server.server import MemberServer
+from pyetcd.v3.load import Load
 from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.methods import METHODS
 from pyetcd.v3.services.auth import AuthService
@@ -55,6 +57,7 @@ from pyetcd.v3.services.maintenance import MaintenanceService
 from pyetcd.v3.services.quota import Quota
 from pyetcd.v3.services.slow_requests import SlowRequestsService
 from pyetcd.v3.services.tokens import JsonWebTokens, SimpleTokens, Tokens
+from pyetcd.v3.services.top import TopService
 from pyetcd.v3.services.watch import WatchService
 from pyetcd.v3.transport.call import Methods
 
@@ -68,6 +71,7 @@ def methods(
     config: Config,
     passwords: Passwords,
     v2_access: Callable[[], str] = str,
+    load: Load | None = None,
 ) -> Methods:
     """Return all methods of the v3 API. See `V3Api` for `v2_access`."""
     leader_check = LeaderCheck(server)
@@ -77,10 +81,11 @@ def methods(
     kv = KVService(*shared, quota)
     keep_alive = KeepAliveService(*shared, leader_check)
     lease = LeaseService(*shared, quota, keep_alive)
+    watch = WatchService(*shared, leader_check)
     # By the names that the method table uses
     services = {
         "kv": kv,
-        "watch": WatchService(*shared, leader_check),
+        "watch": watch,
         "keep_alive": keep_alive,
         "lease": lease,
         "lock": LockService(kv, lease),
@@ -93,6 +98,7 @@ def methods(
         "key_file": KeyFileService(*shared),
         "history": HistoryService(*shared, quota),
         "slow_requests": SlowRequestsService(*shared),
+        "top": TopService(*shared, load or Load(), watch, keep_alive),
         "candidates": CandidatesService(*shared, keep_alive),
     }
     served: Methods = {}

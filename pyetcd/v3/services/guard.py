@@ -139,6 +139,11 @@ class Guard:
         """Return the sender of an admitted request; "" while auth is disabled."""
         return self._identify(call).user if self.auth.enabled else ""
 
+    def sender_of(self, call: Call) -> str:
+        """Return the sender of any call, for display only; "" if unknown. No side effects."""
+        token = _token_of(call) if self.auth.enabled else ""
+        return self._tokens.owner(token.removeprefix("Bearer ")) if token else call.common_name
+
     def writable(self, call: Call) -> KeyRanges:
         """Return the keys that the sender of a request may write."""
         return self.auth.writable(self.user_of(call))

@@ -35,8 +35,9 @@ class KeepAliveService(Service):
     ) -> None:
         super().__init__(server, store, config, guard)
         self.leader_check = leader_check
-        # The `host:port` of the last client that granted or renewed a lease through this member
-        self.holders: dict[int, str] = {}
+        # The user and `host:port` of the last client that granted or renewed a lease through this
+        # member, and the expiration that resulted
+        self.holders: dict[int, tuple[str, str, int]] = {}
         # The renewals that are not proposed yet
         self._renewals: list[Renewal] = []
 
@@ -44,10 +45,12 @@ class KeepAliveService(Service):
         """Renew the lease of each request of a stream."""
         return KeepAlive(self, call)
 
-    def note_holder(self, lease: int, client: str) -> None:
-        """Remember the client that keeps a lease."""
-        self.holders[lease] = client
+    def note_holder(self, lease_id: int, user: str, address: str) -> None:
+        """Remember the client that has just granted or renewed a lease."""
         leases = self.store.leases
+        lease = leases.get(lease_id)
+        if lease is not None:
+            self.holders[lease_id] = user, address, lease.expiration
         if len(self.holders) > 2 * len(leases) + 1000:
             self.holders = {id: it for id, it in self.holders.items() if leases.get(id)}
 
@@ -83,7 +86,8 @@ class KeepAlive:
     def __init__(self, service: KeepAliveService, call: Call) -> None:
         self._service = service
         self._call = call
-        self._client = call.remote_address
+        self._user = service.guard.sender_of(call)
+        self._address = call.remote_address
         # The unanswered renewals, and the most that there have been, for which it is charged
         self._waiting = 0
         self._most_waiting = 0
@@ -104,7 +108,6 @@ class KeepAlive:
         self._service.guard.admit(request, self._call, self._renew, self.fail)
 
     def _renew(self, request: LeaseKeepAliveRequest, _: Call) -> None:
-        self._service.note_holder(request.ID, self._client)
         self._service.renew((self, request))
 
     def on_end(self) -> None:
@@ -118,6 +121,7 @@ class KeepAlive:
     def answer(self, response: LeaseKeepAliveResponse) -> None:
         """Send the response to one request."""
         self._waiting -= 1
+        self._service.note_holder(response.ID, self._user, self._address)
         if self._is_open:
             self._call.send(response)
             self._end_if_answered()

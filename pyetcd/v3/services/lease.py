@@ -71,7 +71,8 @@ class LeaseService(WaitingService):
                 if request.ID or error.message != LEASE_EXISTS[1]:
                     raise
             else:
-                self._keep_alive.note_holder(lease_id, call.remote_address)
+                user = self.guard.sender_of(call)
+                self._keep_alive.note_holder(lease_id, user, call.remote_address)
                 return LeaseGrantResponse(self.header(), lease_id, ttl)
         return None  # The quota rejects the call.
 

@@ -94,7 +94,7 @@ class CandidatesService(WaitingService):
             value=version.value[:_VALUE_BYTES],
             create_revision=version.create_revision,
             lease=lease,
-            client=self._keep_alive.holders.get(lease, ""),
+            client=self._keep_alive.holders.get(lease, ("", "", 0))[1],
             seconds=None if age is None else age // NANOSECONDS,
         )
 

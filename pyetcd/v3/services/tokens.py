@@ -39,6 +39,9 @@ class Tokens(Protocol):
     def identify(self, token: str) -> Identity:
         """Return the user of a token. Raises V3Error."""
 
+    def owner(self, token: str) -> str:
+        """Return the user of a token without renewing it, even if it has expired; "" if unknown."""
+
     def issue(self, user: str, done: Callable[[Result], None]) -> None:
         """Call `done` with a token for an authenticated user, or with the error of a proposal."""
 
@@ -79,6 +82,10 @@ class SimpleTokens:
             self._server.propose(RenewToken(digest), lambda _: self._renewing.discard(digest))
         return Identity(found.user, self._auth.revision)
 
+    def owner(self, token: str) -> str:
+        found = self._auth.tokens.get(_digest(token))
+        return "" if found is None else found.user
+
     def issue(self, user: str, done: Callable[[Result], None]) -> None:
         token = secrets.token_urlsafe()
 
@@ -118,6 +125,13 @@ class JsonWebTokens:
                 return Identity(user, revision)
             case _:
                 raise V3Error(*INVALID_TOKEN)
+
+    def owner(self, token: str) -> str:
+        match self._read_claims(token):
+            case {"username": str(user)}:
+                return user
+            case _:
+                return ""
 
     def issue(self, user: str, done: Callable[[Result], None]) -> None:
         if not self._signatures.can_sign:

@@ -73,6 +73,8 @@ class WatchService(Service):
         super().__init__(server, store, config, guard)
         self.leader_check = leader_check
         self.responses = SharedResponses(self)
+        # The open ones
+        self.streams: dict[WatchStream, None] = {}
 
     def watch(self, call: Call) -> "WatchStream":
         """Begin a stream of watches."""
@@ -98,6 +100,11 @@ class WatchStream:
         call.patience_seconds = FOREVER
         service.leader_check.add(call, self._fail)
         service.guard.add_stream(call)
+        service.streams[self] = None
+
+    def watches(self) -> "list[OneWatch]":
+        """Return the current watches."""
+        return list(self._watches.values())
 
     def on_message(self, request: WatchRequest) -> None:
         if request.create_request is not None:
@@ -115,6 +122,7 @@ class WatchStream:
         if self._progress_timer is not None:
             self._progress_timer.cancel()
         self.service.guard.remove_stream(self.call)
+        self.service.streams.pop(self, None)
         stopping = self._stop_all()
         for _ in stopping:
             # There are more than it can stop at once.

@@ -1,15 +1,17 @@
-"""Counts the calls of the v3 API for `/metrics`."""
+"""Counts the calls of the v3 API for `/metrics`, and passes their messages to the sampler."""
 
 from time import perf_counter
 from typing import Final
 
 from pyetcd.v3.errors import OK
+from pyetcd.v3.transport.sampler import Sampler
 from raft import Durations
 
 # One of so many calls is timed, beginning with the first one.
 _TIMED: Final = 8
 # Clients of so many versions are counted apart, because a client can send any text.
 _MAX_VERSIONS: Final = 100
+_NO_SAMPLER: Final = Sampler()
 _MAX_VERSION_BYTES: Final = 64
 
 
@@ -29,6 +31,8 @@ class CallCounts:
         self.sent_bytes = 0
         # Of some calls, because it takes time to read the clock
         self.durations = Durations()
+        # All methods of a member share one.
+        self.sampler = _NO_SAMPLER
 
     def begin(self, version: bytes = b"") -> float:
         """Count a call of a client with this version; return what `end` needs."""
@@ -40,6 +44,16 @@ class CallCounts:
             version = b""
         versions[version] = versions.get(version, 0) + 1
         return perf_counter() if self.started % _TIMED == 1 else 0.0
+
+    def add_request(self, call: object, request: object, size: int) -> None:
+        """Count a message of a client."""
+        self.received += 1
+        self.sampler.count(call, request, size, True)
+
+    def add_sent_bytes(self, call: object, request: object, size: int) -> None:
+        """Count bytes of the response to a request, which is None for a stream of requests."""
+        self.sent_bytes += size
+        self.sampler.count(call, request, size, False)
 
     def end(self, code: int, begun_at: float) -> None:
         """Count the result of a call."""

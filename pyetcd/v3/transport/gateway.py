@@ -182,6 +182,8 @@ class HttpCall:
         self._receiver: Receiver | None = None
         self._cancel: Callable[[], None] | None = None
         self._deadline: Timer | None = None
+        # The only request message of the call, until the call ends
+        self._message: Message | None = None
 
     @property
     def remote_address(self) -> str:
@@ -240,7 +242,8 @@ class HttpCall:
         after it, such as a bracket too many.
         """
         message, *_ = [*islice(messages, 2)] or [self._method.request()]
-        self._counts.received += 1
+        self._message = message
+        self._counts.add_request(self, message, len(self._request.body))
         return message
 
     def receive(self, receiver: Receiver, messages: Iterator[Message]) -> None:
@@ -259,7 +262,7 @@ class HttpCall:
             for message in messages:
                 if self._receiver is None or self.is_closed:
                     return
-                self._counts.received += 1
+                self._counts.add_request(self, message, 0 if count else len(self._request.body))
                 self._receiver.on_message(message)
                 count += 1
                 if count % _MESSAGES_PER_STEP == 0:
@@ -297,7 +300,7 @@ class HttpCall:
                     break
             else:
                 self._counts.sent += 1
-                self._counts.sent_bytes += size
+                self._count_sent(size)
                 self._end(OK)
                 self._request.respond(200, _JSON_HEAD, b"".join(first))
                 return
@@ -308,8 +311,11 @@ class HttpCall:
         self._scheduler.add(in_pieces(pieces, stream, self._send_piece, self._end_pieces), self)
 
     def _send_piece(self, piece: bytes) -> None:
-        self._counts.sent_bytes += len(piece)
+        self._count_sent(len(piece))
         self._start_stream(200).write(piece)
+
+    def _count_sent(self, size: int) -> None:
+        self._counts.add_sent_bytes(self, self._message, size)
 
     def _end_pieces(self) -> None:
         stream = self._start_stream(200)
@@ -359,6 +365,7 @@ class HttpCall:
         self._has_ended = True
         # Both refer to this call.
         self._receiver = self._cancel = None
+        self._message = None
         if self._deadline is not None:
             self._deadline.cancel()
         self._counts.end(code, self._begun_at)
@@ -374,7 +381,9 @@ class HttpCall:
     def _start_lines(self, status: int) -> JsonLines:
         if self._lines is None:
             stream, response = self._start_stream(status), self._method.response
-            self._lines = JsonLines(self._request, stream, response, self._scheduler, self._counts)
+            self._lines = JsonLines(
+                self._request, stream, response, self._scheduler, self._counts, self._count_sent
+            )
         return self._lines
 
     def _notify_disconnect(self) -> None:

@@ -138,6 +138,7 @@ class GrpcCall(Stream):
         "_deadline",
         "_has_ended",
         "_has_sent_headers",
+        "_request",
         "_scheduler",
     )
 
@@ -157,6 +158,8 @@ class GrpcCall(Stream):
         self._has_sent_headers = False
         self._cancel: Callable[[], None] | None = None
         self._deadline: Timer | None = None
+        # The only request of the call, until the call ends
+        self._request: object = None
 
     @property
     def remote_address(self) -> str:
@@ -189,7 +192,7 @@ class GrpcCall(Stream):
             self.send_headers(_HEADERS)
         size, counts = len(data), self._counts
         counts.sent += 1
-        counts.sent_bytes += size - PREFIX_BYTES
+        counts.add_sent_bytes(self, self._request, size - PREFIX_BYTES)
         # One connection can ask for hundreds of lists that this member answers at once.
         self.streams.read_bytes += size
         self.write_data(data)
@@ -224,7 +227,7 @@ class GrpcCall(Stream):
                 yield None
             size = sum(map(len, body))
             self._counts.sent += 1
-            self._counts.sent_bytes += size
+            self._counts.add_sent_bytes(self, self._request, size)
             pieces.append(size.to_bytes(PREFIX_BYTES, "big"))
             pieces += body
 
@@ -338,6 +341,7 @@ class GrpcCall(Stream):
     def _count_end(self, code: int) -> None:
         if not self._has_ended:
             self._has_ended = True
+            self._request = None
             if self._deadline is not None:
                 self._deadline.cancel()
             self._counts.end(code, self._begun_at)
@@ -391,12 +395,12 @@ class UnaryCall(GrpcCall):
             return
         data = received[0] if len(received) == 1 else b"".join(received)
         self._received = []
-        route.counts.received += 1
         route.counts.received_bytes += len(data)
         try:
             if len(data) != PREFIX_BYTES + _message_size(data):
                 raise V3Error(INTERNAL, "the request must be one complete message")
-            request = self.read_message(route, data)
+            self._request = request = self.read_message(route, data)
+            route.counts.add_request(self, request, len(data))
             cast(UnaryMethod, route.function)(request, self)
             if route.method.server_streams or self._cancel is not None:
                 self.limit_time()
@@ -486,7 +490,7 @@ class StreamCall(GrpcCall):
                 break
             message = self.read_message(self._route, data[start:end])
             start = end
-            self._counts.received += 1
+            self._counts.add_request(self, message, PREFIX_BYTES + size)
             if self._receiver is not None:
                 self._receiver.on_message(message)
         return data[start:]

@@ -35,12 +35,14 @@ class JsonLines:
         response: type[Message],
         scheduler: Scheduler,
         counts: CallCounts,
+        count_bytes: Callable[[int], None],
     ) -> None:
         self._request = request
         self._stream = stream
         self._response = response
         self._scheduler = scheduler
         self._counts = counts
+        self._count_bytes = count_bytes
         self._pending: deque[Message] = deque()
         self._pending_bytes = 0
         self._is_scheduled = False
@@ -96,13 +98,15 @@ class JsonLines:
         if self._last_line is not None and not pending:
             stream.write(self._last_line)
             stream.finish()
+            # It refers to the call, which refers to this object.
+            self._count_bytes = lambda size: None
 
     def _write(self, messages: list[Message]) -> None:
         """Send messages in one write, which costs more than a message does."""
         if not self._stream.is_closed:
             lines = [b'{"result":%b}\n' % self._to_json(message) for message in messages]
             self._counts.sent += len(lines)
-            self._counts.sent_bytes += sum(map(len, lines))
+            self._count_bytes(sum(map(len, lines)))
             self._stream.write_chunk(b"".join(map(chunk, lines)))
 
     def _to_json(self, message: Message) -> bytes:
@@ -125,7 +129,7 @@ class JsonLines:
         yield from assembly.run(self._encode(messages, assembly, lines))
         for pieces in lines:
             self._counts.sent += 1
-            self._counts.sent_bytes += sum(map(len, pieces))
+            self._count_bytes(sum(map(len, pieces)))
             self._stream.write_large(pieces)
         done()
 

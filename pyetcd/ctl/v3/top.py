@@ -1,0 +1,103 @@
+"""The command top, which shows who causes the load on a cluster."""
+
+from collections.abc import Callable, Iterable
+from operator import attrgetter
+from typing import Final
+
+import click
+
+from pyetcd.ctl.grammar import GoCommand, arguments, number, string, switch
+from pyetcd.ctl.settings import Failed, Settings, pass_settings
+from pyetcd.ctl.v3.connection import Exit, bad_arguments, failure
+from pyetcd.ctl.v3.endpoint import ask_endpoint, endpoint_urls
+from pyetcd.ctl.v3.output import go_fields, quoted, show_json, show_table
+from pyetcd.parsers.sizes import size_text
+from pyetcd.v3.messages.top import FIGURES, TopRequest, TopResponse, TopRow
+
+# By the values of --sort-by
+_ORDERS: Final = {name.removesuffix("_bytes"): name for name in FIGURES}
+_TITLES: Final = [name.upper() for name in _ORDERS]
+
+
+@click.command("top", cls=GoCommand)
+@switch("--cluster", text="ask all members, at the endpoints that they advertise")
+@string("--sort-by", text=f"one of {', '.join(_ORDERS)}; the default is requests")
+@number("--depth", text="how many levels of a key form its prefix", default=2)
+@number("--limit", text="the number of rows in each table, at most 50", default=10)
+@arguments("")
+@pass_settings
+def top(
+    settings: Settings, args: tuple[str, ...], cluster: bool, sort_by: str, depth: int, limit: int
+) -> None:
+    """Print the busiest clients and key prefixes of the last minute."""
+    if args:
+        raise bad_arguments("top command accepts no arguments")
+    order = _ORDERS.get(sort_by.lower() or "requests")
+    if order is None:
+        raise bad_arguments(f"invalid --sort-by {sort_by}: expected one of {', '.join(_ORDERS)}")
+    if depth < 1 or not 1 <= limit <= 50:
+        raise bad_arguments("--depth must be at least 1, and --limit between 1 and 50")
+    if settings.output not in ("simple", "table", "json"):
+        raise failure(f"{settings.output} not supported as output format", Exit.BAD_FEATURE)
+
+    # By member, which can have several endpoints
+    found: dict[int, TopResponse] = {}
+    urls, user = endpoint_urls(settings, cluster)
+    is_complete = True
+    for url in urls:
+        response, error = ask_endpoint(
+            settings, url, user, lambda it: it.execute(TopRequest(depth))
+        )
+        if response is None:
+            click.echo(f"Failed to get the load of endpoint {url} ({error})", err=True)
+            is_complete = False
+        else:
+            found[response.member_id] = response
+    if found:
+        clients = (row for it in found.values() for row in it.clients)
+        prefixes = (row for it in found.values() for row in it.prefixes)
+        _show(
+            settings,
+            _merged(clients, attrgetter("user", "host"), order)[:limit],
+            _merged(prefixes, attrgetter("prefix"), order)[:limit],
+        )
+        members = max(it.members for it in found.values())
+        if len(found) < members:
+            hint = "" if cluster else "; add --cluster for all of them"
+            click.echo(f"This covers {len(found)} of {members} members{hint}.", err=True)
+    if not is_complete:
+        raise Failed(Exit.ERROR)
+
+
+COMMANDS: Final = (top,)
+
+
+def _merged(rows: Iterable[TopRow], name: Callable[[TopRow], object], order: str) -> list[TopRow]:
+    """Add up the rows of several members. A client keeps the prefix from its busiest one."""
+    totals: dict[object, TopRow] = {}
+    for row in sorted(rows, key=attrgetter("requests"), reverse=True):
+        total = totals.setdefault(name(row), TopRow(row.user, row.host, row.prefix))
+        for figure in FIGURES:
+            setattr(total, figure, getattr(total, figure) + getattr(row, figure))
+    return sorted(totals.values(), key=attrgetter(order), reverse=True)
+
+
+def _show(settings: Settings, clients: list[TopRow], prefixes: list[TopRow]) -> None:
+    if settings.output == "json":
+        show_json({"clients": [*map(go_fields, clients)], "prefixes": [*map(go_fields, prefixes)]})
+        return
+    click.echo("Clients in the last minute")
+    rows = [[_name(it.user), it.host or "-", *_figures(it), _name(it.prefix)] for it in clients]
+    show_table(["USER", "ADDRESS", *_TITLES, "BUSIEST PREFIX"], rows)
+    click.echo("\nKey prefixes in the last minute")
+    show_table(["PREFIX", *_TITLES], [[_name(it.prefix), *_figures(it)] for it in prefixes])
+
+
+def _name(name: str | bytes) -> str:
+    """Escape a name that a client has chosen, so that it stays in its cell."""
+    return quoted(name)[1:-1] or "-"
+
+
+def _figures(row: TopRow) -> list[str]:
+    sizes = size_text(row.received_bytes), size_text(row.sent_bytes)
+    return [str(row.requests), *sizes, str(row.watches), str(row.leases)]

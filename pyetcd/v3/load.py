@@ -1,0 +1,67 @@
+"""The traffic of the last minute, by client and key, for `pyetcdctl top`.
+
+Memory is bounded whatever clients send, because the sampler limits the number of entries per
+second, and keys and user names are truncated.
+"""
+
+from collections import deque
+from collections.abc import Callable
+from typing import Final, NamedTuple
+
+from pyetcd.scheduler import CallLater
+from pyetcd.v3.messages.rpc import TxnRequest, WatchRequest
+from pyetcd.v3.transport.call import Call
+from pyetcd.v3.transport.sampler import Sampler
+
+WINDOW_SECONDS: Final = 60
+MAX_NAME_LENGTH: Final = 128
+
+
+class Source(NamedTuple):
+    """Who caused some load, and where."""
+
+    user: str
+    # `host:port`; "" for a unix socket
+    address: str
+    # b"" for traffic without a key
+    key: bytes
+
+
+class Load:
+    """The sampled traffic of one member."""
+
+    def __init__(self) -> None:
+        self.sampler = Sampler(self._record)
+        # It is called while commands are applied, so it must have no side effects.
+        self.user_of: Callable[[Call], str] = lambda call: ""
+        # For each second, newest last: the estimated requests, received bytes and sent bytes
+        self.seconds: deque[dict[Source, tuple[float, float, float]]] = deque(maxlen=WINDOW_SECONDS)
+
+    def start(self, call_later: CallLater) -> None:
+        """Begin a new second, now and from now on."""
+        self.seconds.append({})
+        self.sampler.next_second()
+        call_later(1, lambda: self.start(call_later))
+
+    def _record(
+        self, call: Call, request: object, requests: float, received: float, sent: float
+    ) -> None:
+        user, key = self.user_of(call)[:MAX_NAME_LENGTH], _key_of(request)[:MAX_NAME_LENGTH]
+        source, second = Source(user, call.remote_address, key), self.seconds[-1]
+        old = second.get(source, (0.0, 0.0, 0.0))
+        second[source] = old[0] + requests, old[1] + received, old[2] + sent
+
+
+def _key_of(request: object) -> bytes:
+    """Return a request's first key, or the name of its lock or election; otherwise b""."""
+    while isinstance(request, TxnRequest):
+        if request.compare:
+            return request.compare[0].key
+        if not request.success:
+            return b""
+        it = request.success[0]
+        request = it.request_range or it.request_put or it.request_delete_range or it.request_txn
+    if isinstance(request, WatchRequest):
+        request = request.create_request
+    key = getattr(request, "key", None) or getattr(request, "name", None)
+    return key if isinstance(key, bytes) else b""

@@ -1,0 +1,40 @@
+"""The busiest clients and key prefixes of a member. etcd has no such messages."""
+
+from typing import Final
+
+from pyetcd.v3.messages.message import INT64, UINT64
+from pyetcd.v3.messages.rare import RareMessage, field
+
+# The fields of `TopRow` that are counts
+FIGURES: Final = ("requests", "received_bytes", "sent_bytes", "watches", "leases")
+
+
+class TopRequest(RareMessage):
+    """Asks for the load on one member."""
+
+    # How many levels of a key form its prefix; 0 for the default
+    depth: int = field(1, INT64)
+
+
+class TopRow(RareMessage):
+    """The traffic of the last minute, and the current watches and leases, of a client or prefix."""
+
+    user: str = field(1, str)
+    host: str = field(2, str)
+    # For a client, the one that it requests most
+    prefix: bytes = field(3, bytes)
+    requests: int = field(4, INT64)
+    received_bytes: int = field(5, INT64)
+    sent_bytes: int = field(6, INT64)
+    watches: int = field(7, INT64)
+    leases: int = field(8, INT64)
+
+
+class TopResponse(RareMessage):
+    """The rows that lead in at least one figure, those with the most requests first."""
+
+    clients: list[TopRow] = field(1, [TopRow])
+    prefixes: list[TopRow] = field(2, [TopRow])
+    member_id: int = field(3, UINT64)
+    # The size of the cluster, because each member only knows its own clients
+    members: int = field(4, INT64)

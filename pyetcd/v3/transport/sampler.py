@@ -1,0 +1,68 @@
+"""Picks a bounded sample of the messages that a member exchanges with its clients.
+
+A quiet member samples every message. A busy one samples about `_SAMPLES_PER_SECOND`, each with a
+weight that makes up for the skipped ones, and a skipped message costs only a subtraction. Every
+kibibyte of a message is another chance of being picked, so rare large responses are not missed.
+"""
+
+import math
+from collections.abc import Callable
+from random import Random
+from typing import Any, Final, TypeAlias
+
+_SAMPLES_PER_SECOND: Final = 200
+# In a sudden burst, the sampling thins out after each so many samples.
+_BURST_SAMPLES: Final = 300
+_BURST_FACTOR: Final = 8
+_UNIT_BITS: Final = 10
+_NEVER: Final = 1 << 60
+
+# Receives a call, its request or None, and the estimated requests, received bytes and sent bytes.
+Record: TypeAlias = Callable[[Any, Any, float, float, float], None]
+
+
+class Sampler:
+    """Samples nothing until the first call of `next_second`."""
+
+    def __init__(self, record: Record | None = None) -> None:
+        self._record = record
+        self._random = Random(0)
+        # Each unit is picked with a probability of 1 / `_interval`.
+        self._interval = 1
+        self._units_left = _NEVER
+        # In the current second
+        self._samples = 0
+        self._estimated_units = 0
+
+    def count(self, call: object, request: object, size: int, is_request: bool) -> None:
+        """Count a request, or a message or piece of the response to it."""
+        self._units_left -= 1 + (size >> _UNIT_BITS)
+        if self._units_left <= 0:
+            self._sample(call, request, size, is_request)
+
+    def next_second(self) -> None:
+        """Adapt to the traffic of the past second."""
+        self._interval = max(1, self._estimated_units // _SAMPLES_PER_SECOND)
+        self._samples = self._estimated_units = 0
+        self._draw()
+
+    def _sample(self, call: object, request: object, size: int, is_request: bool) -> None:
+        weight = 1 / (1 - math.pow(1 - 1 / self._interval, 1 + (size >> _UNIT_BITS)))
+        self._estimated_units += self._interval
+        self._samples += 1
+        if self._samples % _BURST_SAMPLES == 0:
+            self._interval *= _BURST_FACTOR
+        self._draw()
+        if self._record is None:
+            return
+        if is_request:
+            self._record(call, request, weight, weight * size, 0.0)
+        else:
+            self._record(call, request, 0.0, 0.0, weight * size)
+
+    def _draw(self) -> None:
+        """Draw a geometric gap, because a fixed one could always hit the same client."""
+        self._units_left = 1
+        if self._interval > 1:
+            gap = math.log(1 - self._random.random()) / math.log(1 - 1 / self._interval)
+            self._units_left += int(gap)

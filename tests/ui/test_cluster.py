@@ -7,6 +7,7 @@ import pytest
 
 from pyetcd.testing.gateway import call
 from pyetcd.version import VERSION
+from tests.cluster.processes import wait_for
 from tests.cluster.test_local_cluster import LocalCluster
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(120)]
@@ -35,7 +36,9 @@ DELAY = """
 
 
 @pytest.fixture
-def local_cluster(browser, tmp_path):
+def local_cluster(browser, tmp_path, monkeypatch):
+    # Otherwise, a member can only be added in the first seconds after another one is isolated.
+    monkeypatch.setenv("ETCD_STRICT_RECONFIG_CHECK", "false")
     cluster = LocalCluster(tmp_path)
     yield cluster
     cluster.press_ctrl_c()
@@ -47,9 +50,14 @@ def test_click_kills_leader_and_shows_election(local_cluster, page):
     killed = leader.locator("h3").inner_text()
     page.get_by_role("button", name=f"Kill {killed}").click()
     told = page.get_by_text(re.compile("has 2 of 3 votes, so it leads")).inner_text()
+    replay = page.get_by_text("Slow-motion replay")
+    replay.wait_for()
     winner = told.split()[0]
     assert winner != killed
     leader.get_by_role("heading", name=winner).wait_for()
+    page.get_by_role("heading", name="2 of 3 members are up; one more failure").wait_for()
+    page.get_by_text(f"{killed} is down or unreachable").wait_for()
+    replay.wait_for(state="hidden")
     page.get_by_role("button", name=f"Start {killed}").click()
     page.locator("article.follower").get_by_role("heading", name=killed).wait_for()
 
@@ -75,7 +83,8 @@ def test_health_and_speed_fit_a_laptop_and_so_do_the_steps_of_an_election(etcd_c
     page.goto(f"{etcd_cluster.leader.url}/ui/")
 
     def assert_visible(element):
-        place = element.bounding_box()
+        # None if the element has just been redrawn
+        place = wait_for(element.bounding_box, 20, "a visible element")
         assert place["y"] + place["height"] < 720
 
     page.get_by_text("healthy").nth(2).wait_for()
@@ -146,7 +155,8 @@ def test_page_explains_why_nothing_works_without_a_majority(etcd_cluster, page):
     page.get_by_role("link", name="Users").click()
     page.get_by_text("No majority of the members is connected").wait_for()
     page.get_by_role("link", name="Cluster").click()
-    page.get_by_text("The cluster has no leader").wait_for()
+    page.get_by_role("heading", name="1 of 3 members is up; writes have stopped").wait_for()
+    page.get_by_text("Start the missing members").wait_for()
 
 
 def test_number_of_waiting_writes_is_inside_the_drawing(etcd_cluster, page):

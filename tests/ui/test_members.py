@@ -1,7 +1,10 @@
 """Members, leases and alarms in a browser."""
 
+from itertools import pairwise
+
 import pytest
 
+from pyetcd.testing import Cluster
 from pyetcd.testing.gateway import call
 
 pytestmark = pytest.mark.slow
@@ -31,6 +34,35 @@ def test_learner_is_added_with_advice_and_can_be_removed(etcd_factory, page, pee
     page.get_by_role("button", name="Remove: new member").click()
     dialog.get_by_role("button", name="Remove").click()
     page.get_by_role("heading", name="new member", exact=True).wait_for(state="detached")
+
+
+def test_start_command_has_certificates_for_https_and_fits_a_phone(etcd_factory, page, peer_url):
+    url = etcd_factory().url
+    call(url, "cluster/member/add", peerURLs=[peer_url.replace("http", "https")], isLearner=True)
+    page.set_viewport_size({"width": 390, "height": 700})
+    page.goto(f"{url}/ui/")
+    page.get_by_text("How to start it").click()
+    command = page.locator("details[open] pre").inner_text()
+    assert "--peer-cert-file=" in command
+    assert "--listen-client-urls=http://" in command
+    assert "--cert-file" not in command
+    assert page.evaluate("document.documentElement.scrollWidth") == 390
+    levels = page.evaluate("[...document.querySelectorAll('h1, h2, h3')].map(it => +it.tagName[1])")
+    assert all(after <= before + 1 for before, after in pairwise(levels))
+
+
+def test_load_of_all_members_is_added_up_and_can_be_sorted(page):
+    with Cluster(3) as cluster:
+        for member in cluster.members:
+            member.client.put("/small/<b>/key", "")
+        cluster.members[0].client.put("/large/key", "x" * 5000)
+        page.goto(f"{cluster.members[0].url}/ui/#/load")
+        table = page.get_by_role("table", name="Key prefixes")
+        first = table.locator("tbody tr").first
+        first.get_by_text("/small/<b>/").wait_for()
+        assert first.locator("td").first.inner_text() == "3"
+        table.get_by_role("button", name="Received").click()
+        first.get_by_text("/large/").wait_for()
 
 
 def test_revoked_lease_disappears_with_its_keys(etcd, page):

@@ -10,11 +10,12 @@ import { showHelp } from "./shortcuts.js";
 import * as cluster from "./views/cluster.js";
 import * as keys from "./views/keys.js";
 import * as leases from "./views/leases.js";
+import * as load from "./views/load.js";
 import * as locks from "./views/locks.js";
 import * as users from "./views/users.js";
 import * as watch from "./views/watch.js";
 
-const VIEWS = { cluster, keys, watch, users, locks, leases };
+const VIEWS = { cluster, keys, watch, users, locks, leases, load };
 const titleOf = (name) => name[0].toUpperCase() + name.slice(1);
 
 const main = document.querySelector("main");

@@ -4,7 +4,7 @@ import { ApiError } from "./errors.js";
 import { hasButtons, memberUrls } from "./settings.js";
 
 // These change nothing, as GET, so they can be repeated at another member.
-const READS = /^\/ui\/|\/(range|list|get|status|watch|timetolive|leases|slow|locks|moment|changes|compare)$/;
+const READS = /^\/ui\/|\/(range|list|get|status|watch|timetolive|leases|slow|top|locks|moment|changes|compare)$/;
 // The page's transactions compare revisions, so a second one changes nothing, either.
 const REPEATABLE = /\/txn$/;
 const READ_MILLISECONDS = 3000;

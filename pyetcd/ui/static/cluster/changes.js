@@ -5,10 +5,14 @@ import { copyable } from "../copy.js";
 import { ask, changeButton, checkbox, field } from "../dialog.js";
 import { h } from "../dom.js";
 import { ApiError } from "../errors.js";
+import { quote } from "../shell.js";
 import { NEW_MEMBER } from "./events.js";
 import { describe } from "./health.js";
 
 const EXAMPLE = "For example http://10.0.0.4:2380. Put commas between several URLs.";
+const CERTIFICATES =
+  "First issue a certificate for its address from the cluster's CA, and adjust the paths of the three files.";
+const OTHER_FLAGS = "Add any other flags that the existing members use.";
 
 // The API has decimal ids, and the events of members have hexadecimal ones.
 const toNumber = (id) => BigInt(`0x${id}`).toString();
@@ -30,7 +34,14 @@ export function startCommand(live, { id, peerUrls }) {
   if (!peerUrls.length) return "";
   const name = `member-${id.slice(0, 4)}`;
   const client = new URL(peerUrls[0]);
-  client.port = String(Number(client.port) - 1);
+  client.port = client.port > 1 ? String(client.port - 1) : "2379";
+  // Clients and peers need not both use TLS.
+  const [someClientUrl = client.href] = live.sorted.flatMap((it) => it.urls).filter((url) => /^https?:/.test(url));
+  client.protocol = new URL(someClientUrl).protocol;
+  const tls = {
+    ...(client.protocol === "https:" ? certificateFlags("") : {}),
+    ...(peerUrls.some((url) => /^(https|unixs):/.test(url)) ? certificateFlags("peer-") : {}),
+  };
   const initial = live.sorted
     .filter((it) => it.name !== NEW_MEMBER || it.id === id)
     .flatMap((it) => it.peerUrls.map((peer) => `${it.id === id ? name : it.name}=${peer}`));
@@ -42,11 +53,24 @@ export function startCommand(live, { id, peerUrls }) {
     "listen-peer-urls": peerUrls.join(","),
     "advertise-client-urls": client.origin,
     "listen-client-urls": client.origin,
+    ...tls,
   };
-  const lines = Object.entries(flags).map(([flag, value]) => `-${flag}=${value}`);
+  const lines = Object.entries(flags).map(([flag, value]) => `--${flag}=${quote(value)}`);
   const command = ["pyetcd", ...lines].join(" \\\n  ");
-  return h("details", {}, h("summary", {}, "How to start it"), copyable(h("pre", {}, command), "Copy command", command));
+  return h(
+    "details",
+    {},
+    h("summary", {}, "How to start it"),
+    copyable(h("pre", { tabIndex: 0 }, command), "Copy command", command),
+    h("p", { className: "small muted" }, Object.keys(tls).length ? `${CERTIFICATES} ${OTHER_FLAGS}` : OTHER_FLAGS),
+  );
 }
+
+const certificateFlags = (port) => ({
+  [`${port}cert-file`]: "tls/member.pem",
+  [`${port}key-file`]: "tls/member-key.pem",
+  [`${port}trusted-ca-file`]: "tls/ca.pem",
+});
 
 export function addMember() {
   const learner = "As a learner, which copies all data before it gets a vote";

@@ -116,6 +116,7 @@ export class Elections {
     this.#isPlaying = true;
     this.holdsPicture = true;
     this.#again.hidden = true;
+    this.#picture.replay.hidden = false;
     this.#picture.clearMessages();
     const told = this.#chapters;
     const { term } = this.#win;
@@ -138,6 +139,7 @@ export class Elections {
     this.#isPlaying = false;
     this.holdsPicture = false;
     this.#again.hidden = false;
+    this.#picture.replay.hidden = true;
     // Another election was won meanwhile.
     if (told !== this.#chapters) this.#play();
   }

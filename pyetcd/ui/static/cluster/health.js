@@ -2,10 +2,6 @@
 
 import { memberUrls } from "../settings.js";
 
-// A member that is further behind, or whose disk is slower, needs attention.
-const MAX_ENTRIES_BEHIND = 5000;
-const SLOW_DISK_MILLISECONDS = 100;
-
 // The class of style for a member, and a word for people. `buttons` may be null.
 export function describe(live, member, buttons) {
   const stopped = buttons?.stateOf(member.name) ?? "running";
@@ -24,31 +20,15 @@ export function describe(live, member, buttons) {
   return { role, label: member.isLearner ? "learner" : role };
 }
 
-// Returns why nobody can write, or "".
-export function whyNoWrites(live) {
-  const heard = live.sorted.filter((it) => live.isHeard(it));
-  if (!live.isSettled || heard.some(({ state }) => state.leader)) return "";
-  return heard.length
-    ? "The cluster has no leader, so it refuses writes. More than half of its members must run and reach each other."
-    : "This page reaches no member.";
-}
-
-// Returns what is wrong with a member, or "". `figures` are its {behind, diskMilliseconds}.
-export function problemOf(live, member, { behind, diskMilliseconds }) {
+// Returns what is wrong with a member, or "". `issues` are those of the verdict.
+export function problemOf(live, member, issues) {
   const { state } = member;
   if (!live.isHeard(member)) {
     if (!live.isSettled) return "";
     return state === null ? whyNeverHeard(member) : `silent for ${Math.round(live.silence(member) / 1000)} s`;
   }
-  if (state.diskFull) return "disk is full";
   if (!state.leader) return "has no leader";
-  const missing = live.sorted.filter(
-    (other) => other !== member && live.isHeard(other) && !state.connected.includes(other.id),
-  );
-  if (missing.length) return `cannot reach ${missing.map(({ name }) => name).join(", ")}`;
-  if (behind > MAX_ENTRIES_BEHIND) return `${behind.toLocaleString("en")} entries behind`;
-  if (diskMilliseconds > SLOW_DISK_MILLISECONDS) return "disk is slow";
-  return "";
+  return issues.some((it) => it.member === member.name) ? "needs attention" : "";
 }
 
 function whyNeverHeard({ urls }) {

@@ -6,14 +6,16 @@ import { describe, problemOf } from "./health.js";
 
 export class Members {
   #live;
+  #verdict;
   #buttons;
   // By member
   #cards = new Map();
   element = h("section", { className: "members-live" });
 
   // `buttons` is null if the page belongs to a real member.
-  constructor(live, buttons) {
+  constructor(live, verdict, buttons) {
     this.#live = live;
+    this.#verdict = verdict;
     this.#buttons = buttons;
   }
 
@@ -24,7 +26,7 @@ export class Members {
     for (const member of this.#live.sorted) {
       const card = old.get(member) ?? new Card(this.#live, member, this.#buttons);
       this.#cards.set(member, card);
-      card.draw();
+      card.draw(this.#verdict.issues);
     }
     replace(this.element, ...Array.from(this.#cards.values(), ({ element }) => element));
   }
@@ -42,6 +44,7 @@ class Card {
   #log = figure("The last entry of this member's log");
   #behind = figure("Entries that the leader has committed, and this member has not applied");
   #disk = figure("The average time of the last writes to the disk");
+  #watches = figure("The open watches of this member's clients");
   #address = h("span", { className: "grow muted small" });
   #changes = h("div", { className: "actions" });
   #start = h("div");
@@ -61,12 +64,10 @@ class Card {
       {},
       h("div", { className: "row" }, this.#name, this.#role, this.#version, this.#health),
       h(
-        "dl",
-        {},
-        row("Term", this.#term),
-        row("Log", this.#log),
-        row("Behind", this.#behind),
-        row("Disk", this.#disk),
+        "div",
+        { className: "figures" },
+        h("dl", {}, row("Behind", this.#behind), row("Disk", this.#disk), row("Watches", this.#watches)),
+        h("details", {}, h("summary", {}, "Details"), h("dl", {}, row("Term", this.#term), row("Log index", this.#log))),
       ),
       h("div", { className: "row" }, this.#address, this.#changes),
       this.#start,
@@ -74,7 +75,7 @@ class Card {
     );
   }
 
-  draw() {
+  draw(issues) {
     const [live, member] = [this.#live, this.#member];
     const { state } = member;
     const { role, label } = describe(live, member, this.#buttons);
@@ -89,10 +90,11 @@ class Card {
       this.#version.textContent = state.version ?? "";
       this.#term.textContent = state.term;
       this.#log.textContent = state.lastIndex.toLocaleString("en");
+      this.#watches.textContent = state.watches.toLocaleString("en");
       this.#behind.textContent = behind.toLocaleString("en");
       this.#disk.textContent = this.#diskMilliseconds === null ? "–" : `${this.#diskMilliseconds.toFixed(1)} ms`;
     }
-    const problem = problemOf(live, member, { behind, diskMilliseconds: this.#diskMilliseconds });
+    const problem = problemOf(live, member, issues);
     const isUnknown = !live.isHeard(member) && !live.isSettled;
     this.#health.textContent = problem || (isUnknown ? "" : "healthy");
     this.#health.className = problem ? "bad" : "good";

@@ -23,11 +23,14 @@ export class Picture {
   #dots = new Dots(WIDTH);
   #circles = svg("g");
 
+  // Says that the picture does not show the present.
+  replay = h("p", { className: "badge replay", hidden: true }, "Slow-motion replay");
+
   constructor() {
     const label = "Members and their messages";
     const attributes = { role: "img", "aria-label": label, viewBox: `0 0 ${WIDTH} ${HEIGHT}` };
     const drawing = svg("svg", attributes, this.#links, this.#circles);
-    this.element = h("div", { className: "drawing" }, drawing, this.#dots.element);
+    this.element = h("div", { className: "drawing" }, drawing, this.#dots.element, this.replay);
   }
 
   // Creates the circles again if the members have changed. `members` are {id, name}.

@@ -1,32 +1,35 @@
-// The members with their health, what they do, and why the cluster is or was slow.
+// The verdict on the cluster, its members and what they do, and why the cluster is or was slow.
 
 import { Buttons, createWriter } from "../cluster/buttons.js";
 import { addMember } from "../cluster/changes.js";
 import { Elections } from "../cluster/election.js";
 import { Live } from "../cluster/events.js";
-import { describe, whyNoWrites } from "../cluster/health.js";
+import { describe } from "../cluster/health.js";
 import { Members } from "../cluster/members.js";
 import { Picture, legend } from "../cluster/picture.js";
 import { Plots } from "../cluster/plots.js";
 import { showSlowRequests } from "../cluster/slow.js";
+import { Verdict } from "../cluster/verdict.js";
 import { changeButton } from "../dialog.js";
-import { h, write } from "../dom.js";
+import { h } from "../dom.js";
 import { errorLine } from "../errors.js";
 import { follow } from "../follow.js";
 import { isRoot } from "../roles.js";
 import { hasButtons } from "../settings.js";
 
 const ONLY_ROOT = "Only users with the role root change the members.";
-// A shorter time without a leader needs no attention.
-const ELECTION_MILLISECONDS = 4000;
+
+// A heading for screen readers only
+const outline = (text) => h("h2", { className: "outline" }, text);
 
 export async function show(root, { signal }) {
   const live = new Live(signal);
-  const [error, outage] = [errorLine(), errorLine()];
+  const verdict = new Verdict(live, signal);
+  const error = errorLine();
   const picture = new Picture();
   const buttons = hasButtons ? new Buttons(error, picture.element, signal) : null;
   const elections = new Elections(live, picture, signal);
-  const members = new Members(live, buttons);
+  const members = new Members(live, verdict, buttons);
   const plots = new Plots(live);
   const slow = showSlowRequests({ live, signal });
   const tools = h("div", { className: "row" }, legend());
@@ -35,14 +38,13 @@ export async function show(root, { signal }) {
   const drawing = h("section", { className: "card picture" }, picture.element, tools);
   root.append(
     h("header", {}, h("h1", {}, "Cluster"), changeButton("Add member", addMember)),
-    outage,
     error,
     about,
     h(
       "div",
       { className: "stage" },
-      h("div", {}, drawing, elections.element, plots.element, slow.requests),
-      h("div", {}, members.element, slow.leaders),
+      h("div", {}, verdict.element, outline("Members"), members.element, slow.leaders),
+      h("div", {}, outline("Activity"), drawing, elections.element, plots.element, slow.requests),
     ),
   );
 
@@ -52,13 +54,9 @@ export async function show(root, { signal }) {
   };
   follow(root, { read: () => isRoot(signal), draw: showRights, seconds: 5, signal });
 
-  let writableAt = performance.now();
   const draw = () => {
     picture.arrange(live.sorted);
     root.classList.toggle("alone", live.members.size < 2);
-    const reason = whyNoWrites(live);
-    if (!reason) writableAt = performance.now();
-    write(outage, performance.now() - writableAt > ELECTION_MILLISECONDS ? reason : "");
     if (elections.holdsPicture) return;
     for (const member of live.sorted) {
       const { state } = member;

@@ -1,0 +1,72 @@
+// "Is my cluster healthy?" A member computes the answer (pyetcd/monitoring/verdict.py), and this shows it.
+
+import { h, write } from "../dom.js";
+import { follow } from "../follow.js";
+
+// A member waits up to two seconds for the others.
+const TIMEOUT_MILLISECONDS = 5000;
+const BADGES = { healthy: "OK", warning: "Warning", critical: "Critical", unknown: "Unknown" };
+
+const unknown = (summary) => ({ status: "unknown", summary, issues: [], facts: {} });
+
+export class Verdict {
+  #live;
+  #signal;
+  #badge = h("span", { className: "badge", hidden: true });
+  #summary = h("h2", {}, "Checking the cluster …");
+  #issues = h("ul");
+  #facts = h("dl", { className: "small" });
+  issues = [];
+  element = h(
+    "section",
+    { className: "card verdict" },
+    h("div", { role: "status" }, this.#badge, this.#summary),
+    this.#issues,
+    this.#facts,
+  );
+
+  constructor(live, signal) {
+    this.#live = live;
+    this.#signal = signal;
+    const read = (previous) => this.#read(previous);
+    const readAgain = follow(this.element, { read, draw: (it) => this.#draw(it), seconds: 2, signal });
+    live.addEventListener("change", readAgain, { once: true, signal });
+  }
+
+  async #read(previous) {
+    const live = this.#live;
+    if (document.hidden) return previous;
+    const heard = live.sorted.filter((it) => live.isHeard(it));
+    if (!heard.length) return live.isSettled ? unknown("This page cannot reach any member.") : previous;
+    // The leader knows best, and a member without one may be cut off from a working cluster.
+    const rank = (it) => (it === live.leader ? 2 : it.state.leader ? 1 : 0);
+    for (const { url } of heard.sort((a, b) => rank(b) - rank(a))) {
+      try {
+        const signal = AbortSignal.any([this.#signal, AbortSignal.timeout(TIMEOUT_MILLISECONDS)]);
+        const response = await fetch(`${url}/health/cluster`, { signal });
+        if (response.ok) return await response.json();
+      } catch {
+        // The member has just failed, or is of an earlier release.
+      }
+    }
+    return unknown("None of the reachable members gives a verdict. They may run an earlier release.");
+  }
+
+  #draw({ status, summary, issues, facts }) {
+    this.element.className = `card verdict ${status}`;
+    this.#badge.hidden = false;
+    write(this.#badge, BADGES[status] ?? status);
+    write(this.#summary, summary);
+    // The facts change all the time, and replacing a remedy would drop the user's selection.
+    if (JSON.stringify(issues) !== JSON.stringify(this.issues)) this.#issues.replaceChildren(...issues.map(drawIssue));
+    this.issues = issues;
+    const fact = ([title, value]) => h("div", {}, h("dt", { className: "muted" }, title), h("dd", {}, value));
+    this.#facts.replaceChildren(...Object.entries(facts).map(fact));
+  }
+}
+
+function drawIssue({ severity, text, remedy }) {
+  // Commands are between backticks.
+  const parts = remedy.split("`").map((part, index) => (index % 2 ? h("code", {}, part) : part));
+  return h("li", { className: severity }, h("strong", {}, text), " ", ...parts);
+}

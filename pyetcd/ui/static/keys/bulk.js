@@ -6,7 +6,7 @@ import { h } from "../dom.js";
 import { attempt, errorLine } from "../errors.js";
 import { change, validate } from "./batch.js";
 import { drawChange } from "./change.js";
-import { keys, toText } from "./names.js";
+import { keys, toLabel } from "./names.js";
 
 export const SHOWN = 100;
 const LEFT_OUT = {
@@ -142,7 +142,7 @@ export function describeChange({ key, before, after }) {
 
 function drawLeftOut(outcomes) {
   const left = outcomes.filter(({ outcome }) => outcome in LEFT_OUT);
-  const lines = left.slice(0, SHOWN).map(({ key, outcome }) => `${toText(atob(key))} is left out: ${LEFT_OUT[outcome]}.`);
+  const lines = left.slice(0, SHOWN).map(({ key, outcome }) => `${toLabel(atob(key))} is left out: ${LEFT_OUT[outcome]}.`);
   if (left.length > SHOWN) lines.push("More keys are left out.");
   return lines.map((line) => h("p", {}, line));
 }

@@ -4,7 +4,7 @@ import { field } from "../dialog.js";
 import { h } from "../dom.js";
 import { ApiError } from "../errors.js";
 import { BulkChange } from "./bulk.js";
-import { asFolder, fromText, keys, toText } from "./names.js";
+import { asFolder, fromText, keys, toLabel } from "./names.js";
 import { readFolder } from "./v3.js";
 
 export function drawComparison({ folder, signal }) {
@@ -25,16 +25,16 @@ export function drawComparison({ folder, signal }) {
 
 async function compare(folder, other, signal) {
   const [here, there] = await Promise.all([folder, other].map((it) => readFolder(it, signal)));
-  if (!there.size) throw new ApiError(`There are no keys in ${toText(other)}.`);
+  if (!there.size) throw new ApiError(`There are no keys in ${toLabel(other)}.`);
   const changes = [...new Set([...here.keys(), ...there.keys()])]
     .sort()
     .map((key) => ({ key, before: here.get(key)?.value, after: there.get(key)?.value }))
     .filter(({ before, after }) => before !== after)
     .map((it) => {
       const only = !there.has(it.key) ? folder : !here.has(it.key) ? other : null;
-      return { ...it, about: only ? `only in ${toText(only)}` : "differs" };
+      return { ...it, about: only ? `only in ${toLabel(only)}` : "differs" };
     });
-  const legend = `Lines with - are from ${toText(folder)}, and lines with + from ${toText(other)}.`;
+  const legend = `Lines with - are from ${toLabel(folder)}, and lines with + from ${toLabel(other)}.`;
   const differing = `${keys(changes.length)} ${changes.length === 1 ? "differs" : "differ"}. ${legend}`;
   return { summary: changes.length ? differing : "Both folders have the same keys and values.", changes };
 }

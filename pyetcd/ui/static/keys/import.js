@@ -7,7 +7,7 @@ import { ApiError } from "../errors.js";
 import { prefixRange } from "../ranges.js";
 import { readAll, toEntry } from "./batch.js";
 import { describeChange, openBulkChange } from "./bulk.js";
-import { fromText, keys, toText } from "./names.js";
+import { fromText, keys, toLabel, toText } from "./names.js";
 
 // The member's limit; see pyetcd/v3/services/key_file.py.
 const MAX_FILE_BYTES = 1536 * 1024;
@@ -87,7 +87,7 @@ async function plan(entries, folder, bulk) {
   const summary = [
     `${keys(changes.length - replaced)} new, ${keys(replaced)} changed, ${keys(wanted.length - changes.length)} unchanged.`,
     leased && `${keys(leased)} with a lease left out.`,
-    outside && `Warning: this writes ${keys(outside)} outside ${toText(folder)}.`,
+    outside && `Warning: this writes ${keys(outside)} outside ${toLabel(folder)}.`,
   ];
   const apply = () => {
     // As narrow as possible, because an undo needs permission for its whole range.

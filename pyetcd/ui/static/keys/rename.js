@@ -6,7 +6,7 @@ import { ApiError } from "../errors.js";
 import { prefixRange } from "../ranges.js";
 import { isAtomic, readAll } from "./batch.js";
 import { describeChange, openBulkChange } from "./bulk.js";
-import { asFolder, fromText, keys, toText } from "./names.js";
+import { asFolder, fromText, keys, toLabel, toText } from "./names.js";
 import { readFolder } from "./v3.js";
 
 const ABOUT_KEY = "The new key has no history, but the old one keeps its own.";
@@ -46,13 +46,13 @@ async function plan({ key, target, isFolder, isMove, bulk, onOpen }) {
   const read = async (name) =>
     isFolder ? readFolder(name) : new Map((await readAll([name])).filter(Boolean).map((it) => ["", it]));
   const [originals, existing] = await Promise.all([read(key), read(target)]);
-  if (!originals.size) throw new ApiError(`${toText(key)} no longer exists.`);
+  if (!originals.size) throw new ApiError(`${toLabel(key)} no longer exists.`);
   const oldNames = new Set([...originals.values()].map((it) => it.key));
   // A copy has the lease of its original, so both expire together.
   const groups = [...originals].map(([rest, entry]) => {
     const copy = { key: target + rest, before: existing.get(rest) ?? null, after: entry };
     if (isMove && oldNames.has(copy.key)) {
-      throw new ApiError(`${toText(copy.key)} would be both an old and a new name. Choose another folder.`);
+      throw new ApiError(`${toLabel(copy.key)} would be both an old and a new name. Choose another folder.`);
     }
     return isMove ? [copy, { key: entry.key, before: entry, after: null }] : [copy];
   });
@@ -61,7 +61,7 @@ async function plan({ key, target, isFolder, isMove, bulk, onOpen }) {
   // An undo restores the originals before it deletes their copies.
   const ranges = isMove ? [range(key), range(target)] : [range(target)];
   const links = [h("button", { onclick: () => onOpen(target) }, `Open the new ${isFolder ? "folder" : "key"}`)];
-  const verb = `${isMove ? "renamed" : "copied"} to ${toText(target)}`;
+  const verb = `${isMove ? "renamed" : "copied"} to ${toLabel(target)}`;
   const replacing = replaced ? `, replacing ${replaced.toLocaleString("en")}` : "";
   return {
     summary: `${keys(groups.length)} will be ${verb}${replacing}.${isAtomic(groups) ? "" : ABOUT_STEPS}`,

@@ -20,6 +20,7 @@ from raft import DiskStorage, Entry, HardState, Recovered, StorageConfig, Write
 
 # Only root can read lost+found, which a data directory has if it is a mount point.
 _OF_NO_MEMBER: Final = (UNFINISHED, SET_ASIDE, "lost+found")
+_FILES_WITHOUT_DATA: Final = (NEW_MEMBER_ID, "LOCK")
 _BATCH_ENTRIES: Final[StepSize] = 1000
 
 
@@ -118,7 +119,7 @@ def _files_in(directory: Path) -> Iterator[str]:
     Raises OSError for a directory that it cannot read, because that can hold the log of a member.
     """
     for _, directories, files in os.walk(directory, onerror=_raise):
-        yield from (it for it in files if it != NEW_MEMBER_ID)
+        yield from (it for it in files if it not in _FILES_WITHOUT_DATA)
         directories[:] = (it for it in directories if it not in _OF_NO_MEMBER)
 
 

@@ -2,6 +2,7 @@
 
 import json
 import os
+import shutil
 from hashlib import sha256
 from pathlib import Path
 from typing import NoReturn
@@ -239,6 +240,16 @@ def test_backup_into_empty_subdirectories_works(data_dir: Path, tmp_path: Path) 
         directory.mkdir(parents=True)
     made = backup(data_dir, copy, backup_wal_dir=wal)
     assert opened(copy, wal)[0] == made
+
+
+def test_lock_that_is_left_after_deleting_the_member_directory_is_no_data(
+    file: Path, tmp_path: Path
+) -> None:
+    target = Target("x", tmp_path / "x")
+    (identity,) = restore(file, [target], initial_cluster=NEW)
+    shutil.rmtree(target.data_dir / "member")
+    assert (target.data_dir / "LOCK").exists()
+    assert restore(file, [target], initial_cluster=NEW) == [identity]
 
 
 def test_incomplete_directory_of_a_crash_is_replaced(file: Path, tmp_path: Path) -> None:

@@ -85,19 +85,19 @@ def read_archive(
     is_empty = partial(_is_empty, location, listing)
     history, candidates = choose(location, listing, moment, start, is_empty)
     candidates = _prefer_continuous(location, candidates)
-    damaged = {
-        name: f"{location}/{name.file} is damaged: {reason}"
-        for name, reason in listing.unreadable.items()
-        if name.time <= moment and not start
-    }
+    unusable = {} if start else _find_unusable(location, listing, candidates[0].name.cluster_id)
+    damaged = {name: reason for name, reason in unusable.items() if name.time <= moment}
     for backup in candidates:
         try:
             replay = _Replay(location, backup, moment, progress, skip_hash_check=skip_hash_check)
-            break
         except BackupError as error:
             damaged[backup.name] = str(error)
+            continue
+        if not replay.is_past_moment or backup is candidates[-1]:
+            break
+        del replay.state  # to free its memory first
     else:
-        raise BackupError(damaged[candidates[0].name])
+        raise BackupError(next(damaged[it.name] for it in candidates if it.name in damaged))
     files, known_index = _change_files(location, listing, history, backup)
     replay.run(files, known_index)
     problems = replay.problems
@@ -125,6 +125,19 @@ def read_archive(
     following = next((it for it in history if it.name.time > moment), None)
     count = last.index - backup.summary.position.index
     return Restored((meta, v2, v3), backup, following, count, replay.time, problems)
+
+
+def _find_unusable(location: Location, listing: Listing, cluster_id: int) -> dict[Name, str]:
+    """Return the full backups that are unreadable, or that another cluster's changes need."""
+    names = listing.names
+    return {
+        name: f"{location}/{name.file} is damaged: {reason}"
+        for name, reason in listing.unreadable.items()
+    } | {
+        name: f"{location}/{name.file} is missing"
+        for name in list_folders(location)
+        if name not in names and name.cluster_id != cluster_id
+    }
 
 
 def _is_empty(location: Location, listing: Listing, history: list[Backup]) -> bool:
@@ -203,6 +216,12 @@ class _Replay:
     @property
     def position(self) -> Position:
         return Position(self.state.last.index, self.state.last.time)
+
+    @property
+    def is_past_moment(self) -> bool:
+        """Whether the last entry is too late. A name has only the time on its member's clock."""
+        offset = self.state.v3.revision_times.offset
+        return offset is not None and (self.state.last.time + offset) // _SECOND > self._moment
 
     def run(self, files: Sequence[ChangeFile], known_index: int) -> None:
         """Apply the files. Entries up to `known_index` are known to have existed."""

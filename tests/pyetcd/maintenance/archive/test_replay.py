@@ -7,6 +7,7 @@ from random import Random
 import pytest
 
 from pyetcd.maintenance.archive import schedule
+from pyetcd.maintenance.archive.catalog import Name
 from pyetcd.maintenance.archive.full_backup import capture_backup
 from pyetcd.maintenance.archive.verification import check_changes
 from pyetcd.maintenance.errors import BackupError
@@ -88,6 +89,30 @@ def test_restore_says_when_a_wrong_clock_may_have_cut_it_short(seconds: float) -
             cluster.leader.clock.jump(jump * 10**9)
         cluster.write(6)
         assert "earlier changes may be missing" in cluster.storage.restore(cluster.now).problems[0]
+
+
+def test_backup_that_a_follower_has_dated_too_early_is_skipped() -> None:
+    with BackedUpCluster(2, interval=10) as cluster:
+        cluster.write(1)
+        moment = finish_second(cluster)
+        expected = cluster.content()
+        cluster.run(0.1)
+        cluster.write(1)
+        cluster.followers[0].clock.jump(-3600 * 10**9)
+        cluster.run(3)
+        assert cluster.storage.backups[-1].name.time < moment - 3000
+        restored = cluster.storage.restore(moment)
+        assert (restored_content(restored), restored.problems) == (expected, [])
+
+
+def test_changes_of_a_later_cluster_without_its_full_backup_are_reported() -> None:
+    with BackedUpCluster(1) as cluster:
+        cluster.write(1)
+        cluster.run(2)
+        storage, later = cluster.storage, Name.create(int(cluster.now) + 60, 0xB, "m")
+        storage.content[f"{later.folder}/{storage.changes[0].rpartition('/')[2]}"] = b""
+        assert f"only memory/{later.file} holds" in storage.restore().problems[0]
+        assert storage.restore(cluster.now).problems == []
 
 
 def test_full_backup_without_changes_does_not_hide_later_changes(

@@ -79,7 +79,7 @@ METHODS: Final = by_name(
         may_delete_range, KEYS,    WRITES,           VOTERS,            FINITE),
     Row("KV.Txn", PROTO, "kv.txn",
         may_txn,          KEYS,    _has_only_ranges, VOTERS,            FINITE),
-    Row("KV.Compact", PROTO, "kv.compact",
+    Row("KV.Compact", PROTO, "maintenance.compact",
         root_only,        KEYS,    WRITES,           VOTERS,            FINITE),
 
     Row("Watch.Watch", PROTO, "watch.watch",
@@ -137,7 +137,7 @@ METHODS: Final = by_name(
         root_only,        KEYS,    READS,            VOTERS,            FINITE),
     Row("Maintenance.MoveLeader", PROTO, "maintenance.move_leader",
         root_only,        ADMIN,   WRITES,           VOTERS,            FINITE),
-    Row("Maintenance.Snapshot", PROTO, "maintenance.snapshot",
+    Row("Maintenance.Snapshot", PROTO, "snapshot.snapshot",
         root_only,        KEYS,    READS,            LEARNERS,          FINITE),
 
     Row("Auth.Authenticate", PROTO, "auth.authenticate",

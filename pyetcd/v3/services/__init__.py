@@ -2,14 +2,14 @@
 
     kv.py watch.py lease.py keep_alive.py lock.py election.py auth.py cluster.py maintenance.py
     health.py           one class per service, with a function for each method
-    browse.py           the keys as the web page shows them
-    history.py          who changed what, when, and the way back
+    browse.py           the keys as the web UI shows them
+    history.py          who changed what and when, and reverts
     key_file.py         parses the files that the web UI imports
     lock_listing.py     who owns and who waits for locks and elections
     slow_requests.py    the recent slow requests
     watch_delivery.py   sends the events of watches; `watch_events.py` encodes them
     top.py              the busiest clients and prefixes
-    snapshot.py         the database that `maintenance.py` sends
+    snapshot.py         streams etcd's database file
     service.py          what the classes share: headers, writes, reads and errors of the cluster
     waiting.py          what coroutine methods wait for, with the permission re-check and the retry
     coroutines.py       runs those methods
@@ -24,8 +24,8 @@
 A write is checked, proposed, and answered when this member has applied it. A read waits until the
 member has applied all acknowledged writes, unless the client allows stale data. Begin with `kv.py`.
 
-The hot path (`kv.py`, `watch.py`, `keep_alive.py`) uses callbacks, and so do streams. The other
-methods are coroutines that return their response.
+The hot path (`kv.py`, `watch.py`, `keep_alive.py`) uses callbacks, and so do streams once they have
+begun. The other methods are coroutines that return their response.
 """
 
 from collections.abc import Callable
@@ -56,6 +56,7 @@ from pyetcd.v3.services.lock_listing import CandidatesService
 from pyetcd.v3.services.maintenance import MaintenanceService
 from pyetcd.v3.services.quota import Quota
 from pyetcd.v3.services.slow_requests import SlowRequestsService
+from pyetcd.v3.services.snapshot import SnapshotService
 from pyetcd.v3.services.tokens import JsonWebTokens, SimpleTokens, Tokens
 from pyetcd.v3.services.top import TopService
 from pyetcd.v3.services.watch import WatchService
@@ -93,6 +94,7 @@ def methods(
         "auth": AuthService(*shared, tokens, passwords, v2_access),
         "cluster": ClusterService(*shared),
         "maintenance": MaintenanceService(*shared),
+        "snapshot": SnapshotService(*shared),
         "health": HealthService(server),
         "browse": BrowseService(*shared),
         "key_file": KeyFileService(*shared),

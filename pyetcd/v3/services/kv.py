@@ -8,7 +8,6 @@ from pyetcd.config import Config
 from pyetcd.scheduler import Work
 from pyetcd.server.server import MemberServer
 from pyetcd.v3.errors import REQUEST_TOO_LARGE, TOO_MANY_OPERATIONS, V3Error
-from pyetcd.v3.machine.commands import Compact
 from pyetcd.v3.machine.requests import (
     TxnContent,
     check_delete_range,
@@ -20,8 +19,6 @@ from pyetcd.v3.machine.requests import (
 )
 from pyetcd.v3.messages import Message, Outer, Parts
 from pyetcd.v3.messages.rpc import (
-    CompactionRequest,
-    CompactionResponse,
     DeleteRangeRequest,
     DeleteRangeResponse,
     PutRequest,
@@ -188,18 +185,6 @@ class KVService(Service):
                 response = self._range_with(self.store.header(), operation.request_range)
                 results.append(range_result(response))
         return txn_with(TxnResponse(header, branch.succeeded), results)
-
-    def compact(self, request: CompactionRequest, call: Call) -> None:
-        """Drop the history before a revision.
-
-        `physical` needs no attention, because the memory of old versions is freed in any case.
-        """
-        self.write(
-            request,
-            call,
-            Compact(request.revision),
-            lambda _: CompactionResponse(header=self.header()),
-        )
 
     def _written(self, response: PutResponse | DeleteRangeResponse) -> Message:
         """Complete the response of the store."""

@@ -1,4 +1,4 @@
-"""The service Maintenance: the state of one member, alarms and leadership."""
+"""Maintenance: the state of one member, alarms, compaction and leadership."""
 
 import re
 from collections import deque
@@ -14,12 +14,12 @@ from pyetcd.v3.errors import (
     TRANSFER_TIMED_OUT,
     V3Error,
 )
-from pyetcd.v3.machine.commands import SetAlarm
+from pyetcd.v3.machine.commands import Compact, SetAlarm
 from pyetcd.v3.machine.hashing import hash_keys
 from pyetcd.v3.messages import Message
 from pyetcd.v3.messages import maintenance as api
+from pyetcd.v3.messages.rpc import CompactionRequest, CompactionResponse
 from pyetcd.v3.services.coroutines import until
-from pyetcd.v3.services.snapshot import SnapshotStream
 from pyetcd.v3.services.waiting import WaitingService
 from pyetcd.v3.transport.call import Call
 from pyetcd.version import CLUSTER_VERSION, ETCD_VERSION, major_minor
@@ -91,9 +91,13 @@ class MaintenanceService(WaitingService):
         """Succeed at once, because the store has no file that could be fragmented."""
         return api.DefragmentResponse()
 
-    def snapshot(self, request: api.SnapshotRequest, call: Call) -> None:
-        """Send etcd's database file with all data."""
-        SnapshotStream(self.server, self.store, self.guard, call)
+    async def compact(self, request: CompactionRequest, call: Call) -> Message:
+        """Drop the history before a revision.
+
+        `physical` needs no attention, because the memory of old versions is freed in any case.
+        """
+        await self.apply(request, call, Compact(request.revision))
+        return CompactionResponse(header=self.header())
 
     async def hash(self, request: api.HashRequest, call: Call) -> Message:
         """Hash all keys. etcd includes everything else in its file, which pyetcd does not have."""

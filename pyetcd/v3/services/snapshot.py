@@ -9,18 +9,16 @@ from collections.abc import Iterator
 from hashlib import sha256
 from typing import Final
 
-from pyetcd.errors import EtcdError
 from pyetcd.http.outbox import SNAPSHOT_SECONDS
-from pyetcd.scheduler import Work, in_pieces
+from pyetcd.scheduler import in_pieces
 from pyetcd.server.server import MemberServer
-from pyetcd.v3.errors import V3Error
 from pyetcd.v3.machine.database import DatabaseFile
 from pyetcd.v3.machine.users import V3Auth
 from pyetcd.v3.messages.maintenance import SnapshotRequest, SnapshotResponse
-from pyetcd.v3.services.guard import Guard
+from pyetcd.v3.services.coroutines import until
 from pyetcd.v3.services.slow_readers import keep_history_for
-from pyetcd.v3.store import FrozenStore, Store
-from pyetcd.v3.store.readers import Reader
+from pyetcd.v3.services.waiting import WaitingService
+from pyetcd.v3.store import FrozenStore
 from pyetcd.v3.transport.call import REFERENCE_BYTES, Call, charge
 from pyetcd.version import CLUSTER_VERSION
 
@@ -30,60 +28,46 @@ log = logging.getLogger(__name__)
 _ENCODER_BYTES: Final = 1 << 20
 
 
-class SnapshotStream:
-    """Sends one snapshot, with every write that was acknowledged before the request."""
+class SnapshotService(WaitingService):
+    """The method Maintenance.Snapshot."""
 
-    def __init__(self, server: MemberServer, store: Store, guard: Guard, call: Call) -> None:
-        self._server = server
-        self._store = store
-        self._guard = guard
-        self._call = call
-        self._frozen: FrozenStore | None = None
-        self._history: Reader | None = None
-        charge(call, _ENCODER_BYTES + REFERENCE_BYTES * store.key_count)
+    async def snapshot(self, request: SnapshotRequest, call: Call) -> None:
+        """Send a snapshot with every write that was acknowledged before the request."""
+        charge(call, _ENCODER_BYTES + REFERENCE_BYTES * self.store.key_count)
         call.patience_seconds = SNAPSHOT_SECONDS
-        call.on_cancel(self._release)
-        server.read_index(self._on_confirmed)
-
-    def _on_confirmed(self, refused: EtcdError | None) -> None:
-        if refused is not None:
+        # Before the first wait, so that the transport applies the client's deadline.
+        call.on_cancel(lambda: None)
+        if (refused := await until(self.server.read_index)) is not None:
             # As in etcd, because this can be the last member that is left.
             log.warning(
-                "the snapshot for %s may be outdated: %s", self._call.remote_address, refused.cause
+                "the snapshot for %s may be outdated: %s", call.remote_address, refused.cause
             )
-        # Later, because the applier may be in the middle of a batch, and others may begin, too.
-        self._server.scheduler.add(self._send(), self._call)
+        # Continue in a later time slice, because the applier may be in the middle of a batch.
+        await self.in_steps(request, call, ())
+        frozen = self.store.freeze()
+        history = keep_history_for(call, self.store)
 
-    def _send(self) -> Work:
-        if self._call.is_closed:
-            return
-        try:
-            # The permission may have been revoked before the read index.
-            self._guard.check(SnapshotRequest(), self._call)
-        except V3Error as error:
-            self._call.fail(error)
-            return
-        auth = self._guard.auth
-        has_v2 = auth.enabled or not self._server.applier.states[0].auth_revision
-        if not has_v2:
-            log.warning(
-                "the snapshot for %s has no data of the v2 API, because only that API has a"
-                " password: save it with pyetcdctl --user root, or enable authentication in both",
-                self._call.remote_address,
-            )
-        self._frozen = self._store.freeze()
-        self._history = keep_history_for(self._call, self._store)
-        file = capture(self._server, self._frozen, auth, has_v2=has_v2)
-        yield from in_pieces(_encode(file), self._call, self._call.send, self._end)
+        def release() -> None:
+            frozen.release()
+            history.release()
 
-    def _end(self) -> None:
-        self._release()
-        self._call.end()
+        def end() -> None:
+            release()
+            call.end()
 
-    def _release(self) -> None:
-        for holder in (self._frozen, self._history):
-            if holder is not None:
-                holder.release()
+        call.on_cancel(release)
+        file = capture(self.server, frozen, self.guard.auth, has_v2=self._includes_v2(call))
+        self.scheduler.add(in_pieces(_encode(file), call, call.send, end), call)
+
+    def _includes_v2(self, call: Call) -> bool:
+        if self.guard.auth.enabled or not self.server.applier.states[0].auth_revision:
+            return True
+        log.warning(
+            "the snapshot for %s has no data of the v2 API, because only that API has a"
+            " password: save it with pyetcdctl --user root, or enable authentication in both",
+            call.remote_address,
+        )
+        return False
 
 
 def capture(

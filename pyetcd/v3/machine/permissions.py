@@ -53,6 +53,10 @@ class KeyRanges:
         end = self._ends[position]
         return not end or (key < end and range_end != b"\0" and range_end <= end)
 
+    def contain_all(self, other: "KeyRanges") -> bool:
+        """Tell whether another set is a subset of this one."""
+        return all(self.contain(*part) for part in other.within(b"", b"\0"))
+
     def within(self, key: bytes, range_end: bytes) -> list[KeyRange]:
         """Return the parts of a range that are in the set."""
         parts: list[KeyRange] = []

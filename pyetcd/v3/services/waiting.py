@@ -10,8 +10,10 @@ from typing import Any, Final
 from pyetcd.scheduler import Work
 from pyetcd.server.commands import Command
 from pyetcd.server.waiting import Done, PermissionsChanged, Result
-from pyetcd.v3.errors import V3Error, unavailable
+from pyetcd.v3.errors import PERMISSION_REFUSED, V3Error, unavailable
+from pyetcd.v3.machine.permissions import any_user
 from pyetcd.v3.messages import Message
+from pyetcd.v3.methods import BY_REQUEST
 from pyetcd.v3.services.coroutines import Resume, until, until_or_cancel
 from pyetcd.v3.services.service import Service
 from pyetcd.v3.transport.call import Call, charge
@@ -40,6 +42,7 @@ class WaitingService(Service):
         A method whose results can outgrow STEPS_BYTES charges its client for them first.
         """
         charge(call, STEPS_BYTES)
+        readable = self.guard.readable(call)
         is_stopped = False
 
         def work(resume: Resume) -> Work:
@@ -62,6 +65,10 @@ class WaitingService(Service):
 
         if (error := await self.wait(request, call, until_or_cancel(start))) is not None:
             raise error
+        # Without a rule about keys, a method filters them by the permissions before its steps.
+        is_filtered = BY_REQUEST[type(request)].permission is any_user
+        if is_filtered and not self.guard.readable(call).contain_all(readable):
+            raise V3Error(*PERMISSION_REFUSED)
 
     async def apply(self, request: Message, call: Call, command: Command) -> Result:
         """Propose a command, and return its result once this member has applied it."""

@@ -7,6 +7,7 @@ import pytest
 
 from pyetcd.v3.errors import INVALID_ARGUMENT, INVALID_TOKEN, PERMISSION_REFUSED
 from pyetcd.v3.machine.browse import MAX_SEARCH_BYTES, MAX_SEARCH_WORDS, STEP_BYTES, Search
+from pyetcd.v3.machine.commands import AuthCommand, GrantPermission, RevokePermission
 from pyetcd.v3.messages import Message, Parts
 from pyetcd.v3.messages.auth import Permission, Type
 from pyetcd.v3.messages.auth_service import (
@@ -23,11 +24,13 @@ from pyetcd.v3.messages.browse import (
     SearchRequest,
     UsageRequest,
 )
+from pyetcd.v3.messages.candidates import CandidatesRequest
 from pyetcd.v3.messages.parts import json_steps
 from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest, RangeRequest
 from pyetcd.v3.store import Store
 from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.services.clients import Client, RecordedCall
+from tests.pyetcd.v3.services.test_auth import secured
 
 LONG_KEY = b"k" * 200_000
 
@@ -169,3 +172,31 @@ def test_response_with_long_keys_is_encoded_in_steps(name: str, request_: Any, f
     cluster.run(0.5)
     assert isinstance(call.messages[0], Parts)
     assert len(json.loads(b"".join(json_steps(call.messages[0])))[field]) == 4
+
+
+@pytest.mark.parametrize(
+    ("name", "request_"),
+    [
+        ("Browse.Outline", ChildrenRequest()),
+        ("Browse.Usage", UsageRequest()),
+        ("Browse.Search", SearchRequest(b"a")),
+        ("Candidates.List", CandidatesRequest()),
+    ],
+)
+@pytest.mark.parametrize(
+    ("change", "ended"),
+    [
+        (RevokePermission("r", b"a", b""), PERMISSION_REFUSED),
+        (GrantPermission("r", b"b", b"", Type.READ), "OK"),
+    ],
+)
+def test_listing_fails_if_its_user_loses_keys_meanwhile(
+    name: str, request_: Message, change: AuthCommand, ended: object
+) -> None:
+    world = secured()
+    call = JsonCall(ChildrenResponse, {"token": world.alice})
+    method: Any = world.client.methods[name]
+    method(request_, call)
+    world.client.member.v3_state.auth.execute(change, 0)
+    world.cluster.run(0.1)
+    assert call.ended == ended

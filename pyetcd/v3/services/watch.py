@@ -169,7 +169,7 @@ class WatchStream:
             self._refuse(request, EMPTY_RANGE)
         elif request.start_revision < 0:
             self._refuse(request, COMPACTED[1])
-        elif request.watch_id in self._watches and request.watch_id:
+        elif request.watch_id and self._is_in_use(request.watch_id):
             self._refuse(request, DUPLICATE_ID)
         else:
             watch_id = request.watch_id or self._free_id()
@@ -197,8 +197,13 @@ class WatchStream:
         else:
             self._refuse(request, _reason(error))
 
+    def _is_in_use(self, watch_id: int) -> bool:
+        """Return whether responses with this ID can still follow, even after a cancellation."""
+        pending = self._delivery.cancellation
+        return watch_id in self._watches or (pending is not None and pending.watch_id == watch_id)
+
     def _free_id(self) -> int:
-        while self._next_id in self._watches:
+        while self._is_in_use(self._next_id):
             self._next_id += 1
         self._next_id += 1
         return self._next_id - 1

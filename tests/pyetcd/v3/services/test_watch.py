@@ -20,6 +20,7 @@ from pyetcd.v3.messages.rpc import (
     WatchRequest,
 )
 from pyetcd.v3.services.watch import (
+    DUPLICATE_ID,
     STOPPED_PER_STEP,
     STREAM_BYTES,
     WATCH_BYTES,
@@ -516,3 +517,21 @@ def test_no_events_follow_the_cancellation_of_a_watch_within_a_large_response():
     requests.on_message(WatchRequest(cancel_request=WatchCancelRequest(0)))
     send_in_steps(*waiting.pop())
     assert [(len(it.events), it.canceled) for it in call.take()] == [(1, False), (0, True)]
+
+
+def test_id_cannot_be_reused_while_events_of_its_cancelled_watch_are_pending():
+    """The new watch would receive these events, and then the cancellation."""
+    cluster = SimulatedCluster(1)
+    client = Client(cluster, cluster.leader)
+    client.store.put(PutRequest(b"a", bytes(2 * PAGE_BYTES)))
+    call, requests = client.open("Watch.Watch")
+    send_in_steps, waiting = call.send_in_steps, []
+    call.send_in_steps = lambda *arguments: waiting.append(arguments)
+    create(requests, start_revision=1, watch_id=7)
+    cluster.run(0.1)
+    requests.on_message(WatchRequest(cancel_request=WatchCancelRequest(7)))
+    create(requests, b"b", watch_id=7)
+    assert call.take()[-1].cancel_reason == DUPLICATE_ID
+    send_in_steps(*waiting.pop())
+    create(requests, b"b", watch_id=7)
+    assert [(it.created, it.canceled) for it in call.take()[1:]] == [(False, True), (True, False)]

@@ -3,7 +3,7 @@
 import sys
 
 from pyetcd.sim.application import simulate_world
-from pyetcd.sim.options import draw_bad_clients, draw_small_steps, draw_world
+from pyetcd.sim.options import draw_bad_clients, draw_permissions, draw_small_steps, draw_world
 from raft.sim import Program, run
 
 if __name__ == "__main__":
@@ -16,7 +16,11 @@ if __name__ == "__main__":
                 draw_world,
                 simulate_world,
                 ("raft", "pyetcd"),
-                {"small-steps": draw_small_steps, "bad-clients": draw_bad_clients},
+                {
+                    "small-steps": draw_small_steps,
+                    "bad-clients": draw_bad_clients,
+                    "permissions": draw_permissions,
+                },
             )
         )
     )

@@ -100,6 +100,14 @@ def draw_bad_clients(seed: int) -> World:
     return World(options, load)
 
 
+def draw_permissions(seed: int) -> World:
+    """Return a run without faults in which the permissions of a busy v3 user change often."""
+    options = Options(
+        seed, fault_seconds=15, snapshot_entries=0, clients=0, think_us=50 * MILLISECOND
+    )
+    return World(options, Load(watchers=0, v3_clients=1, auth_seconds=0.2))
+
+
 def draw_world(seed: int) -> World:
     """Return the world of this seed."""
     rng = random.Random(f"etcd {seed}")

@@ -14,7 +14,7 @@ from pyetcd.v3.store.leases import Leases
 from pyetcd.v3.store.version import Version
 from pyetcd.v3.store.watchers import Watchers
 from raft.lab.mutants.mutant import mutant
-from tests.mutants.simulations import PYETCD
+from tests.mutants.simulations import PERMISSIONS, PYETCD
 
 
 @mutant(PYETCD)
@@ -144,7 +144,7 @@ def read_v3_keys_after_a_revocation(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Service, "_on_confirmed", broken)
 
 
-@mutant(PYETCD)
+@mutant(PERMISSIONS)
 def continue_v3_watches_after_a_revocation(patch: pytest.MonkeyPatch) -> None:
     """A watch ends when its user loses the permission."""
     patch.setattr(OneWatch, "_check_permission", lambda _: None)

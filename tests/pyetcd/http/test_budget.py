@@ -47,9 +47,10 @@ def test_closed_account_counts_towards_nothing() -> None:
     outbox = Recorded(Client(budget).account)
     outbox.hold(100)
     outbox.write_data(b"data")
+    outbox.account.add_assembling(50)
     outbox.account.close()
     outbox.reset()
-    assert (budget.used, budget.unsent, budget.accounts) == (0, 0, {})
+    assert (budget.used, budget.unsent, budget.assembling, budget.accounts) == (0, 0, 0, {})
 
 
 def test_one_slow_reader_holds_up_nobody() -> None:

@@ -181,6 +181,8 @@ def test_peer_with_several_urls_is_dialed_at_each(run: Run) -> None:
                 dead = f"http://127.0.0.1:{closed.getsockname()[1]}"
                 a.transport.add_peer(2, [dead, "unix://nowhere", b.url])
                 await a.reach(b)
+                # Snapshots are sent to this one.
+                assert a.transport._peers[2].url == b.url
 
     run(scenario())
 

@@ -5,12 +5,14 @@ from typing import Any
 import pytest
 
 from pyetcd.config import JwtConfig
-from pyetcd.v3.errors import INVALID_TOKEN
+from pyetcd.v3.errors import INVALID_TOKEN, PERMISSION_REFUSED, V3Error
 from pyetcd.v3.machine.users import V3Auth
 from pyetcd.v3.messages import auth_service as api
-from pyetcd.v3.messages.auth import Permission, Type
+from pyetcd.v3.messages.auth import Permission, Type, UserAddOptions
 from pyetcd.v3.messages.election import LeaderRequest
-from pyetcd.v3.messages.rpc import PutRequest, WatchCreateRequest, WatchRequest
+from pyetcd.v3.messages.rpc import CompactionRequest, PutRequest, WatchCreateRequest, WatchRequest
+from pyetcd.v3.services.guard import Guard, Login
+from pyetcd.v3.services.tokens import SimpleTokens
 from tests.pyetcd.v3.services.clients import RecordedCall
 from tests.pyetcd.v3.services.test_auth import Secured, secured
 
@@ -82,3 +84,28 @@ def test_watch_survives_token_expiry_other_changes_and_a_snapshot(world: Secured
     auth.install(V3Auth.decode(auth.encode()))
     put(world)
     assert len(call.take()[0].events) == 1
+
+
+def test_login_of_a_user_without_a_password_does_not_outlive_the_user(world: Secured):
+    """Another issuer signs the tokens of such users, and no hash tells the two apart."""
+    add = api.AuthUserAddRequest("alice", options=UserAddOptions(no_password=True))
+    change(world, NEW_USER | {"UserAdd": add})
+    member = world.client.member
+    auth = member.v3_state.auth
+    guard = Guard(member.server, member.v3_state, SimpleTokens(member.server, auth, 60), 60)
+    login = Login("alice", auth.revision, auth.password_hash("alice"))
+    guard.check_login(WatchCreateRequest(b"a"), login)
+    change(world, NEW_USER | {"UserAdd": add})
+    with pytest.raises(V3Error, match=INVALID_TOKEN[1]):
+        guard.check_login(WatchCreateRequest(b"a"), login)
+
+
+def test_command_is_not_proposed_again_after_its_sender_lost_the_permission(world: Secured):
+    put(world)
+    change(world, {"UserGrantRole": api.AuthUserGrantRoleRequest("alice", "root")})
+    revoke = api.AuthUserRevokeRoleRequest("alice", "root")
+    world.client.begin("Auth.UserRevokeRole", revoke, common_name="root")
+    call = world.client.begin("KV.Compact", CompactionRequest(2), common_name="alice")
+    world.cluster.run(0.5)
+    assert call.ended == PERMISSION_REFUSED
+    assert world.client.store.compact_revision < 2

@@ -368,7 +368,7 @@ class RunningMember:
 
     async def _check(self) -> None:
         """Raise the error that has ended this member, if there is one."""
-        await asyncio.sleep(0)  # `_end` runs in the next turn of the event loop.
+        await asyncio.sleep(0)  # `_end` runs in the next event-loop iteration.
         if self._failure.done():
             await self._failure
 

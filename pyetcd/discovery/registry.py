@@ -114,7 +114,7 @@ class Registry:
         self._waiting: Counter[str] = Counter()
 
     def handle(self, request: Request) -> None:
-        """Answer a request, usually in a later turn of the event loop."""
+        """Answer a request, usually in a later event-loop iteration."""
         _ = self._relay.start(request, self._handle(request))  # the relay keeps the task
 
     async def _handle(self, request: Request) -> None:

@@ -84,7 +84,7 @@ class Forwarder:
         self._writes: set[asyncio.Task[None]] = set()
 
     def handle(self, request: Request) -> None:
-        """Answer a request, usually in a later turn of the event loop."""
+        """Answer a request, usually in a later event-loop iteration."""
         if request.path in metrics.METRICS_PATHS:
             self._metrics.get(request)
         elif self._readonly and request.method != b"GET":

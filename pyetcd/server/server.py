@@ -387,7 +387,7 @@ class MemberServer:
         task.add_done_callback(self._transfers.discard)
 
     def call_later(self, seconds: float, callback: Callable[[], object]) -> None:
-        """Call `callback` in a later turn of the event loop, even for 0 seconds.
+        """Call `callback` in a later event-loop iteration, even for 0 seconds.
 
         Nothing is called after `close`.
         """

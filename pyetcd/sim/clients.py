@@ -45,7 +45,7 @@ class Client(Actor):
         self._find = find
         self._credentials = credentials
         self._session: Session | None = None
-        self._turn = 0
+        self._attempt = 0
 
     def _act(self) -> None:
         session = self._session
@@ -57,17 +57,17 @@ class Client(Actor):
                 return
             session = self._session = Session(member)
         request = self.draw()
-        self._turn += 1
+        self._attempt += 1
         self._send(session, request)
 
     def _send(self, session: Session, request: Request) -> None:
         entry = self._checker.ask(request, session)
-        turn = self._turn
+        attempt = self._attempt
         call = Call(
             self._world,
             self._random.randrange(3 * MILLISECOND),
-            on_answer=partial(self._answered, entry, turn),
-            on_lost=partial(self._lost, turn),
+            on_answer=partial(self._answered, entry, attempt),
+            on_lost=partial(self._lost, attempt),
         )
         self._world.trace(f"client {self._number} asks {request}")
         session.member.open(call, request.encode())
@@ -78,42 +78,42 @@ class Client(Actor):
             seconds += PATIENCE_SECONDS
         patience = round(seconds * SECOND) + _PATIENCE_US
         now, rights_index = self._world.clock.now, self._checker.history.rights_index
-        give_up = partial(self._give_up, call, session, turn, now, rights_index)
+        give_up = partial(self._give_up, call, session, attempt, now, rights_index)
         self._world.clock.after(patience, give_up)
 
-    def _answered(self, entry: Entry, turn: int, answer: Answer) -> None:
+    def _answered(self, entry: Entry, attempt: int, answer: Answer) -> None:
         what = self._checker.answer(entry, answer)
         self._world.count(f"requests {what}")
         self._world.trace(
             f"client {self._number} is answered {answer.status} at {answer.etcd_index}"
         )
-        self._go_on(turn)
+        self._go_on(attempt)
 
-    def _lost(self, turn: int) -> None:
+    def _lost(self, attempt: int) -> None:
         self._world.count("requests lost")
         self._session = None
-        self._go_on(turn)
+        self._go_on(attempt)
 
-    def _go_on(self, turn: int) -> None:
-        if turn == self._turn:
-            self._turn += 1
+    def _go_on(self, attempt: int) -> None:
+        if attempt == self._attempt:
+            self._attempt += 1
             self._rest()
 
     def _give_up(
-        self, call: Call, session: Session, turn: int, asked: int, rights_index: int
+        self, call: Call, session: Session, attempt: int, asked: int, rights_index: int
     ) -> None:
         """Continue after a timeout. Raises Unsafe if the member ran all the time.
 
         If permissions have changed, the member checks them again, and the response can take longer.
         """
-        if turn != self._turn or call.is_over:
+        if attempt != self._attempt or call.is_over:
             return
         process = session.member.process
         is_same = self._checker.history.rights_index == rights_index
         if process.paused_until <= asked and not process.ended and is_same:
             raise Unsafe(f"{process.server_id:x} has never answered client {self._number}")
         call.hang_up()
-        self._lost(turn)
+        self._lost(attempt)
 
     # ---------------------------------------------------------------------------- what is asked
 

@@ -211,7 +211,7 @@ class RequestChecker:
         """
         if index < entry.answered_index + least:
             raise Unsafe(
-                f"{entry.request} took its turn at {index}; when it was asked, "
+                f"{entry.request} took effect at {index}; when it was asked, "
                 f"{entry.answered_index} had been answered"
             )
 

@@ -47,7 +47,7 @@ class V3Watcher:
         # The client has received all changes before this revision.
         self.next_revision = history.revision + 1
         # The number of the current watch; responses to older ones are ignored.
-        self._turn = 0
+        self._watch_number = 0
         self._is_over = False
         self._cancel: Callable[[], None] = do_nothing
         # Whether the current watch begins with the next change, whatever its revision is
@@ -64,22 +64,22 @@ class V3Watcher:
         """Keep the current watch until the member or the network ends it."""
         self._is_staying = True
 
-    def _move_on(self, turn: int) -> None:
+    def _move_on(self, number: int) -> None:
         if not self._is_staying or self._cancel is do_nothing:
-            self._connect(turn)
+            self._connect(number)
 
-    def _connect(self, turn: int) -> None:
-        """Watch some member for some time, unless the watch of this turn has already ended."""
-        if self._is_over or turn != self._turn:
+    def _connect(self, number: int) -> None:
+        """Watch some member for some time, unless the watch with this number has already ended."""
+        if self._is_over or number != self._watch_number:
             return
         self._cancel()
         self._cancel = do_nothing
-        self._turn += 1
+        self._watch_number += 1
         self._last_change = self._history.rights.last_change
         self._choose_start()
-        again = partial(self._connect, self._turn)
+        again = partial(self._connect, self._watch_number)
         self._world.clock.after(
-            self._random.randrange(5 * SECOND), partial(self._move_on, self._turn)
+            self._random.randrange(5 * SECOND), partial(self._move_on, self._watch_number)
         )
         channel = self._find()
         if channel is not None:
@@ -89,7 +89,7 @@ class V3Watcher:
                 progress_notify=True,
                 prev_kv=True,
             )
-            on_response = partial(self._receive, self._turn)
+            on_response = partial(self._receive, self._watch_number)
             # Soon, but not in a loop without a pause.
             on_end = partial(self._world.clock.after, 100 * MILLISECOND, again)
             self._cancel = channel.watch(request, on_response, on_end)
@@ -103,19 +103,19 @@ class V3Watcher:
             history = self._history
             self.next_revision = max(history.first_revision + 1, history.compact_revision)
 
-    def _receive(self, turn: int, response: WatchResponse) -> None:
-        if self._is_over or turn != self._turn:
+    def _receive(self, number: int, response: WatchResponse) -> None:
+        if self._is_over or number != self._watch_number:
             return
         if response.cancel_reason:
             self._require_permission(
                 self._last_change, permitted=False, reason=response.cancel_reason
             )
             self._world.count("v3 watches refused")
-            self._world.clock.after(100 * MILLISECOND, partial(self._connect, turn))
+            self._world.clock.after(100 * MILLISECOND, partial(self._connect, number))
             return
         if response.canceled:
             self._skip(response)
-            self._connect(turn)
+            self._connect(number)
             return
         assert response.header is not None, "a response without a header"
         if response.created:

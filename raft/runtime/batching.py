@@ -1,50 +1,50 @@
-"""Decides how many turns of the event loop a batch of proposals waits for more of them.
+"""Decides how many event-loop iterations a batch of proposals waits for more of them.
 
 Each batch costs one write to the disk and one message to each follower, whatever its size. While
-many clients propose, waiting for a few turns makes batches several times as large.
+many clients propose, waiting for a few iterations makes batches several times as large.
 """
 
 from typing import Final
 
-MAX_TURNS: Final = 5
+MAX_ITERATIONS: Final = 5
 
 
 class Batcher:
     """Counts the proposals of the present batch.
 
     Invariants:
-      1. A batch waits for at most MAX_TURNS turns.
+      1. A batch waits for at most MAX_ITERATIONS iterations.
       2. A single proposal after a batch of one does not wait, because a lone client proposes
          nothing else until it has its answer.
     """
 
-    __slots__ = ("_count", "_last_count", "_seen", "_turns")
+    __slots__ = ("_count", "_iterations", "_last_count", "_seen")
 
     def __init__(self) -> None:
         self._count = 0
         # The size of the last batch.
         self._last_count = 0
-        # The size of this batch one turn ago.
+        # The size of this batch one iteration ago.
         self._seen = 0
-        # How many turns this batch has waited.
-        self._turns = 0
+        # How many iterations this batch has waited.
+        self._iterations = 0
 
     def add(self) -> None:
         """Count a proposal."""
         self._count += 1
 
     def wait(self) -> bool:
-        """Return whether the batch waits for another turn. Call this once in each turn."""
+        """Return whether the batch waits for another iteration. Call this once per iteration."""
         count = self._count
-        if self._turns:
+        if self._iterations:
             has_grown = count > self._seen
         else:
             has_grown = count > 1 or (count == 1 and self._last_count > 1)
-        if has_grown and self._turns < MAX_TURNS:
+        if has_grown and self._iterations < MAX_ITERATIONS:
             self._seen = count
-            self._turns += 1
+            self._iterations += 1
             return True
         if count:
             self._last_count = count
-        self._count = self._seen = self._turns = 0
+        self._count = self._seen = self._iterations = 0
         return False

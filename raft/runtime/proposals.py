@@ -71,7 +71,7 @@ class Proposals:
         return result
 
     async def change(self, propose: Callable[[bytes], None], timeout: float | None) -> None:
-        """Change the members. `propose` receives a key. This does not wait for a turn."""
+        """Change the members. `propose` receives a key. This does not wait in the queue."""
         self._check_running()
         self._window.admit(0)
         try:
@@ -97,7 +97,7 @@ class Proposals:
         self._window.refuse_all(Stopped(reason))
 
     async def _propose(self, prefix: bytes, data: bytes, timeout: float | None) -> object:
-        """Propose `data` behind a key, when it is its turn."""
+        """Propose `data` behind a key, once the window admits it."""
         size_bytes = len(data)
         seconds = self._timeout_seconds * max(1, -(-size_bytes // PART_BYTES))
         if timeout is None:

@@ -122,7 +122,7 @@ class Run:
             if len(repaired) > known:
                 self.closed.set_result(None)
                 raise Repaired
-            # A failure is reported in the next turn of the loop.
+            # A failure is reported in the next event-loop iteration.
             await asyncio.sleep(0)
             if self.closed.done() and (error := self.closed.exception()) is not None:
                 raise error

@@ -64,12 +64,12 @@ class Window:
         if not self._waiting:
             self._moved_at = self.now
             self._start_ticks()
-        turn = self._loop.create_future()
-        self._waiting.append((turn, size_bytes))
+        admission = self._loop.create_future()
+        self._waiting.append((admission, size_bytes))
         try:
-            await turn
+            await admission
         except asyncio.CancelledError:
-            if turn.done() and not turn.cancelled() and turn.exception() is None:
+            if admission.done() and not admission.cancelled() and admission.exception() is None:
                 self.leave(size_bytes, answered=False)
             raise
 
@@ -90,17 +90,17 @@ class Window:
     def refuse_all(self, error: Exception) -> None:
         """Raise an error in all calls that wait."""
         while self._waiting:
-            turn, _ = self._waiting.popleft()
-            if not turn.done():
-                turn.set_exception(error)
+            admission, _ = self._waiting.popleft()
+            if not admission.done():
+                admission.set_exception(error)
 
     def _admit_next(self) -> None:
         waiting = self._waiting
         while waiting and (waiting[0][0].done() or self._has_room(waiting[0][1])):
-            turn, size_bytes = waiting.popleft()
-            if not turn.done():
+            admission, size_bytes = waiting.popleft()
+            if not admission.done():
                 self.admit(size_bytes)
-                turn.set_result(None)
+                admission.set_result(None)
 
     def _has_room(self, size_bytes: int) -> bool:
         fits = self._count < MAX_PROPOSALS and self._bytes + size_bytes <= MAX_BYTES

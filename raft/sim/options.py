@@ -46,7 +46,7 @@ class Options:
     segment_bytes: int = 16 * 1024
     # The largest error of a server's clock, as a part of 1.
     drift: float = 0.0
-    # The longest turn of a server's event loop.
+    # The longest iteration of a server's event loop.
     loop_us: int = 0
     # Whether steps, pages and batches have at most three items. See `small_steps.py`.
     small_steps: bool = False

@@ -140,7 +140,7 @@ class Process:
         self.later(0, partial(self._receive, decode_envelopes(frame)))
 
     def arm(self) -> None:
-        """Run `pump` at the end of this turn of the event loop."""
+        """Run `pump` at the end of this event-loop iteration."""
         if not self._armed:
             self._armed = True
             self.later(self._random.randrange(self._world.options.loop_us + 1), self.pump)

@@ -65,7 +65,7 @@ async def close_ports(servers: list[asyncio.Server]) -> None:
     """Stop listening, and empty the list.
 
     Python 3.11 never closes a connection that it has accepted just before `Server.close`, and its
-    client waits. So the event loop stops accepting one turn earlier.
+    client waits. So the event loop stops accepting one iteration earlier.
     """
     loop = asyncio.get_running_loop()
     for server in servers:

@@ -47,7 +47,7 @@ from pyetcd.v2.store import Event, Store
 PREFIX: Final = "/v2/keys"
 _PREFIX_BYTES: Final = len(PREFIX)
 _SLASH: Final = 0x2F
-# Requests with a larger body take turns. Each one needs some tenths of a millisecond.
+# Requests with a larger body go through the scheduler. Each one needs some tenths of a millisecond.
 _LARGE_BYTES: Final[StepSize] = 64 << 10
 
 
@@ -105,7 +105,7 @@ class Keys:
         if is_long(request):
             self._scheduler.add(decode_first(request, self._put), request)
         elif len(request.body) > _LARGE_BYTES:
-            self._take_turn(self._put, request)
+            self._schedule(self._put, request)
         else:
             self._put(request)
 
@@ -128,7 +128,7 @@ class Keys:
         if is_long(request):
             self._scheduler.add(decode_first(request, self._post), request)
         elif len(request.body) > _LARGE_BYTES:
-            self._take_turn(self._post, request)
+            self._schedule(self._post, request)
         else:
             self._post(request)
 
@@ -157,8 +157,8 @@ class Keys:
             command = Delete(path, wanted.directory, wanted.recursive)
         self._write(request, command, wanted)
 
-    def _take_turn(self, handler: Handler, request: Request) -> None:
-        """Call a handler now, or in a later turn of the event loop if others take long."""
+    def _schedule(self, handler: Handler, request: Request) -> None:
+        """Call a handler now, or in a later time slice if others take long."""
         self._scheduler.call(handler, request, request)
 
     # --------------------------------------------------------------------------------- writing
@@ -238,7 +238,7 @@ class Keys:
                     auth_revision=revision,
                     error=None,
                 )
-                self._take_turn(read, request)
+                self._schedule(read, request)
             else:
                 self._read(request, path, recursive=wanted.recursive, sort=wanted.sort)
 
@@ -258,7 +258,7 @@ class Keys:
             self._read(request, path, recursive=wanted.recursive, sort=wanted.sort)
 
     def _read_if_permitted(self, request: Request, path: str, wanted: Parameters) -> None:
-        """Check the permission again, because permissions changed before the turn of a read."""
+        """Check the permission again, because permissions changed while a read was waiting."""
         again = partial(self._read_if_permitted, path=path, wanted=wanted)
         if not self._auth.enabled or self._is_permitted(request, wanted, again):
             self._read(request, path, recursive=wanted.recursive, sort=wanted.sort)

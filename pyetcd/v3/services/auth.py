@@ -200,8 +200,8 @@ class AuthService(WaitingService):
                 # Some add the users first, and restart the members with certificates after that.
                 log.warning(
                     "auth: no administrator has a password, so nobody can change users or roles;"
-                    " restart this member with https URLs, -client-cert-auth and -trusted-ca-file,"
-                    " and use a certificate with the common name root"
+                    " restart this member with https URLs, --client-cert-auth and"
+                    " --trusted-ca-file, and use a certificate with the common name root"
                 )
         response: Callable[..., Message] = BY_REQUEST[type(request)].method.response
         return response(self.header())

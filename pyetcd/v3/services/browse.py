@@ -1,6 +1,6 @@
-"""The keys as the web page shows them. etcd has no such service.
+"""The keys as the web UI shows them. etcd has no such service.
 
-The methods answer from the state of this member, so the page works without a leader, too.
+The methods answer from the state of this member, so the UI works without a leader, too.
 """
 
 from pyetcd.v3.machine import browse

@@ -115,8 +115,9 @@ class Contention:
     def _withdraw(self, key: bytes, create_revision: int, call: Call) -> None:
         """Delete the key of a client that has left, even if it has lost its permission meanwhile.
 
-        There is no second attempt: a late one could take the lock from the client, which may be
-        waiting with the same key at another member.
+        If its token is no longer valid, the key stays until its lease expires. There is no second
+        attempt: a late one could take the lock from the client, which may be waiting with the same
+        key at another member.
         """
         inner = _InnerCall(call, lambda _: None, None, is_cleanup=True)
         inner.invoke(self.kv.txn, removal(key, create_revision))

@@ -1,4 +1,4 @@
-"""The past of the keys: their changes, the revision of a moment, and the way back.
+"""The history of the keys: their changes, the revision at a given time, and reverts.
 
 etcd has no such service. `pyetcd/v3/messages/history.py` describes the messages.
 """

@@ -37,8 +37,8 @@ class Tokens:
         return Identity("alice", 1)
 
 
-def uses_by_turn(tokens: Any, streams: int, turns: int) -> list[int]:
-    """Return how often tokens were used in each turn after some streams have begun."""
+def uses_by_iteration(tokens: Any, streams: int, iterations: int) -> list[int]:
+    """Return how often tokens were used in each iteration after some streams have begun."""
     server: Any = Server()
     state = V3State()
     state.auth.enabled = True
@@ -46,7 +46,7 @@ def uses_by_turn(tokens: Any, streams: int, turns: int) -> list[int]:
     for _ in range(streams):
         guard.add_stream(RecordedCall(WatchResponse, {"token": "t"}))
     uses = []
-    for _ in range(turns):
+    for _ in range(iterations):
         before = tokens.uses
         steps, server.callbacks = server.callbacks[:1], []  # without the next timer
         for step in steps:
@@ -56,12 +56,12 @@ def uses_by_turn(tokens: Any, streams: int, turns: int) -> list[int]:
 
 
 @pytest.mark.sources_only("replaces the server of a member")
-def test_tokens_of_many_streams_are_renewed_in_several_turns() -> None:
-    uses = uses_by_turn(Tokens(expire_unused=True), streams=250, turns=4)
+def test_tokens_of_many_streams_are_renewed_in_several_iterations() -> None:
+    uses = uses_by_iteration(Tokens(expire_unused=True), streams=250, iterations=4)
     assert uses == [0, STREAMS_PER_STEP, STREAMS_PER_STEP, 50]
 
 
 @pytest.mark.sources_only("replaces the server of a member")
 @pytest.mark.parametrize("streams", [1, 250])
 def test_tokens_with_a_fixed_end_are_not_renewed(streams: int) -> None:
-    assert sum(uses_by_turn(Tokens(expire_unused=False), streams, turns=4)) == 0
+    assert sum(uses_by_iteration(Tokens(expire_unused=False), streams, iterations=4)) == 0

@@ -42,8 +42,10 @@ class SnapshotService(WaitingService):
             log.warning(
                 "the snapshot for %s may be outdated: %s", call.remote_address, refused.cause
             )
-        # Continue in a later time slice, because the applier may be in the middle of a batch.
-        await self.in_steps(request, call, ())
+        # The applier may be in the middle of a batch, and many downloads can begin at once.
+        await self.next_slice(request, call)
+        if call.is_closed:
+            return
         frozen = self.store.freeze()
         history = keep_history_for(call, self.store)
 

@@ -36,6 +36,15 @@ class WaitingService(Service):
 
         await self.wait(request, call, confirmed())
 
+    async def next_slice(self, request: Message, call: Call) -> None:
+        """Wait for a time slice of this client, even if it has closed its side of a connection."""
+
+        def work(resume: Resume) -> Work:
+            resume()
+            yield None
+
+        await self.wait(request, call, until(lambda resume: self.scheduler.add(work(resume), call)))
+
     async def in_steps(self, request: Message, call: Call, steps: Iterable[object]) -> None:
         """Exhaust an iterator, serving other clients between its items.
 

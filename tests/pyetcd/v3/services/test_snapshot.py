@@ -90,3 +90,13 @@ def test_client_that_leaves_lends_no_keys_of_the_v2_api() -> None:
         assert tree._loans == 0
     finally:
         gc.enable()
+
+
+def test_client_that_has_closed_only_its_side_receives_the_snapshot(monkeypatch) -> None:
+    monkeypatch.setattr(RecordedCall, "is_closed", property(lambda call: call.ended is not None))
+    cluster = SimulatedCluster(1)
+    client = Client(cluster, cluster.leader)
+    client.ask("KV.Put", PutRequest(b"a"))
+    call = client.begin("Maintenance.Snapshot", SnapshotRequest())
+    call.has_left = True
+    assert finished(cluster, call).range(RangeRequest(b"a")).count == 1

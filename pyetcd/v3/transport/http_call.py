@@ -1,0 +1,317 @@
+"""One call through the JSON gateway: its response, its errors, and when it ends."""
+
+import json
+from collections.abc import Callable, Iterator, Mapping
+from itertools import islice
+from types import MappingProxyType
+from typing import Final
+
+from pyetcd.http import Request, Stream
+from pyetcd.http.outbox import RESPONSE_SECONDS
+from pyetcd.scheduler import Scheduler, Timer, Work, in_pieces
+from pyetcd.step_size import StepSize
+from pyetcd.v3.errors import (
+    CANCELED,
+    DEADLINE_EXCEEDED,
+    FAILED_PRECONDITION,
+    INVALID_ARGUMENT,
+    NOT_FOUND,
+    OK,
+    OUT_OF_RANGE,
+    PERMISSION_DENIED,
+    RESOURCE_EXHAUSTED,
+    UNAUTHENTICATED,
+    UNAVAILABLE,
+    UNIMPLEMENTED,
+    V3Error,
+)
+from pyetcd.v3.messages import Message, Method, Parts
+from pyetcd.v3.messages.parts import json_steps
+from pyetcd.v3.transport.call import Receiver
+from pyetcd.v3.transport.counts import CallCounts
+from pyetcd.v3.transport.deadline import timeout_seconds
+from pyetcd.v3.transport.json_lines import JsonLines
+
+_JSON_HEAD: Final = b"Content-Type: application/json\r\n"
+# HTTP statuses by gRPC code. All other codes have the status 500.
+_STATUSES: Final = {
+    INVALID_ARGUMENT: 400,
+    DEADLINE_EXCEEDED: 504,
+    NOT_FOUND: 404,
+    PERMISSION_DENIED: 403,
+    RESOURCE_EXHAUSTED: 429,
+    FAILED_PRECONDITION: 400,
+    OUT_OF_RANGE: 400,
+    UNIMPLEMENTED: 501,
+    UNAVAILABLE: 503,
+    UNAUTHENTICATED: 401,
+}
+# The messages of one request that are handled in one step
+_MESSAGES_PER_STEP: Final[StepSize] = 20
+# A larger response is sent in pieces, as fast as its client reads.
+_WHOLE_BYTES: Final = 256 << 10
+
+
+class HttpCall:
+    """The response to one request; it implements `pyetcd.v3.transport.call.Call`."""
+
+    def __init__(
+        self, request: Request, method: Method, scheduler: Scheduler, counts: CallCounts
+    ) -> None:
+        self._counts = counts
+        self._begun_at = counts.begin()
+        self._has_ended = False
+        self._request = request
+        self._method = method
+        self._scheduler = scheduler
+        self.patience_seconds = RESPONSE_SECONDS
+        # A response in pieces, and the messages of a method that sends a stream of them
+        self._stream: Stream | None = None
+        self._lines: JsonLines | None = None
+        self._receiver: Receiver | None = None
+        self._cancel: Callable[[], None] | None = None
+        self._deadline: Timer | None = None
+        # The only request message of the call, until the call ends
+        self._message: Message | None = None
+
+    @property
+    def remote_address(self) -> str:
+        return self._request.remote_address
+
+    @property
+    def common_name(self) -> str:
+        return self._request.common_name
+
+    @property
+    def has_left(self) -> bool:
+        return self.is_closed or self._request.has_left
+
+    @property
+    def is_closed(self) -> bool:
+        return self._has_ended or (self._stream is not None and self._stream.is_closed)
+
+    @property
+    def is_backlogged(self) -> bool:
+        return self._lines is not None and self._lines.is_backlogged
+
+    @property
+    def has_room(self) -> bool:
+        if self._stream is None or self._has_ended:
+            return True
+        return self._stream.has_room and not self.is_backlogged
+
+    def give_up(self, reason: str) -> None:
+        if self._stream is not None:
+            self._stream.give_up(reason)
+
+    def hold(self, size: int) -> bool:
+        return self._request.hold(size)
+
+    def release(self, size: int) -> None:
+        self._request.release(size)
+
+    def metadata(self, name: str) -> str:
+        """Return the header `Grpc-Metadata-NAME`; only `Authorization` has no prefix."""
+        header = name.lower().encode()
+        if header != b"authorization":
+            header = b"grpc-metadata-" + header
+        return (self._request.header(header) or b"").decode("utf-8", "replace")
+
+    def limit_time(self) -> None:
+        """End the call when the time that its client has set has passed. Raises V3Error."""
+        header = self._request.header(b"grpc-timeout")
+        if header is not None:
+            seconds = timeout_seconds(header.decode("utf-8", "replace"))
+            self._deadline = Timer(self._scheduler, seconds, self._time_out)
+
+    def read(self, messages: Iterator[Message]) -> Message:
+        """Return the message of the client. Raises V3Error.
+
+        As in etcd, only the first message has an effect. Reading on finds an error in the text
+        after it, such as a bracket too many.
+        """
+        message, *_ = [*islice(messages, 2)] or [self._method.request()]
+        self._message = message
+        self._counts.add_request(self, message, len(self._request.body))
+        return message
+
+    def receive(self, receiver: Receiver, messages: Iterator[Message]) -> None:
+        """Pass the messages of the client to a method with a stream of requests."""
+        self._receiver = receiver
+        self._notify_disconnect()
+        receiving = self._receive_all(messages)
+        for _ in receiving:
+            # There are more than it can handle at once.
+            self._scheduler.add(receiving, self)
+            return
+
+    def _receive_all(self, messages: Iterator[Message]) -> Work:
+        count = 0
+        try:
+            for message in messages:
+                if self._receiver is None or self.is_closed:
+                    return
+                self._counts.add_request(self, message, 0 if count else len(self._request.body))
+                self._receiver.on_message(message)
+                count += 1
+                if count % _MESSAGES_PER_STEP == 0:
+                    yield None
+        except V3Error as error:
+            self._stop(error)
+            return
+        if self._receiver is not None and not self.is_closed:
+            self._receiver.on_end()
+
+    def remind(self, name: str, seconds: int, callback: Callable[[str], None]) -> None: ...
+
+    def send(self, message: Message) -> None:
+        if not self._has_ended:
+            self._start_lines(200).send(message)
+
+    def send_in_steps(self, messages: Iterator[Message | None], done: Callable[[], None]) -> None:
+        """Encode large messages in steps, send them together, and call `done`."""
+        if self._has_ended:
+            done()
+        else:
+            self._start_lines(200).send_in_steps(messages, done)
+
+    def answer(self, message: Message) -> None:
+        if self._has_ended:
+            return
+        pieces = json_steps(message)
+        first: list[bytes] = []
+        if not isinstance(message, Parts):
+            size = 0
+            for piece in pieces:
+                first.append(piece)
+                size += len(piece)
+                if size > _WHOLE_BYTES:
+                    break
+            else:
+                self._counts.sent += 1
+                self._count_sent(size)
+                self._end(OK)
+                self._request.respond(200, _JSON_HEAD, b"".join(first))
+                return
+        self._counts.sent += 1
+        self._request.is_finite = True
+        stream = self._start_stream(200)
+        self._send_piece(b"".join(first))
+        self._scheduler.add(in_pieces(pieces, stream, self._send_piece, self._end_pieces), self)
+
+    def _send_piece(self, piece: bytes) -> None:
+        self._count_sent(len(piece))
+        self._start_stream(200).write(piece)
+
+    def _count_sent(self, size: int) -> None:
+        self._counts.add_sent_bytes(self, self._message, size)
+
+    def _end_pieces(self) -> None:
+        stream = self._start_stream(200)
+        self._end(CANCELED if stream.is_closed else OK)
+        stream.finish()
+
+    def end(self) -> None:
+        """End a stream without an error."""
+        if self._end(OK):
+            self._start_lines(200).end(b"")
+
+    def fail(self, error: V3Error) -> None:
+        if not self._end(error.code):
+            return
+        status = _status_of(error.code)
+        if self._method.server_streams:
+            # Clients for etcd 3.5 and older read these codes.
+            codes = {"grpc_code": error.code, "http_code": status}
+            self._start_lines(status).end(b'{"error":%b}\n' % _error_json(error, codes))
+        elif self._stream is None:
+            respond_with_error(self._request, error)
+        else:
+            # The status has been sent, and an error cannot follow half of a JSON object.
+            self._stream.reset()
+
+    def crash(self, error: Exception) -> None:
+        """Report a bug that prevents the response, and disconnect the client."""
+        self._request.crash(error)
+
+    def on_cancel(self, callback: Callable[[], None]) -> None:
+        """Let `callback` be called if the client disconnects before the end of the call."""
+        self._cancel = callback
+        self._notify_disconnect()
+
+    def end_if_left(self) -> None:
+        """End a call that waits for an event, if its client left before the call began."""
+        if self._cancel is not None and self._request.has_left and not self._request.is_finite:
+            self._on_disconnect()
+
+    def _time_out(self) -> None:
+        self._stop(V3Error(DEADLINE_EXCEEDED, "context deadline exceeded"))
+
+    def _end(self, code: int) -> bool:
+        """Fix the status of the call; return False if it has one already."""
+        if self._has_ended:
+            return False
+        self._has_ended = True
+        # Both refer to this call.
+        self._receiver = self._cancel = None
+        self._message = None
+        if self._deadline is not None:
+            self._deadline.cancel()
+        self._counts.end(code, self._begun_at)
+        return True
+
+    def _start_stream(self, status: int) -> Stream:
+        if self._stream is None:
+            self._stream = self._request.start_stream(status, _JSON_HEAD, self._on_disconnect)
+            self._stream.is_finite = self._request.is_finite
+            self._stream.patience_seconds = self.patience_seconds
+        return self._stream
+
+    def _start_lines(self, status: int) -> JsonLines:
+        if self._lines is None:
+            stream, response = self._start_stream(status), self._method.response
+            self._lines = JsonLines(
+                self._request, stream, response, self._scheduler, self._counts, self._count_sent
+            )
+        return self._lines
+
+    def _notify_disconnect(self) -> None:
+        # A stream already does so. Other calls do it only on demand, because a server that shuts
+        # down waits for the answers to all other requests.
+        if not self._request.answered:
+            self._request.on_disconnect = self._on_disconnect
+
+    def _on_disconnect(self) -> None:
+        """End the call, because the client has disconnected or the server shuts down."""
+        if self._request.has_left:
+            # Not an error of this member, which could raise an alert
+            self._stop(V3Error(CANCELED, "context canceled"))
+        else:
+            self._stop(V3Error(UNAVAILABLE, "etcdserver: server stopped"))
+        if self._lines is not None:
+            self._lines.flush()
+
+    def _stop(self, error: V3Error) -> None:
+        receiver, self._receiver = self._receiver, None
+        if receiver is not None:
+            receiver.on_cancel()
+        cancel, self._cancel = self._cancel, None
+        if cancel is not None:
+            cancel()
+        self.fail(error)
+
+
+def respond_with_error(request: Request, error: V3Error) -> None:
+    """Send an error as the whole response."""
+    request.respond(_status_of(error.code), _JSON_HEAD, _error_json(error))
+
+
+def _status_of(code: int) -> int:
+    """Return the HTTP status for a gRPC status code."""
+    return 200 if code == OK else _STATUSES.get(code, 500)
+
+
+def _error_json(error: V3Error, codes: Mapping[str, int] = MappingProxyType({})) -> bytes:
+    # Clients for etcd 3.4 and older read `error` instead of `message`.
+    content = {"error": error.message, "code": error.code, "message": error.message, **codes}
+    return json.dumps(content, ensure_ascii=False, separators=(",", ":")).encode()

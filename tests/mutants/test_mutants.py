@@ -25,3 +25,9 @@ def test_mutant_of_a_member_has_no_errors_of_its_own(
 def test_simulation_notices_bug_within_a_second(name: str) -> None:
     _, problem, _ = notice(name)
     assert problem
+
+
+@pytest.mark.slow
+def test_simulation_notices_a_watch_that_outlives_its_permission() -> None:
+    _, problem, _ = notice("continue_v3_watches_after_a_revocation")
+    assert "a read was permitted" in problem

@@ -33,13 +33,15 @@ class Client:
 
 
 class Recorded(Outbox):
-    """A stream whose client receives data only when it calls `read`."""
+    """A stream whose client receives data when it calls `read`, or while it `is_writable`."""
 
     def __init__(self, account: Account | None = None) -> None:
         super().__init__(account or Client(Budget()).account)
         self.received = b""
         self.status = ""
         self.endings: list[str] = []
+        # Whether the connection accepts data without queueing it
+        self.is_writable = False
 
     def end(self, status: str) -> None:
         if not self.is_closed:
@@ -56,7 +58,9 @@ class Recorded(Outbox):
             self.account.budget.tick()
 
     def write_now(self, data: bytes) -> bool:
-        return False
+        if self.is_writable:
+            self.received += data
+        return self.is_writable
 
     def on_queued(self) -> None: ...
 
@@ -109,6 +113,42 @@ def test_client_receives_a_prefix_and_a_status_only_after_everything(actions) ->
     assert (outbox.account.budget.used, outbox.account.waiting) == (CONNECTION_BYTES, {})
 
 
+@pytest.mark.parametrize("is_in_pieces", [False, True])
+def test_data_never_overtakes_what_is_queued(is_in_pieces: bool) -> None:
+    outbox = Recorded()
+    for data, outbox.is_writable in ((b"a", True), (b"b", False), (b"c", True)):
+        outbox.write_pieces([data]) if is_in_pieces else outbox.write_data(data)
+    assert (outbox.received, outbox.queued_bytes) == (b"a", 2)
+    outbox.read(1)
+    outbox.read(1)
+    assert outbox.received == b"abc"
+
+
+@pytest.mark.parametrize("is_ending", [False, True])
+def test_held_memory_is_charged_until_it_is_released_once(is_ending: bool) -> None:
+    outbox = Recorded(Client(Budget(1_000_000)).account)
+    budget = outbox.account.budget
+    outbox.write_data(b"x")
+    if is_ending:
+        outbox.end("OK")
+    before = budget.used
+    assert [outbox.hold(size) for size in (100, 30, 900_000)] == [True, True, False]
+    outbox.release(100)
+    assert budget.used == before + 30
+    outbox.reset()
+    outbox.release(30)
+    assert outbox.hold(5)
+    assert budget.used == CONNECTION_BYTES
+
+
+def test_unread_bytes_in_the_socket_count_towards_the_backlog() -> None:
+    outbox = Recorded()
+    outbox.write_data(bytes(AHEAD_BYTES))
+    assert outbox.has_room
+    outbox.account.count_socket(1)
+    assert not outbox.has_room
+
+
 def test_stalled_client_gets_an_error_and_later_a_reset(caplog) -> None:
     outbox = Recorded()
     outbox.write_data(bytes(AHEAD_BYTES + 1))
@@ -131,9 +171,43 @@ def test_client_that_reads_steadily_is_kept(where: str) -> None:
     outbox.write_data(bytes(2 * AHEAD_BYTES))
     for left in range(5, 0, -1):
         assert not outbox.has_room
-        outbox.pass_seconds(RESPONSE_SECONDS - 1)
+        outbox.pass_seconds(RESPONSE_SECONDS)
         outbox.read(1) if where == "stream" else outbox.account.count_socket(left)
     assert outbox.state == OPEN
+
+
+def test_timeout_starts_over_when_the_producer_has_to_wait_again() -> None:
+    outbox = Recorded()
+    other = Recorded(outbox.account)
+    other.write_data(bytes(CONNECTION_AHEAD_BYTES + 1))
+    assert not outbox.has_room
+    outbox.pass_seconds(RESPONSE_SECONDS)
+    other.reset()
+    assert outbox.has_room
+    outbox.pass_seconds(1)
+    assert not outbox.account.waiting
+    outbox.write_data(bytes(AHEAD_BYTES + 1))
+    assert not outbox.has_room
+    outbox.pass_seconds(RESPONSE_SECONDS)
+    assert outbox.state == OPEN
+
+
+def test_response_that_is_completed_after_a_long_stall_still_times_out() -> None:
+    outbox = Recorded()
+    outbox.write_data(b"x")
+    outbox.pass_seconds(5)
+    outbox.end("OK")
+    outbox.pass_seconds(UNREAD_SECONDS + 1)
+    assert outbox.endings == ["reset"]
+
+
+def test_connection_counts_all_that_its_client_reads() -> None:
+    """The budget closes connections whose count stays low."""
+    outbox = Recorded()
+    outbox.write_data(bytes(10))
+    outbox.read(3)
+    outbox.read(4)
+    assert outbox.account.read_bytes == 7
 
 
 def test_stalled_client_is_kept_while_no_producer_waits_for_it() -> None:
@@ -165,6 +239,19 @@ def test_producer_that_does_not_wait_is_stopped_at_the_limit() -> None:
     assert (outbox.status, outbox.queued_bytes) == ("too slow", MAX_BACKLOG_BYTES + 2 * len(piece))
 
 
+def test_large_message_counts_towards_the_limit_only_after_it_was_read() -> None:
+    outbox, piece = Recorded(), bytes(1 << 20)
+    outbox.write_pieces([piece] * 20)
+    outbox.write_data(piece)
+    assert outbox.state == OPEN
+    for _ in range(20):
+        outbox.read(len(piece))
+        outbox.received = b""
+    for _ in range(30):
+        outbox.write_data(piece)
+    assert (outbox.status, outbox.queued_bytes) == ("too slow", MAX_BACKLOG_BYTES + len(piece))
+
+
 def test_large_messages_are_completed_one_at_a_time_when_memory_is_short() -> None:
     budget = Budget(16_000_000)
     assemblies = [Assembly(Recorded(Client(budget).account)) for _ in range(20)]
@@ -177,3 +264,33 @@ def test_large_messages_are_completed_one_at_a_time_when_memory_is_short() -> No
             peak = max(peak, budget.assembling)
     assert (runs, budget.assembling, len(budget.accounts)) == ({}, 0, 20)
     assert 1_000_000 < peak <= 2_100_000
+
+
+def test_large_message_is_not_begun_for_a_stalled_client_but_completed_for_it() -> None:
+    """Others wait for the message that is being completed."""
+    outbox = Recorded(Client(Budget(16_000_000)).account)
+    assembly = Assembly(outbox)
+    outbox.write_data(bytes(AHEAD_BYTES + 1))
+    assert not assembly.has_room
+    outbox.read(AHEAD_BYTES)
+    assembly.add(3_000_000)
+    assert assembly.has_room
+    outbox.write_data(bytes(AHEAD_BYTES))
+    assert assembly.has_room
+
+
+@pytest.mark.parametrize(
+    ("own", "others", "is_too_large"), [(600, 0, False), (550, 400, True), (450, 500, False)]
+)
+def test_message_fails_if_it_fills_most_of_an_exhausted_budget(
+    own: int, others: int, is_too_large: bool
+) -> None:
+    budget = Budget(1_000_000)
+    other = Client(budget, "10.0.0.2:1")
+    other.account.charge(others * 1000)
+    outbox = Recorded(Client(budget).account)
+    assembly = Assembly(outbox)
+    assembly.add(own * 1000)
+    assembly.add(48_000)
+    assert outbox.endings == (["reset"] if is_too_large else [])
+    assert budget.used <= budget.limit

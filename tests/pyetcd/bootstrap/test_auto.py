@@ -8,17 +8,20 @@ from random import Random
 
 import pytest
 
-from pyetcd.bootstrap import BootstrapError, Plan, Start, auto, founding, plan
+from pyetcd.bootstrap import BootstrapError, Hooks, Identity, Plan, Start, plan
+from pyetcd.bootstrap.auto import BREAK_SECONDS, REMIND_SECONDS, find_identity
+from pyetcd.bootstrap.founding import QUIET_SECONDS
 from pyetcd.bootstrap.new_id import draw_id, forget_id, saved_id
 from pyetcd.bootstrap.remote import Answer, Network, Unreachable
 from pyetcd.bootstrap.waiting import Dialer, Waiting
 from pyetcd.config import parse
 from pyetcd.parsers.urls import parse_urls_map
 from pyetcd.server.membership import Member, Membership, cluster_id
+from pyetcd.server.replacement import ReplaceRequest
+from raft import DirectoryOutdated, MemberRemoved
+from raft.testing import virtual_time
 from raft.transport.handshake import Hello
 from tests.pyetcd.bootstrap.network import FakeNetwork
-
-pytestmark = pytest.mark.asyncio
 
 A, B, C = (f"http://1.0.0.{number}:1" for number in (1, 2, 3))
 PEERS = f"a={A},b={B},c={C}"
@@ -33,13 +36,12 @@ RUNNING = Membership(
         3: Member(3, "c", (C,), ("http://1.0.0.3:2",)),
     },
 )
-
-
-@pytest.fixture(autouse=True)
-def _fast(monkeypatch: pytest.MonkeyPatch) -> None:
-    for name in ("PAUSE_SECONDS", "BREAK_SECONDS", "PATIENCE_SECONDS"):
-        monkeypatch.setattr(auto, name, 0.0)
-    monkeypatch.setattr(founding, "QUIET_SECONDS", 0.0)
+# As `pyetcdctl member add` leaves it
+UNNAMED = Member(1, "", (A,))
+# A new cluster in which no member has published its client URLs
+UNPUBLISHED = Membership(
+    cluster_id([1, 2, 3]), {it.id: it._replace(client_urls=()) for it in RUNNING.in_order()}
+)
 
 
 class World(FakeNetwork):
@@ -51,6 +53,8 @@ class World(FakeNetwork):
         self.replies: dict[str, list[str]] = {}
         self.waiting: Waiting | None = None
         self.questions: list[Hello] = []
+        # Another member dials the old one.
+        self.dialers = {Dialer(RUNNING.id, 1, (B,))}
 
     def add_empty(self, url: str, member: int, flags: int = FLAGS_ID, dialer: str = "") -> None:
         """Let a member without data answer."""
@@ -68,6 +72,8 @@ class World(FakeNetwork):
         if replies is None:
             raise OSError("connection refused")
         reply = replies.pop(0) if len(replies) > 1 else replies[0]
+        if reply == "removed":
+            raise MemberRemoved
         if reply == "accepted":
             changed = Membership(RUNNING.id, dict(RUNNING.members))
             changed.replace(1, hello.sender, 2)
@@ -77,8 +83,7 @@ class World(FakeNetwork):
     @asynccontextmanager
     async def _open(self, waiting: Waiting) -> AsyncIterator[None]:
         self.waiting = waiting
-        # Another member dials the old one.
-        waiting.dialers.add(Dialer(RUNNING.id, 1, (B,)))
+        waiting.dialers |= self.dialers
         yield
 
 
@@ -92,17 +97,16 @@ async def start(world: World, directory: Path, name: str = "a", extra: str = "")
 
 
 async def reason(world: World, directory: Path, extra: str = "") -> str:
-    """Return what a member waits for."""
+    """Return what a member still waits for after the quiet period."""
     task = asyncio.create_task(start(world, directory, extra=extra))
-    for _ in range(20):
-        await asyncio.sleep(0)
-    await asyncio.sleep(0.02)
+    await asyncio.sleep(QUIET_SECONDS + 1)
     assert not task.done(), "it does not wait"
     task.cancel()
     assert world.waiting is not None
     return world.waiting.reason
 
 
+@virtual_time
 async def test_lost_member_replaces_its_old_self(tmp_path: Path) -> None:
     world = World()
     world.serve(RUNNING, B, C)
@@ -116,23 +120,22 @@ async def test_lost_member_replaces_its_old_self(tmp_path: Path) -> None:
     assert world.questions[0].text.startswith("replace 1 ")
 
 
-async def test_timeout_grows_until_slow_members_respond(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+@virtual_time
+async def test_timeout_grows_until_slow_members_respond(tmp_path: Path) -> None:
     class SlowWorld(World):
         async def _get(self, url: str) -> Answer:
-            await asyncio.sleep(0.02)
+            await asyncio.sleep(7)
             return await super()._get(url)
 
-    monkeypatch.setattr(auto, "LOOK_SECONDS", 0.001)
     world = SlowWorld()
     world.serve(RUNNING, B, C)
     world.replies = {B: ["accepted"], C: ["accepted"]}
-    async with asyncio.timeout(10):
-        got = await start(world, tmp_path, extra="--heartbeat-interval 1 --election-timeout 10")
+    async with asyncio.timeout(120):
+        got = await start(world, tmp_path)
     assert got.start is Start.JOIN
 
 
+@virtual_time
 async def test_all_members_without_data_create_one_cluster(tmp_path: Path) -> None:
     """One decides, and the others take the list of members from it."""
     order = Membership.initial(parse_urls_map(PEERS), "etcd-cluster").in_order()
@@ -153,6 +156,7 @@ async def test_all_members_without_data_create_one_cluster(tmp_path: Path) -> No
     assert other.members == first.members
 
 
+@virtual_time
 async def test_no_cluster_is_created_while_a_member_is_away(tmp_path: Path) -> None:
     """It may have the data."""
     world = World()
@@ -162,6 +166,7 @@ async def test_no_cluster_is_created_while_a_member_is_away(tmp_path: Path) -> N
     assert f"start c at {C}, which may have the data" in text
 
 
+@virtual_time
 async def test_no_cluster_is_created_while_an_unknown_member_dials(tmp_path: Path) -> None:
     world = World()
     world.add_empty(B, 2)
@@ -170,6 +175,7 @@ async def test_no_cluster_is_created_while_an_unknown_member_dials(tmp_path: Pat
     assert await reason(world, tmp_path) == expected
 
 
+@virtual_time
 async def test_other_flags_of_a_member_without_data_are_named(tmp_path: Path) -> None:
     world = World()
     world.add_empty(B, 2, flags=77)
@@ -177,6 +183,7 @@ async def test_other_flags_of_a_member_without_data_are_named(tmp_path: Path) ->
     assert "another --initial-cluster or --initial-cluster-token" in await reason(world, tmp_path)
 
 
+@virtual_time
 async def test_two_of_three_lost_members_wait_and_say_what_to_do(tmp_path: Path) -> None:
     world = World()
     world.serve(RUNNING, C)
@@ -187,14 +194,37 @@ async def test_two_of_three_lost_members_wait_and_say_what_to_do(tmp_path: Path)
     assert "start c with -force-new-cluster" in text
 
 
+@virtual_time
+async def test_one_of_two_lost_members_says_that_there_is_no_quorum(tmp_path: Path) -> None:
+    world = World()
+    world.serve(Membership(RUNNING.id, {1: OLD, 2: RUNNING.members[2]}), B)
+    assert (await reason(world, tmp_path)).startswith("1 of 2 members have lost their data")
+
+
+@virtual_time
 async def test_member_that_still_runs_is_not_replaced(tmp_path: Path) -> None:
     world = World()
     world.serve(RUNNING, B, C)
     world.replies = {B: ["later: 3 leads"], C: ["refused: member 1 (a) runs"]}
-    with pytest.raises(BootstrapError, match=r"member 1 \(a\) runs"):
-        await start(world, tmp_path)
+    with pytest.raises(BootstrapError, match=r"^member 1 \(a\) runs"):
+        await asyncio.wait_for(start(world, tmp_path), BREAK_SECONDS + 2)
 
 
+@virtual_time
+async def test_leader_gets_time_to_notice_that_the_old_member_is_gone(tmp_path: Path) -> None:
+    """The time starts over if the leader stops refusing, as it does in an election."""
+    world = World()
+    world.serve(RUNNING, B, C)
+    await asyncio.sleep(100)  # The clock of a real event loop does not start at 0.
+    task = asyncio.create_task(start(world, tmp_path))
+    for reply in ("refused: it runs", "later: no leader", "refused: it runs"):
+        world.replies = {C: [reply]}
+        await asyncio.sleep(BREAK_SECONDS - 1)
+    world.replies = {C: ["accepted"]}
+    assert (await task).start is Start.JOIN
+
+
+@virtual_time
 async def test_earlier_release_is_named_with_the_commands(tmp_path: Path) -> None:
     world = World()
     world.serve(RUNNING, B, C)
@@ -204,6 +234,7 @@ async def test_earlier_release_is_named_with_the_commands(tmp_path: Path) -> Non
     assert "member remove 1; pyetcdctl" in text
 
 
+@virtual_time
 async def test_removed_member_waits_until_it_is_added(tmp_path: Path) -> None:
     world = World()
     removed = Membership(RUNNING.id, {2: RUNNING.members[2], 3: RUNNING.members[3]})
@@ -213,6 +244,7 @@ async def test_removed_member_waits_until_it_is_added(tmp_path: Path) -> None:
     assert text.endswith("; then it joins by itself")
 
 
+@virtual_time
 async def test_second_voter_joins_with_the_id_of_member_add(tmp_path: Path) -> None:
     """The first one can commit nothing without it, and so cannot replace it."""
     world = World()
@@ -220,6 +252,7 @@ async def test_second_voter_joins_with_the_id_of_member_add(tmp_path: Path) -> N
     assert (await start(world, tmp_path)).identity.member_id == 1
 
 
+@virtual_time
 async def test_id_stays_until_the_log_exists(tmp_path: Path) -> None:
     """So the cluster still finds a founder whose process has crashed."""
     config = parse(["-data-dir", str(tmp_path / "a")], {})
@@ -230,6 +263,7 @@ async def test_id_stays_until_the_log_exists(tmp_path: Path) -> None:
     assert saved_id(config) == 0
 
 
+@virtual_time
 async def test_unreachable_cluster_is_no_reason_to_create_another(tmp_path: Path) -> None:
     world = World()
     with pytest.raises(Unreachable):
@@ -237,6 +271,7 @@ async def test_unreachable_cluster_is_no_reason_to_create_another(tmp_path: Path
     assert "no cluster answers" in await reason(world, tmp_path)
 
 
+@virtual_time
 async def test_member_with_another_address_waits_until_it_is_updated(tmp_path: Path) -> None:
     world = World()
     moved = RUNNING.members[1]._replace(peer_urls=("http://1.0.0.9:1",))
@@ -245,10 +280,10 @@ async def test_member_with_another_address_waits_until_it_is_updated(tmp_path: P
     assert f"correct that with: pyetcdctl member update 1 --peer-urls={A}" in text
 
 
+@virtual_time
 async def test_copied_directory_is_refused(tmp_path: Path) -> None:
     """Otherwise, two members would run with one ID."""
-    (tmp_path / "a").mkdir()
-    (tmp_path / "a" / "new-member-id").write_text("2")
+    save_id(tmp_path, 2)
     world = World()
     world.add_empty(B, 2)
     world.add_empty(C, 3)
@@ -256,3 +291,212 @@ async def test_copied_directory_is_refused(tmp_path: Path) -> None:
     world.serve(RUNNING, B, C)
     with pytest.raises(BootstrapError, match="has the ID 2, too"):
         await start(world, tmp_path)
+
+
+@pytest.mark.parametrize(
+    "members",
+    [
+        pytest.param((UNNAMED, RUNNING.members[2], RUNNING.members[3]), id="third voter"),
+        pytest.param((OLD, RUNNING.members[2]), id="second voter that has run"),
+        pytest.param(
+            (UNNAMED._replace(is_learner=True), RUNNING.members[2], RUNNING.members[3]),
+            id="learner of two voters",
+        ),
+    ],
+)
+@virtual_time
+async def test_no_other_member_takes_a_listed_id(tmp_path: Path, members: tuple[Member]) -> None:
+    """That ID may have voted and acknowledged entries, even if it has not published its name."""
+    world = World()
+    world.serve(Membership(RUNNING.id, {it.id: it for it in members}), B)
+    world.replies = {B: ["later: there is no leader"]}
+    await reason(world, tmp_path)
+    assert world.questions[0].text.startswith("replace 1 ")
+
+
+@virtual_time
+async def test_earlier_release_lets_a_member_join_with_the_id_of_member_add(tmp_path: Path) -> None:
+    world = World()
+    world.serve(Membership(RUNNING.id, {**RUNNING.members, 1: UNNAMED}), B, C)
+    world.replies = {B: ["3"], C: ["3"]}
+    identity = (await start(world, tmp_path)).identity
+    assert (identity.member_id, identity.joined) == (1, True)
+    assert [it.name for it in identity.members] == ["a", "b", "c"]
+
+
+@virtual_time
+async def test_silence_is_not_taken_for_an_earlier_release(tmp_path: Path) -> None:
+    world = World()
+    world.serve(Membership(RUNNING.id, {**RUNNING.members, 1: UNNAMED}), B, C)
+    assert await reason(world, tmp_path) == "no member of cluster feed answers"
+
+
+@virtual_time
+async def test_member_that_has_run_is_preferred_to_a_lagging_view_of_it(tmp_path: Path) -> None:
+    world = World()
+    lagging = {1: UNNAMED, 2: RUNNING.members[2]}
+    world.serve(Membership(RUNNING.id, lagging), B)
+    world.serve(Membership(RUNNING.id, {7: OLD._replace(id=7), 2: RUNNING.members[2]}), C)
+    world.replies = {B: ["later: there is no leader"]}
+    await reason(world, tmp_path)
+    assert world.questions[0].text.startswith("replace 7 ")
+
+
+@pytest.mark.parametrize(("expected_id", "is_reached"), [(1, True), (5, False)])
+@virtual_time
+async def test_member_counts_as_reached_only_if_its_old_id_was_dialed(
+    tmp_path: Path, expected_id: int, is_reached: bool
+) -> None:
+    world = World()
+    world.dialers = {Dialer(RUNNING.id, expected_id, (B,))}
+    world.serve(RUNNING, B, C)
+    world.replies = {B: ["later: 3 leads"], C: ["later: there is no leader"]}
+    assert await reason(world, tmp_path) == "there is no leader"
+    request = ReplaceRequest.decode(world.questions[0].text)
+    assert (request.is_reached, {it.recipient for it in world.questions}) == (is_reached, {2, 3})
+
+
+@virtual_time
+async def test_member_finds_its_cluster_through_a_dialer_outside_its_flags(tmp_path: Path) -> None:
+    world, moved = World(), "http://1.0.0.4:1"
+    world.dialers = {Dialer(RUNNING.id, 1, (moved,))}
+    world.serve(Membership(RUNNING.id, {1: UNNAMED, 4: Member(4, "d", (moved,))}), moved)
+    assert (await start(world, tmp_path)).identity.cluster_id == RUNNING.id
+
+
+@virtual_time
+async def test_member_joins_neither_of_two_clusters(tmp_path: Path) -> None:
+    world = World()
+    world.serve(RUNNING, B)
+    world.serve(Membership(0xBAD, dict(RUNNING.members)), C)
+    assert (await reason(world, tmp_path)).startswith("members of several clusters answer")
+    assert not world.questions
+
+
+@virtual_time
+async def test_member_does_not_take_the_place_of_one_with_another_name(tmp_path: Path) -> None:
+    world = World()
+    world.serve(Membership(RUNNING.id, {**RUNNING.members, 1: OLD._replace(name="x")}), B, C)
+    with pytest.raises(BootstrapError, match="belongs to x in cluster feed"):
+        await start(world, tmp_path)
+
+
+@virtual_time
+async def test_running_cluster_restarts_the_quiet_period(tmp_path: Path) -> None:
+    order = Membership.initial(parse_urls_map(PEERS), "etcd-cluster").in_order()
+    first, second, third = (it.peer_urls[0] for it in order)
+    world = World()
+    world.add_empty(third, 30)
+    task = asyncio.create_task(start(world, tmp_path, NAMES[first]))
+    for _ in range(2):
+        world.add_empty(second, 20)
+        await asyncio.sleep(QUIET_SECONDS - 0.5)
+        world.serve(RUNNING, second)
+        await asyncio.sleep(0.4)
+    assert not task.done()
+    assert not world.waiting.is_creating
+    task.cancel()
+
+
+# ------------------------------------------------------------------- the ID of an earlier process
+
+
+def save_id(directory: Path, member_id: int) -> None:
+    (directory / "a").mkdir()
+    (directory / "a" / "new-member-id").write_text(str(member_id))
+
+
+@virtual_time
+async def test_saved_id_is_given_up_once_the_cluster_has_worked(tmp_path: Path) -> None:
+    """The file can come from an old copy of the directory, and the ID has voted since."""
+    save_id(tmp_path, 1)
+    world = World()
+    world.serve(Membership(RUNNING.id, {**UNPUBLISHED.members}), B)
+    world.serve(RUNNING, C)
+    world.replies = {C: ["accepted"]}
+    identity = (await start(world, tmp_path)).identity
+    assert identity.member_id != 1
+    assert {it.sender for it in world.questions} == {identity.member_id}
+
+
+@virtual_time
+async def test_saved_id_is_used_only_after_all_members_have_responded(tmp_path: Path) -> None:
+    save_id(tmp_path, 1)
+    world = World()
+    world.serve(UNPUBLISHED, B)
+    assert (await reason(world, tmp_path)).startswith("c does not answer, and may know")
+    world.add_empty(C, 3)
+    identity = (await start(world, tmp_path)).identity
+    assert (identity.member_id, identity.joined, identity.token) == (1, False, "etcd-cluster")
+
+
+@virtual_time
+async def test_saved_id_is_safe_once_all_members_were_seen_empty(tmp_path: Path) -> None:
+    save_id(tmp_path, 1)
+    world = World()
+    world.add_empty(B, 2)
+    world.add_empty(C, 3)
+    task = asyncio.create_task(start(world, tmp_path))
+    await asyncio.sleep(1)
+    members = {**UNPUBLISHED.members, 2: RUNNING.members[2]}
+    world.serve(Membership(UNPUBLISHED.id, members), B)
+    identity = (await task).identity
+    assert (identity.member_id, identity.joined, identity.token) == (1, True, "")
+
+
+@virtual_time
+async def test_member_that_was_added_later_does_not_write_the_first_entries(tmp_path: Path) -> None:
+    save_id(tmp_path, 1)
+    world = World()
+    world.serve(Membership(RUNNING.id, dict(UNPUBLISHED.members)), B, C)
+    assert (await start(world, tmp_path)).start is Start.JOIN
+
+
+@virtual_time
+async def test_removed_id_is_replaced_by_a_new_one(tmp_path: Path) -> None:
+    save_id(tmp_path, 9)
+    world = World()
+    world.serve(RUNNING, B, C)
+    world.replies = {B: ["removed", "later: 3 leads"], C: ["later: busy", "accepted"]}
+    assert (await start(world, tmp_path)).identity.member_id != 9
+
+
+# ---------------------------------------------------------------------------------- unusable data
+
+
+async def start_unusable(world: World, directory: Path, peers: str, error: Exception) -> Identity:
+    flags = Membership.initial(parse_urls_map(peers), "etcd-cluster")
+    (own,) = (it for it in flags.in_order() if it.name == "a")
+    config = parse(["--name=a", f"--data-dir={directory / 'a'}"], {})
+    return await find_identity(config, flags, own, world.network(), Hooks(), error)
+
+
+@virtual_time
+async def test_single_member_with_unusable_data_exits_after_waiting_for_dialers(
+    tmp_path: Path,
+) -> None:
+    world = World()
+    world.dialers = set()
+    await asyncio.sleep(100)
+    task = asyncio.create_task(start_unusable(world, tmp_path, f"a={A}", OSError("damaged")))
+    await asyncio.sleep(QUIET_SECONDS - 0.1)
+    assert not task.done()
+    with pytest.raises(OSError, match="damaged"):
+        await asyncio.wait_for(task, 1)
+
+
+@virtual_time
+async def test_unusable_data_prevents_a_new_cluster_and_is_logged_at_intervals(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    caplog.set_level("INFO")
+    world = World()
+    world.add_empty(B, 2)
+    world.add_empty(C, 3)
+    with pytest.raises(TimeoutError):
+        async with asyncio.timeout(REMIND_SECONDS + 5):
+            await start_unusable(world, tmp_path, PEERS, DirectoryOutdated("it is old"))
+    first, reminder = caplog.records
+    assert "a has data that it cannot use" in first.message
+    assert first.message.endswith("unmount it")
+    assert (reminder.message, reminder.levelname) == (first.message, "WARNING")

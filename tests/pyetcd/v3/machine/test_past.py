@@ -1,0 +1,189 @@
+"""Lists of changes, comparisons and reverts agree with a copy of the keys at each revision."""
+
+from collections.abc import Iterator
+from itertools import product
+from random import Random
+
+import pytest
+
+from pyetcd.v3.errors import V3Error
+from pyetcd.v3.machine import past
+from pyetcd.v3.machine.commands import Revert, Undo
+from pyetcd.v3.machine.past import Changes, Comparison, Reversion, count_examined
+from pyetcd.v3.machine.permissions import ALL_KEYS
+from pyetcd.v3.machine.revision_times import RevisionTimes
+from pyetcd.v3.messages.history import ChangesRequest, CompareRequest, Outcome
+from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest
+from pyetcd.v3.store import Store
+
+# Ranges, and the keys in them
+RANGES = {(b"b", b""): [b"b"], (b"b", b"e"): [b"b", b"c", b"d"]}
+ALL = (b"\0", b"\0")
+
+
+class History:
+    """A store after random writes, with the value and lease of each key at each revision."""
+
+    def __init__(self, seed: int) -> None:
+        random, self.store = Random(seed), Store()
+        self.store.grant_lease(7, 60, 0)
+        self.contents: dict[int, dict[bytes, tuple[bytes, int]]] = {1: {}}
+        # Revision, key, and the value or None for a deletion
+        self.changes: list[tuple[int, bytes, bytes | None]] = []
+        while self.store.revision < 12:
+            key, value = bytes([random.choice(b"abbcde")]), random.choice([b"x", b"yy"])
+            if random.random() < 0.3:
+                self.store.delete_range(DeleteRangeRequest(key))
+                value = None
+            else:
+                self.store.put(PutRequest(key, value, random.choice([0, 0, 7])))
+            if self.store.revision not in self.contents:
+                self.contents[self.store.revision] = content_of(self.store)
+                self.changes.append((self.store.revision, key, value))
+
+
+def content_of(store: Store) -> dict[bytes, tuple[bytes, int]]:
+    return {it.key: (it.value, it.lease) for it in store.keys.select(*ALL)}
+
+
+def store_of(*writes: tuple[bytes, bytes, int]) -> Store:
+    """Return a store whose first write has the revision 2. The leases 7 and 8 exist."""
+    store = Store()
+    for lease in (7, 8):
+        store.grant_lease(lease, 60, 0)
+    for write in writes:
+        store.put(PutRequest(*write))
+    return store
+
+
+def complete(work: Changes | Comparison | Reversion):
+    for _ in work.steps():
+        pass
+    return work
+
+
+def changes(store: Store, *key_range: bytes, **options: int) -> Changes:
+    return complete(Changes(store, RevisionTimes(), ChangesRequest(*key_range, **options)))
+
+
+def compare(store: Store, *key_range: bytes, **options: int) -> Comparison:
+    return complete(Comparison(store, RevisionTimes(), CompareRequest(*key_range, **options)))
+
+
+@pytest.fixture(params=[(0, 1), (1, 2), (2, 3), (3, past.STEP)], ids=str)
+def history(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[History]:
+    seed, step = request.param
+    monkeypatch.setattr(past, "STEP", step)
+    history = History(seed)
+    yield history
+    history.store.check()
+
+
+def test_changes_are_those_between_the_revisions(history: History) -> None:
+    for key_range, first, last in product(RANGES, range(13), (0, 2, 7, 8, 99)):
+        found = changes(history.store, *key_range, min_revision=first, max_revision=last)
+        assert found.more is False
+        assert [
+            (it.kv.mod_revision, it.kv.key, None if it.type else it.kv.value) for it in found.found
+        ] == [
+            it
+            for it in reversed(history.changes)
+            if it[1] in RANGES[key_range] and first <= it[0] <= (last or 99)
+        ]
+
+
+def test_changes_end_at_the_compacted_revision_before_it_is_freed(history: History) -> None:
+    """A single key also has the version that was current at that revision."""
+    for oldest in range(2, 13):
+        history.store.compact(oldest)
+        kept = [it for it in history.changes if it[0] > oldest or (it[0] == oldest and it[2])]
+        expected = [revision for revision, _, _ in reversed(kept)]
+        assert [it.kv.mod_revision for it in changes(history.store, *ALL).found] == expected
+        own = [it for it in reversed(history.changes) if it[1] == b"b"]
+        current = [it for it in own if it[0] <= oldest][:1]
+        expected = [it[0] for it in own if it[0] > oldest or (it in current and it[2])]
+        assert [it.kv.mod_revision for it in changes(history.store, b"b").found] == expected
+
+
+def test_comparison_has_each_key_whose_value_or_lease_differs(history: History) -> None:
+    for key_range, one, other in product(RANGES, history.contents, (1, 5, 11, 12)):
+        before, after = history.contents[one], history.contents[other]
+        found = compare(history.store, *key_range, from_revision=one, to_revision=other)
+        keys = [it for it in RANGES[key_range] if before.get(it) != after.get(it)]
+        last = {
+            key: revision for revision, key, _ in history.changes if revision <= max(one, other)
+        }
+        assert found.count == len(keys)
+        assert [
+            (it.change.kv.key, it.change.kv.mod_revision, it.change.kv.value) for it in found.found
+        ] == [(key, last[key], b"") for key in keys]
+
+
+def test_comparison_notices_a_change_of_the_lease_alone() -> None:
+    store = store_of((b"a", b"same", 7), (b"a", b"same", 8))
+    (difference,) = compare(store, b"a", from_revision=2).found
+    assert (difference.before.lease, difference.after.lease) == (7, 8)
+
+
+@pytest.mark.parametrize("revision", [1, 4, 8])
+def test_revert_restores_all_keys_that_are_not_in_use(history: History, revision: int) -> None:
+    store, old, now = history.store, history.contents[revision], history.contents[12]
+    in_use = {key: it for key, it in now.items() if it[1] and old.get(key, (0, 0))[1] != it[1]}
+    size = sum(it.size for it in store.keys.select(*ALL))
+    reversion = complete(Reversion(store, Revert(*ALL, revision, False), ALL_KEYS))
+    reversion.apply()
+    assert content_of(store) == old | in_use
+    assert size + reversion.growth == sum(it.size for it in store.keys.select(*ALL))
+    changed = [key for key in sorted({*old, *now} - {*in_use}) if old.get(key) != now.get(key)]
+    assert [it.key for it in reversion.response().keys] == [*sorted(in_use), *changed]
+    assert reversion.size == len(changed)
+
+
+@pytest.mark.parametrize(
+    ("undone", "value"), [((3, 4), b"2"), ((4,), b"3"), ((2, 4), b"3"), ((2, 3, 4), None)]
+)
+def test_undo_stops_at_a_change_that_it_does_not_name(undone: tuple[int], value: bytes) -> None:
+    store = store_of((b"a", b"2", 0), (b"a", b"3", 0), (b"a", b"4", 0))
+    complete(Reversion(store, Undo(b"a", b"", undone, False), ALL_KEYS)).apply()
+    assert content_of(store) == ({b"a": (value, 0)} if value else {})
+
+
+@pytest.mark.parametrize("is_deleted", [False, True])
+def test_key_of_a_lock_is_never_written(is_deleted: bool) -> None:
+    store = store_of((b"lock/7", b"old", 7), (b"lock/7", b"new", 7))
+    if is_deleted:
+        store.delete_range(DeleteRangeRequest(b"lock/7"))
+    reversion = complete(Reversion(store, Revert(*ALL, 2, True), ALL_KEYS))
+    (key,) = reversion.response().keys
+    assert (reversion.size, key.outcome) == (0, Outcome.LOCK if is_deleted else Outcome.IN_USE)
+
+
+def test_key_whose_lease_has_expired_is_restored_without_one() -> None:
+    store = store_of((b"a", b"old", 7))
+    store.revoke_lease(7)
+    complete(Reversion(store, Revert(*ALL, 2, True), ALL_KEYS)).apply()
+    assert content_of(store) == {b"a": (b"old", 0)}
+
+
+@pytest.mark.parametrize("revisions", [(2, 4), (4, 2), (3, 5), (5, 3)])
+def test_comparison_with_a_compacted_or_future_revision_fails(revisions: tuple[int, int]) -> None:
+    store = store_of(*[(b"a", b"", 0)] * 3)
+    store.compact(3)
+    with pytest.raises(V3Error):
+        compare(store, b"a", from_revision=revisions[0], to_revision=revisions[1])
+
+
+@pytest.mark.parametrize(("size", "limit", "expected"), [(1, 2, 2), (past.MAX_BYTES // 3, 0, 3)])
+def test_responses_end_at_their_limit_and_say_so(size: int, limit: int, expected: int) -> None:
+    store = store_of(*[(b"%d" % number, bytes(size), 0) for number in range(5)])
+    listed = changes(store, *ALL, limit=limit)
+    compared = compare(store, *ALL, from_revision=1, limit=limit)
+    assert (len(listed.found), listed.more) == (expected, True)
+    assert (len(compared.found), compared.count) == (expected, 5)
+
+
+def test_cost_is_the_lower_of_the_changes_and_the_keys() -> None:
+    store = store_of(*[(key, b"", 0) for key in (b"a", b"b", b"c", b"a", b"a", b"a")])
+    store.delete_range(DeleteRangeRequest(b"c"))
+    assert [count_examined(store, *ALL, revision) for revision in (1, 6, 8)] == [3, 2, 0]
+    assert count_examined(store, b"a", b"", 1) == 1

@@ -13,8 +13,10 @@ from pyetcd.scheduler import (
     SLICE_SECONDS,
     Reader,
     Scheduler,
+    Steps,
     Timer,
     Work,
+    finish,
     in_pieces,
 )
 from tests.pyetcd.v3.fake_services import Timers
@@ -251,6 +253,20 @@ def test_cancelled_timer_leaves_the_event_loop_long_before_it_is_due(is_cancelle
     if is_cancelled:
         timer.cancel()
     assert (sum(timers.run()), fired) == ((30, []) if is_cancelled else (3600, [True]))
+
+
+def test_timer_waits_for_the_last_fraction_of_a_second() -> None:
+    timers, fired = Timers(), []
+    Timer(Scheduler(timers.call_later, float), 30.5, lambda: fired.append(True))
+    assert (sum(timers.run()), fired) == (30.5, [True])
+
+
+def test_finish_takes_all_steps_and_returns_the_result() -> None:
+    def steps() -> Steps[str]:
+        yield from (None, None)
+        return "result"
+
+    assert finish(steps()) == "result"
 
 
 class Versions:

@@ -84,6 +84,8 @@ async def test_wrong_arguments_are_refused_before_they_reach_the_log() -> None:
             lambda: settings.get(5),  # type: ignore[arg-type]
             lambda: Counter(server, "visits").add("5"),  # type: ignore[arg-type]
             lambda: Counter(server, "visits").add(float("nan")),
+            lambda: Counter(server, "visits").add(timeout=float("nan")),
+            lambda: Counter(server, "visits").add(timeout="5"),  # type: ignore[arg-type]
             lambda: Counter(server, 5),  # type: ignore[arg-type]
             lambda: Lock(server, "report", seconds=0),
             lambda: Lock(server, "report", seconds=float("inf")),
@@ -125,6 +127,58 @@ async def test_each_call_has_one_effect_while_servers_fail() -> None:
         await asyncio.sleep(61)
         await Counter(cluster.servers[1], "count").add()
         assert len(cluster.servers[1].application.state["answer"]) == 1
+
+
+def apply(objects: Objects, index: int, seconds: float, *command: object) -> Any:
+    return objects.apply(json.dumps([str(index), *command]).encode(), raft.Context(index, seconds))
+
+
+def test_only_the_owner_renews_or_releases_a_lock() -> None:
+    objects = Objects()
+    assert apply(objects, 1, 0, "renew", "report", "first", 10) == 0
+    assert apply(objects, 2, 0, "lock", "report", "first", 10) == 2
+    assert apply(objects, 3, 1, "renew", "report", "second", 10) == 0
+    assert apply(objects, 4, 1, "unlock", "report", "second") == 0
+    assert apply(objects, 5, 5, "renew", "report", "first", 10) == 2
+    assert apply(objects, 6, 14.9, "lock", "report", "second", 10) == 0
+    assert apply(objects, 7, 15, "lock", "report", "second", 10) == 7
+    assert apply(objects, 8, 15, "renew", "report", "first", 10) == 0
+
+
+def test_snapshot_replaces_the_whole_state() -> None:
+    saved, lagging = Objects(), Objects()
+    apply(saved, 2, 0, "add", "visits", 1)
+    apply(lagging, 1, 0, "lock", "report", "first", 10)
+    lagging.restore(saved.capture())
+    assert [*lagging.capture()] == [*saved.capture()]
+
+
+@virtual_time
+async def test_owner_stops_holding_a_lock_that_it_cannot_renew() -> None:
+    """It renews after a third of the lease, and the clock of the cluster may run faster."""
+    async with Cluster(Objects, 1) as cluster:
+        lock = Lock(cluster.servers[1], "report", seconds=30)
+        await lock.acquire()
+        cluster.applications[1].state["lock"].clear()
+        await asyncio.sleep(9)
+        assert lock.is_held
+        await asyncio.sleep(2)
+        assert not lock.is_held
+
+
+@virtual_time
+async def test_waiter_gets_a_released_lock_quickly_and_writes_little_meanwhile() -> None:
+    async with Cluster(Objects, 1) as cluster:
+        server = cluster.servers[1]
+        first, second = Lock(server, "report"), Lock(server, "report")
+        await first.acquire()
+        last_index = server.status().last_index
+        waiting = asyncio.create_task(second.acquire())
+        await asyncio.sleep(2.5)
+        assert server.status().last_index - last_index < 10
+        await first.release()
+        await asyncio.wait_for(waiting, 0.3)
+        await second.release()
 
 
 @virtual_time

@@ -5,6 +5,8 @@ import pytest
 from pyetcd.errors import EtcdError, KeyNotFound, NotSent, RaftInternal
 from pyetcd.scheduler import Scheduler
 from pyetcd.server import proposals
+from pyetcd.server.commands import COMMAND_VERSION, ReplaceMember
+from pyetcd.server.membership import LearnerNotReady
 from pyetcd.server.proposals import SWEEP_SECONDS
 from pyetcd.sim import Load
 from pyetcd.sim.loop import ProcessLoop
@@ -52,7 +54,9 @@ def test_membership_change_in_flight_survives_its_leader():
     assert results == [None]
 
 
-def test_proposal_without_a_leader_waits_for_the_next_one():
+def test_proposal_without_a_leader_waits_for_the_next_one(monkeypatch: pytest.MonkeyPatch):
+    """It does not need the timer of the retries for that."""
+    monkeypatch.setattr(proposals, "RETRY_SECONDS", 60)
     cluster = SimulatedCluster()
     member, other = cluster.followers
     cluster.kill(cluster.leader)
@@ -113,6 +117,19 @@ def test_writes_of_clients_that_have_left_do_not_pile_up(monkeypatch, was_propos
     assert not any(isinstance(it, NotSent) for it in results)
 
 
+def test_write_that_has_waited_is_not_proposed_after_its_client_has_left():
+    """A write is proposed again with its first deadline after a change of permissions."""
+    cluster = SimulatedCluster(1)
+    server, results = cluster.leader.server, []
+    for value in ("left", "waits"):
+        call = RecordedCall(PutResponse, {})
+        call.has_left = value == "left"
+        server.propose(enqueue(value), results.append, server.pending.last_sweep(), call)
+    cluster.run(0.1)
+    assert [type(it) for it in results] == [RaftInternal, Event]
+    assert (queue(cluster.leader), server.pending.count) == (["waits"], 0)
+
+
 def test_proposals_that_the_leader_refuses_are_retried():
     """The leader refuses proposals while its log holds too many uncommitted bytes."""
     cluster = SimulatedCluster(max_uncommitted_bytes=2_000, max_append_bytes=1_000)
@@ -130,6 +147,8 @@ def test_confirmed_read_does_not_time_out(monkeypatch: pytest.MonkeyPatch, is_st
     member, confirmed, add = cluster.leader, [], Scheduler.call
     monkeypatch.setattr(Scheduler, "call", lambda *read: confirmed.append(read))
     results = read(member)
+    cluster.run(0.1)
+    cluster.isolate(member)
     cluster.run(20)
     assert (len(confirmed), results) == (1, [])
     if is_stopped:
@@ -146,6 +165,20 @@ def test_membership_change_during_another_one_is_retried():
         cluster.leader.server.add_member((f"http://new:{number}",), results.append)
     cluster.run(3)
     assert results == [None, None]
+
+
+def test_promotion_of_a_learner_without_data_is_refused_at_once():
+    cluster = SimulatedCluster()
+    server, results = cluster.leader.server, []
+    cluster.network.blocked |= {(it, 0xABC) for it in cluster.servers}
+    lost = cluster.followers[0]
+    cluster.kill(lost)
+    change = ReplaceMember(0xABC, lost.process.server_id, COMMAND_VERSION)
+    server.replace_member(change, results.append)
+    cluster.run(0.5)
+    server.promote_member(0xABC, results.append)
+    cluster.run(0.1)
+    assert [type(it) for it in results] == [type(None), LearnerNotReady]
 
 
 def test_late_rejection_does_not_repeat_a_proposal():
@@ -218,6 +251,22 @@ def test_request_that_may_have_left_a_minority_times_out_at_its_deadline():
     cluster.run(2 * SWEEP_SECONDS)
     (error,) = results
     assert error.cause == "etcdserver: request timed out, possibly due to connection lost"
+    assert not isinstance(error, NotSent), "clients would retry, and write twice"
+
+
+def test_requests_that_never_found_a_leader_time_out_and_are_counted(
+    monkeypatch: pytest.MonkeyPatch,
+):
+    monkeypatch.setattr(proposals, "PATIENCE_SECONDS", 60)
+    cluster = SimulatedCluster()
+    member = cluster.followers[0]
+    pending = member.server.pending
+    cluster.isolate(member)
+    cluster.run(3)
+    written, confirmed = propose(member, put("/a")), read(member)
+    cluster.run(member.server.config.request_timeout_seconds + SWEEP_SECONDS)
+    assert [type(it) for it in written + confirmed] == [NotSent, RaftInternal]
+    assert (pending.failed, pending.failed_reads) == (1, 1)
 
 
 def test_member_without_a_majority_refuses_requests_that_had_no_effect():
@@ -239,7 +288,8 @@ def test_member_without_a_majority_refuses_requests_that_had_no_effect():
     for ((error,),) in zip(late, strict=True):
         assert isinstance(error, NotSent)
         assert error.cause.endswith("has no connection to a majority")
-    assert member.server.pending.count == 0
+    pending = member.server.pending
+    assert (pending.count, pending.failed, pending.failed_reads) == (0, 1, 1)
 
 
 def test_timeout_after_the_loss_of_a_leader_names_it():
@@ -294,6 +344,7 @@ def test_refusal_by_a_majority_without_room_names_no_member():
     member.server.on_proposal_rejected(Rejected(waiter.kind, waiter.data, NO_ROOM))
     cluster.run(0.1)
     assert results[0].cause == "etcdserver: no space left on the disk of too many members"
+    assert member.server.pending.failed == 1
 
 
 def test_bug_in_a_handler_does_not_end_the_member(monkeypatch: pytest.MonkeyPatch):

@@ -2,9 +2,19 @@
 
 from dataclasses import replace
 
+import pytest
+
 from pyetcd.errors import RaftInternal
 from pyetcd.server.commands import COMMAND_VERSION
-from pyetcd.server.replacement import ACCEPTED, ReplaceRequest, hash_token
+from pyetcd.server.membership import LearnerNotReady
+from pyetcd.server.replacement import (
+    ACCEPTED,
+    RETRY_SECONDS,
+    VOTE_SECONDS,
+    OwnVote,
+    ReplaceRequest,
+    hash_token,
+)
 from pyetcd.sim import Load
 from pyetcd.sim.member import SimulatedMember
 from tests.pyetcd.server.cluster import SimulatedCluster, propose, put
@@ -90,6 +100,25 @@ def test_replacement_that_failed_is_tried_again_after_two_seconds():
     assert ask(leader, lost) == ACCEPTED
 
 
+def test_repeated_request_is_proposed_once():
+    cluster = auto_cluster()
+    leader, lost = cluster.leader, cluster.followers[0]
+    cluster.kill(lost)
+    assert [ask(leader, lost), ask(leader, lost)] == [ACCEPTED, ACCEPTED]
+    assert leader.server.pending.count == 1
+
+
+def test_no_member_is_replaced_while_another_would_not_understand_it():
+    cluster = auto_cluster()
+    leader, (lost, other) = cluster.leader, cluster.followers
+    cluster.kill(lost)
+    membership, old_id = leader.server.cluster, other.process.server_id
+    membership.members[old_id] = membership.members[old_id]._replace(command_version=1)
+    membership.command_version = 1
+    assert ask(leader, lost).startswith("later: not all members understand")
+    assert leader.server.pending.count == 0
+
+
 def test_only_the_leader_replaces_members():
     cluster = auto_cluster()
     leader, (lost, follower) = cluster.leader, cluster.followers
@@ -150,3 +179,41 @@ def test_other_texts_of_handshakes_get_no_answer():
     cluster = SimulatedCluster(1)
     for text in ("1.0.0", "", "replace", "replace x 1 1 1"):
         assert cluster.leader.server.replacements.answer(text, NEW_ID) == ""
+
+
+def test_request_is_decoded_as_it_was_sent():
+    request = ReplaceRequest(0xFEED, 12, True, 0xBEEF)
+    assert ReplaceRequest.decode(request.encode()) == request
+
+
+class Learner:
+    """A `LocalMember` whose promotions have the given results."""
+
+    member_id = NEW_ID
+
+    def __init__(self, *results: Exception | None) -> None:
+        self.results = [*results]
+        self.is_learner, self.was_removed = True, False
+        self.pauses: list[float] = []
+
+    def promote_member(self, member: int, done) -> None:
+        assert member == NEW_ID
+        done(self.results.pop(0))
+
+    def call_later(self, seconds: float, callback) -> None:
+        self.pauses.append(seconds)
+        callback()
+
+
+def test_learner_asks_for_its_vote_until_it_has_it():
+    learner = Learner(LearnerNotReady(NEW_ID), RaftInternal("timed out"), None)
+    OwnVote(learner).ask()
+    assert (learner.results, learner.pauses) == ([], [VOTE_SECONDS, RETRY_SECONDS])
+
+
+@pytest.mark.parametrize(("is_learner", "was_removed"), [(False, False), (True, True)])
+def test_voter_or_removed_member_does_not_ask_for_a_vote(is_learner: bool, was_removed: bool):
+    member = Learner(None)
+    member.is_learner, member.was_removed = is_learner, was_removed
+    OwnVote(member).ask()
+    assert member.results == [None]

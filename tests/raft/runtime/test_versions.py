@@ -57,6 +57,19 @@ async def test_new_version_begins_at_the_same_command_on_all_servers() -> None:
 
 
 @virtual_time
+async def test_leader_stops_proposing_a_version_that_the_cluster_has() -> None:
+    async with Cluster(Factor, 1) as cluster:
+        await cluster.servers[1].propose(b"1")
+        await cluster.stop(1)
+        server = await cluster.start(1, version=2)
+        await until_version(server, 2)
+        await asyncio.sleep(1)
+        last_index = server.status().last_index
+        await asyncio.sleep(1)
+        assert server.status().last_index == last_index
+
+
+@virtual_time
 async def test_program_of_a_lower_version_does_not_start() -> None:
     async with Cluster(Factor, version=3) as cluster:
         assert await cluster.servers[1].propose(b"1") == 3

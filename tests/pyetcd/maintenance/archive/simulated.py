@@ -30,6 +30,7 @@ class Storage:
         self.content: dict[str, bytes] = {}
         self.is_down = False
         self.uploads = 0
+        self.announced_sizes: dict[str, int] = {}
         self.room_for_backups = math.inf
 
     def __str__(self) -> str:
@@ -62,6 +63,7 @@ class Storage:
         if name.endswith(".db") and len(self.files()) >= self.room_for_backups:
             raise BackupError("the disk is full")
         self.uploads += 1
+        self.announced_sizes[name] = size
         return _Upload(self, name)
 
     def delete(self, name: str) -> None:

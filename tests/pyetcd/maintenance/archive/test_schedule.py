@@ -238,3 +238,33 @@ def test_disabled_continuous_backup_ships_nothing() -> None:
         assert_all_restorable(cluster)
         assert cluster.storage.changes == []
         assert cluster.storage.restore(cluster.now - 4).problems == []
+
+
+def test_failed_full_backups_are_retried_less_often_while_changes_continue() -> None:
+    with BackedUpCluster(1, interval=10) as cluster:
+        cluster.storage.room_for_backups = 1
+        while not cluster.metric(cluster.leader, "failures_total"):
+            cluster.run(1)
+        cluster.write(2)
+        cluster.run(6)
+        assert_all_restorable(cluster)
+        assert cluster.metric(cluster.leader, "failures_total") == 3  # after 0, 2 and 6 seconds
+
+
+def test_full_backup_announces_its_size_and_then_releases_the_history() -> None:
+    with BackedUpCluster(1, changes=0) as cluster:
+        ((name, data),) = cluster.storage.content.items()
+        assert cluster.storage.announced_sizes[name] == len(data)
+        cluster.write(1)
+        store = cluster.leader.v3_state.store
+        propose(cluster.leader, Compact(store.revision))
+        cluster.run(1)
+        assert (store.compact_revision, store.is_discarding) == (store.revision, False)
+
+
+def test_nothing_is_saved_after_stop() -> None:
+    with BackedUpCluster(1, interval=1) as cluster:
+        cluster._backups[cluster.leader].stop()
+        saved = dict(cluster.storage.content)
+        cluster.write(2)
+        assert cluster.storage.content == saved

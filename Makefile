@@ -26,7 +26,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: setup check lint fix test test-slow test-slow-cluster test-slow-pyetcd test-slow-others test-pure
 .PHONY: test-wheel test-conda seaweedfs wheel release golden sim sim-pyetcd sim-ci soak faults
-.PHONY: mutants bench run start kill docs site site-serve messages ci clean
+.PHONY: mutants mutation-test bench run start kill docs site site-serve messages ci clean
 
 # PYTHONPATH, because .venv may hold a copy of the sources.
 run: $(RUNTIME)
@@ -151,6 +151,11 @@ faults: $(if $(SMALL_STEPS),$(TOOLS),$(WHEEL))
 mutants: $(TOOLS)
 	$(BIN)/python -m tests.mutants
 	$(BIN)/python -m tests.raft.lab.mutation
+
+# Runs mutmut on the modules that decide safety, and prints the mutants that their tests miss.
+mutation-test: $(TOOLS)
+	$(BIN)/python $(PIP) --editable '.[mutation]'
+	$(BIN)/python -m tests.mutants.modules $(ARGS)
 
 # Measures the installed wheel, and draws docs/pictures/scaling.png. `make bench ETCD=/path/to/etcd` also
 # measures a real etcd. See docs/performance.md.

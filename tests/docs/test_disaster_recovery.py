@@ -80,7 +80,7 @@ def test_cluster_returns_from_s3_by_the_manual(reader: Reader, tmp_path: Path) -
         for number in range(3):
             shutil.rmtree(tmp_path / f"infra{number}.etcd")
 
-        reader.read(login + page["Verify backups"] + page["Disaster recovery"])
+        reader.read(login + page["Verify backups"] + page["Restore the cluster"])
         times = map(float, acknowledged.read_text().split())
         required = [it for it in times if it < covered]
         assert required

@@ -179,7 +179,7 @@ def test_code_of_raft_library_page_prints_what_it_shows(reader: Reader, tmp_path
 @raft.testing.virtual_time
 async def test_each_line_of_the_table_for_users_of_pysyncobj_runs() -> None:
     page = (ROOT / "docs" / "raft-library.md").read_text()
-    table = page.partition("## From PySyncObj")[2].partition("\n## ")[0]
+    table = page.partition("## Migrate from PySyncObj")[2].partition("\n## ")[0]
     lines = re.findall(r"^\| `.*` \| `(.*?)`(?:, see .*)? \|$", table, re.MULTILINE)
     assert len(lines) == table.count("\n|") - 2
     async with raft.testing.Cluster(raft.objects.Objects) as cluster:
@@ -196,7 +196,11 @@ async def test_each_line_of_the_table_for_users_of_pysyncobj_runs() -> None:
 
 
 def test_each_call_for_users_of_other_clients_runs(etcd: Server) -> None:
-    page = (ROOT / "docs" / "python-client.md").read_text().partition("\n## From other clients")[2]
+    page = (
+        (ROOT / "docs" / "python-client.md")
+        .read_text()
+        .partition("\n## Migrate from other clients")[2]
+    )
     lines = re.findall(r"^\| .*`.* \| `(.*)` \|$", page, re.MULTILINE)
     assert len(lines) == page.count("\n|") - 2 * page.count("\n|---|")
     done = threading.Event()

@@ -43,17 +43,22 @@ async def until(start: Callable[[Resume], object]) -> Any:
     This is for waits that have a timeout. They complete even if the client leaves meanwhile, so
     the method still learns the result of a write.
     """
-    return await _Wait(start, is_cancellable=False)
+    return await _Wait(start, is_cancellable=False, is_finite=True)
 
 
-async def until_or_cancel(start: Callable[[Resume], Callable[[], object]]) -> Any:
+async def until_or_cancel(
+    start: Callable[[Resume], Callable[[], object]], *, is_finite: bool = False
+) -> Any:
     """Like `until`, but raise ClientLeft as soon as the client leaves.
 
     `start` returns a function that stops what it has started, and is called however the wait ends.
+    A finite wait also begins for a client that has only closed its side of the connection.
     """
     stops: list[Callable[[], object]] = []
     try:
-        return await _Wait(lambda resume: stops.append(start(resume)), is_cancellable=True)
+        return await _Wait(
+            lambda resume: stops.append(start(resume)), is_cancellable=True, is_finite=is_finite
+        )
     finally:
         # Removed, because they can refer to this wait.
         while stops:
@@ -63,9 +68,12 @@ async def until_or_cancel(start: Callable[[Resume], Callable[[], object]]) -> An
 class _Wait:
     """What a suspended method waits for."""
 
-    def __init__(self, start: Callable[[Resume], object], *, is_cancellable: bool) -> None:
+    def __init__(
+        self, start: Callable[[Resume], object], *, is_cancellable: bool, is_finite: bool
+    ) -> None:
         self.start = start
         self.is_cancellable = is_cancellable
+        self.is_finite = is_finite
 
     def __await__(self) -> Generator["_Wait", Any, Any]:
         return (yield self)
@@ -112,7 +120,7 @@ class _Runner:
         if not isinstance(wait, _Wait):
             raise TypeError(f"a v3 method awaited {wait!r}; wrap a callback with `until` instead")
         call = self._call
-        if call.is_closed or (wait.is_cancellable and call.has_left):
+        if call.is_closed or (call.has_left and not wait.is_finite):
             self._method.throw(ClientLeft())
         if wait.is_cancellable:
             call.on_cancel(self._on_cancel)

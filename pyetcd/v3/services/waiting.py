@@ -72,7 +72,8 @@ class WaitingService(Service):
             nonlocal is_stopped
             is_stopped = True
 
-        if (error := await self.wait(request, call, until_or_cancel(start))) is not None:
+        finished = until_or_cancel(start, is_finite=True)
+        if (error := await self.wait(request, call, finished)) is not None:
             raise error
         # Without a rule about keys, a method filters them by the permissions before its steps.
         is_filtered = BY_REQUEST[type(request)].permission is any_user

@@ -79,8 +79,10 @@ class Gateway:
         """Return the handler for the requests of a method."""
         method = row.method
         counts = self._counts.setdefault(method.name, CallCounts())
-        # Such a stream is sent to its end even if the client closes its side of the connection.
-        is_finite = method.server_streams and row.lifetime is Lifetime.FINITE
+        # Streams and searches are completed even if the client closes its side of the connection.
+        # A login is not, because checking its password is expensive and anyone can ask for it.
+        is_completed = method.server_streams or isinstance(row.messages, Json)
+        is_finite = is_completed and row.lifetime is Lifetime.FINITE
 
         def handle(request: Request) -> None:
             request.is_finite = is_finite

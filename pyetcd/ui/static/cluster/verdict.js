@@ -13,7 +13,7 @@ export class Verdict {
   #live;
   #signal;
   #badge = h("span", { className: "badge", hidden: true });
-  #summary = h("h2", {}, "Checking the cluster …");
+  #summary = h("h2", {}, "Checking …");
   #issues = h("ul");
   #facts = h("dl", { className: "small" });
   issues = [];

@@ -147,7 +147,11 @@ def test_page_explains_why_nothing_works_without_a_majority(etcd_cluster, page):
     last.client.put("color", "red")
     page.goto(f"{last.url}/ui/#/keys/color")
     page.get_by_role("button", name="Edit").click()
-    for member in killed:
+    # A busy machine can cause an election, and so can killing the leader first.
+    if etcd_cluster.wait_leader() is last:
+        last.transfer_leadership(killed[0])
+    leader = etcd_cluster.wait_leader()
+    for member in sorted(killed, key=lambda it: it is leader):
         member.kill()
     page.get_by_role("button", name="Save").click()
     page.locator("[aria-busy=true]").wait_for()

@@ -5,6 +5,8 @@ import socket
 import ssl
 import sys
 from collections import deque
+from contextlib import suppress
+from functools import partial
 from ipaddress import IPv4Address
 from typing import Any, Final, cast
 
@@ -89,13 +91,43 @@ class AsyncStream(asyncio.Protocol):
             self._transport.abort()
 
 
-async def open_stream(address: Address, tls: ssl.SSLContext | None) -> AsyncStream:
+class Resolver:
+    """Resolves names in threads. Connections that are opened together share one lookup.
+
+    Otherwise, a burst of requests would queue for the few threads of the event loop and time out.
+    """
+
+    def __init__(self) -> None:
+        self._lookups: dict[Address, asyncio.Future[list[Any]]] = {}
+
+    async def resolve(self, address: Address) -> list[Any]:
+        """Return results of `getaddrinfo`. Raises OSError."""
+        with suppress(ValueError):
+            place = (str(IPv4Address(address.host)), address.port)
+            return [(socket.AF_INET, socket.SOCK_STREAM, socket.IPPROTO_TCP, "", place)]
+        lookup = self._lookups.get(address)
+        if lookup is None:
+            lookup = self._lookups[address] = asyncio.get_running_loop().run_in_executor(
+                None, look_up, address.ascii_host, address.port
+            )
+            lookup.add_done_callback(partial(self._forget, address))
+        return [*await asyncio.shield(lookup)]
+
+    def _forget(self, address: Address, lookup: asyncio.Future[list[Any]]) -> None:
+        del self._lookups[address]
+        if not lookup.cancelled():
+            lookup.exception()  # Keeps asyncio from logging it if all callers have given up.
+
+
+async def open_stream(
+    address: Address, tls: ssl.SSLContext | None, resolver: Resolver
+) -> AsyncStream:
     """Connect to an address, with TLS if there is a context. Raises OSError."""
     if address.path:
         sock = await _connect_to_file(address.path)
     else:
         sock = await start_connection(
-            await _resolve(address), happy_eyeballs_delay=HEAD_START_SECONDS
+            await resolver.resolve(address), happy_eyeballs_delay=HEAD_START_SECONDS
         )
         try_options(sock, {"TCP_NODELAY": 1})
     name = None if tls is None else address.host.removesuffix(".").partition("%")[0]
@@ -105,16 +137,6 @@ async def open_stream(address: Address, tls: ssl.SSLContext | None) -> AsyncStre
         lambda: stream, sock=sock, ssl=tls, server_hostname=name
     )
     return stream
-
-
-async def _resolve(address: Address) -> list[Any]:
-    """Return results of `getaddrinfo`. An IPv4 address needs no thread for that."""
-    try:
-        IPv4Address(address.host)
-    except ValueError:
-        return await asyncio.to_thread(look_up, address.ascii_host, address.port)
-    place = (address.host, address.port)
-    return [(socket.AF_INET, socket.SOCK_STREAM, socket.IPPROTO_TCP, "", place)]
 
 
 async def _connect_to_file(path: str) -> socket.socket:

@@ -7,7 +7,7 @@ from functools import partial
 from typing import Final, TypeAlias
 
 from pyetcd.certificates.clients import system_context
-from pyetcd.client.async_stream import AsyncStream, open_stream
+from pyetcd.client.async_stream import AsyncStream, Resolver, open_stream
 from pyetcd.client.errors import Attempt, Closed
 from pyetcd.client.http import BadAnswer, Connection, etcd_index, take_usable
 from pyetcd.client.lines import Lines
@@ -41,6 +41,7 @@ class _Pool:
         # The most recently used connection comes last.
         self.idle: dict[Address, list[_Connection]] = {}
         self.busy: set[_Connection] = set()
+        self.resolver = Resolver()
         self.is_closed = False
 
     def release(self, address: Address, connection: _Connection) -> None:
@@ -144,7 +145,7 @@ class Connections:
             host = address.host_header
             try:
                 async with asyncio.timeout(self._connect_seconds):
-                    connection = Connection(await open_stream(address, tls), host)
+                    connection = Connection(await open_stream(address, tls, pool.resolver), host)
             except TimeoutError:
                 raise
             except OSError as error:

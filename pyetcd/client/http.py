@@ -10,10 +10,14 @@ from collections.abc import Callable, Mapping
 from enum import Enum, auto
 from typing import Final, Generic, Protocol, TypeVar
 
+from pyetcd.client.reasons import is_tls_error
+
 _MAX_LINE_BYTES: Final = 1 << 16
 _MAX_HEADERS: Final = 1000
 # Proxies silently drop older connections, and a write sent there may or may not arrive.
 _MAX_IDLE_SECONDS: Final = 15.0
+# The constant of `ssl`, which is not imported here because it loads slowly
+_SSL_ERROR_WANT_READ: Final = 2
 
 
 class BadAnswer(Exception):
@@ -30,7 +34,7 @@ class Stream(Protocol):
         """Return the next bytes, or none at the end. Raises OSError; safe to cancel."""
 
     def is_idle(self) -> bool:
-        """Return whether the stream is open and nothing waits to be received."""
+        """Return whether the stream is open and has no unread data. If not, it must be closed."""
 
     def keep_alive(self) -> None:
         """Enable TCP keepalive, to notice a lost server while a response is silent."""
@@ -159,7 +163,10 @@ class Connection(Generic[S]):
             if not line:
                 return int(rest[:3]), fields
             name, _colon, value = line.decode("latin-1").partition(":")
-            fields[name.lower()] = value.strip()
+            name, value = name.lower(), value.strip()
+            if name == "content-length" and fields.get(name, value) != value:
+                raise BadAnswer("the HTTP response has conflicting Content-Length headers")
+            fields[name] = value
         raise BadAnswer("the HTTP response has too many headers")
 
     def _begin_body(self, status: int, fields: Mapping[str, str]) -> None:
@@ -177,6 +184,8 @@ class Connection(Generic[S]):
 
     def _read_chunk_line(self, line: bytes) -> None:
         if self._next is _Part.CHUNK:  # the line break after its data
+            if line:
+                raise BadAnswer("a chunk of the HTTP response is longer than its declared size")
             self._next = _Part.CHUNK_SIZE
         elif self._next is _Part.CHUNK_SIZE:
             self._size = self._unread = _number(line.partition(b";")[0].strip(), 16)
@@ -230,15 +239,16 @@ def take_usable(idle: list[Connection[S]]) -> Connection[S] | None:
 
 
 def is_silent(sock: socket.socket) -> bool:
-    """Return whether a non-blocking socket is open and has nothing to read."""
+    """Return whether a non-blocking socket is open and has nothing to read.
+
+    If not, the caller must close it: this may consume a byte, since a TLS socket cannot peek.
+    """
     try:
-        sock.recv(1, socket.MSG_PEEK)
+        sock.recv(1)
     except BlockingIOError:
         return True
-    except ValueError:
-        return True  # An `ssl.SSLSocket` cannot peek.
-    except OSError:
-        pass
+    except OSError as error:
+        return is_tls_error(error) and error.errno == _SSL_ERROR_WANT_READ
     return False
 
 

@@ -40,7 +40,6 @@ class Lines:
         After a cancelled call, the next one returns the same line.
         """
         searched = 0
-        # The HTTP libraries limit the length of their own lines.
         while (end := self._received.find(b"\n", searched)) < 0:
             searched = len(self._received)
             data = await self._read()

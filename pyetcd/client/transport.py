@@ -74,10 +74,13 @@ class Address(NamedTuple):
 
     @property
     def host_header(self) -> str:
-        """The value of the Host header, without an IPv6 zone, which is only meaningful here."""
-        if ":" in self.host:
-            return f"[{self.host.partition('%')[0]}]:{self.port}"
-        return f"{self.ascii_host.decode()}:{self.port}"
+        """The value of the Host header, without an IPv6 zone, which is only meaningful here.
+
+        The default port is omitted, because some proxies route by the exact value.
+        """
+        name = f"[{self.host.partition('%')[0]}]" if ":" in self.host else self.ascii_host.decode()
+        is_default = self.port == _PORTS["https" if self.is_tls else "http"]
+        return name if is_default else f"{name}:{self.port}"
 
     def failure(self, endpoint: str, error: OSError) -> NoAnswer:
         """Return the exception for a failed attempt to connect."""

@@ -1,10 +1,14 @@
-"""The blocking client reaches a host although some of its addresses do not work."""
+"""How the clients resolve a name, and reach a host although some of its addresses do not work."""
 
+import asyncio
 import socket
+import threading
 
 import pytest
 
+from pyetcd.client.async_stream import Resolver
 from pyetcd.client.dialing import connect_tcp
+from pyetcd.client.transport import Address
 from tests.raft.transport.test_dialing import dead_address
 
 
@@ -28,3 +32,26 @@ def test_dead_and_refusing_addresses_are_skipped(monkeypatch: pytest.MonkeyPatch
         del found[0]
         with pytest.raises(ConnectionRefusedError):
             connect_tcp(b"member.test", 1, None)
+
+
+@pytest.mark.asyncio
+async def test_burst_shares_one_lookup_that_outlives_a_cancelled_caller(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    names: list[bytes] = []
+    may_respond = threading.Event()
+
+    def getaddrinfo(name: bytes, *_: object, **__: object) -> list[int]:
+        names.append(name)
+        may_respond.wait(60)
+        return [len(names)]
+
+    monkeypatch.setattr(socket, "getaddrinfo", getaddrinfo)
+    resolver, address = Resolver(), Address("member.test", 1, False, "")
+    first, *others = (asyncio.create_task(resolver.resolve(address)) for _ in range(50))
+    await asyncio.sleep(0)
+    first.cancel()
+    may_respond.set()
+    assert await asyncio.gather(*others) == [[1]] * 49
+    # Nothing is cached, because a member that restarts may get another address.
+    assert await resolver.resolve(address) == [2]

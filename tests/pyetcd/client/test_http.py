@@ -8,10 +8,10 @@ from random import Random
 
 import pytest
 
-from pyetcd.client.async_stream import open_stream
+from pyetcd.client.async_stream import Resolver, open_stream
 from pyetcd.client.exchange import complete
 from pyetcd.client.http import BadAnswer, Connection
-from pyetcd.client.transport import Address
+from pyetcd.client.transport import Address, split_url
 from tests.cluster.processes import wait_for
 from tests.pyetcd.client.scripted import Scripted
 
@@ -54,6 +54,31 @@ def test_truncated_response_is_an_error(response: bytes) -> None:
             complete(started([response[:at]]).read_all())
 
 
+@pytest.mark.parametrize(
+    "response",
+    [
+        CHUNKED.replace(b"3\r\ncde", b"2\r\ncde"),
+        SIZED.replace(b"7\r\n", b"7\r\nContent-Length: 2\r\n"),
+    ],
+)
+def test_contradictory_sizes_are_an_error_instead_of_a_shorter_body(response: bytes) -> None:
+    with pytest.raises(BadAnswer):
+        complete(started([response]).read_all())
+
+
+@pytest.mark.parametrize(
+    ("url", "host"),
+    [
+        ("https://etcd.test", "etcd.test"),
+        ("http://etcd.test", "etcd.test"),
+        ("http://etcd.test:443", "etcd.test:443"),
+        ("http://[fe80::1%25eth0]:2379", "[fe80::1]:2379"),
+    ],
+)
+def test_host_header_omits_the_default_port(url: str, host: str) -> None:
+    assert split_url(url, f"{url}/version")[0].host_header == host
+
+
 def test_connection_with_surplus_bytes_is_not_reused() -> None:
     connection = started([SIZED + SIZED])
     assert complete(connection.read_all()) == b"ab\r\ncde"
@@ -78,7 +103,7 @@ def test_damaged_responses_raise_nothing_but_bad_answer() -> None:
 async def test_close_is_noticed_even_if_the_event_loop_was_blocked() -> None:
     """A write on such a connection would have an unknown outcome, and could not be retried."""
     with socket.create_server(("127.0.0.1", 0)) as server:
-        stream = await open_stream(Address(*server.getsockname(), False, ""), None)
+        stream = await open_stream(Address(*server.getsockname(), False, ""), None, Resolver())
         accepted, _ = server.accept()
         assert stream.is_idle()
         accepted.close()

@@ -2,8 +2,10 @@
 
 import asyncio
 import os
+import socket
 import ssl
 from collections.abc import AsyncIterator, Callable
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -15,6 +17,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 
 from pyetcd.client import tls_context
 from pyetcd.client.errors import BadSetting
+from pyetcd.client.http import is_silent
 from pyetcd.testing.certificates import Authority
 
 
@@ -148,3 +151,19 @@ def test_unusable_list_and_key_are_explained(tmp_path: Path) -> None:
     authority.write_key(serialization.BestAvailableEncryption(b"hush"))
     with pytest.raises(BadSetting, match=r"key\.pem has a passphrase"):
         tls_context(cert_file=authority.cert, key_file=authority.key)
+
+
+def test_blocking_client_notices_that_an_idle_connection_was_closed(tmp_path: Path) -> None:
+    """After a restart of the member, a write on it would have an unknown outcome."""
+    authority = Authority(tmp_path, "ca")
+    context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+    context.load_cert_chain(*authority.issue("member"))
+    near, far = socket.socketpair()
+    with ThreadPoolExecutor(1) as thread:
+        accepted = thread.submit(context.wrap_socket, far, server_side=True)
+        client = tls_context(ca_file=str(authority.path))
+        with client.wrap_socket(near, server_hostname="127.0.0.1") as connection:
+            with accepted.result():
+                connection.setblocking(False)
+                assert is_silent(connection)
+            assert not is_silent(connection)

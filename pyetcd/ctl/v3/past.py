@@ -83,7 +83,10 @@ async def revert(
         answer = await cluster.call(request, RevertResponse)
     except (Refused, NotEtcd) as error:
         if request.only and lacks_undo(error):
-            raise failure("--only requires pyetcd 1.2 or later on all members") from error
+            hint = "--to without --only works, but also reverses all later changes of these keys"
+            raise failure(
+                "--only requires pyetcd 1.2 or later on all members", hint=hint
+            ) from error
         raise not_offered(error, *NO_PAST) from error
     diffs = await _diffs(cluster, request, answer) if with_diff else {}
     show(cluster.settings, answer, _reverted(answer, request, name, cluster.settings, diffs))

@@ -13,7 +13,8 @@ from pyetcd.ctl.v3.connection import bad_arguments
 from pyetcd.v3.messages.history import MAX_UNDONE_REVISIONS
 
 _RANGE: Final = re.compile(r" *([1-9][0-9]{,17})(?:-([1-9][0-9]{,17}))? *")
-_USER_IN_URL: Final = re.compile(r"(?<=://)[^/]*@")
+# In a list of endpoints, whose schemes are optional
+_CREDENTIALS: Final = re.compile(r"(^|,|https?://)[^/,]*@", re.IGNORECASE)
 
 
 def undo_command(
@@ -46,8 +47,11 @@ def _connection(settings: Settings) -> Iterator[str]:
     ):
         value = getattr(settings, name)
         if value and value != os.environ.get(f"ETCDCTL_{name.upper()}"):
-            shown = value.partition(":")[0] if name == "user" else _USER_IN_URL.sub("", value)
-            yield f"--{name.replace('_', '-')}={quote(shown)}"
+            if name == "user":
+                value = value.partition(":")[0]
+            elif name == "endpoints":
+                value = _CREDENTIALS.sub(r"\1", value)
+            yield f"--{name.replace('_', '-')}={quote(value)}"
 
 
 def parse_revisions(text: str) -> list[int]:

@@ -159,6 +159,20 @@ def test_lists_of_revisions_use_ranges() -> None:
     assert parse_revisions(command.split()[-1]) == revisions
 
 
+@pytest.mark.parametrize(
+    ("endpoints", "shown"),
+    [
+        ("https://root:secret@a:1,https://b:1", "https://a:1,https://b:1"),
+        ("root:secret@a:1,root:secret@b:1", "a:1,b:1"),
+        ("unix://etcd@a.sock", "unix://etcd@a.sock"),
+    ],
+)
+def test_undo_command_has_the_endpoints_but_no_password(endpoints: str, shown: str) -> None:
+    settings = Settings(endpoints=endpoints, user="ann:secret", cert="ann@a.pem")
+    command = undo_command("a", [7], is_prefix=False, settings=settings)
+    assert command.endswith(f" --endpoints={shown} --cert=ann@a.pem --user=ann")
+
+
 @pytest.mark.parametrize("only", ["", "x", "9-7", "7,", "0", "2-999999999999", "3"])
 def test_invalid_list_of_revisions_is_refused(ctl: Ctl, only: str) -> None:
     assert ctl("revert", "a", "--to", "3", "--only", only)[0] == 128

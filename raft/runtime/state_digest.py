@@ -7,9 +7,7 @@ decompressed and decoded, and the digests cover their values. Other chunks count
 A chunk may be a value that a user has stored, so decoding runs no code, and its cost is bounded.
 """
 
-import bz2
 import json
-import lzma
 import pickletools
 import zlib
 from collections.abc import Iterable
@@ -108,20 +106,29 @@ class StateDigester:
 
 def _decompress(chunk: bytes) -> bytes:
     """Return the data in a compressed chunk, or else the chunk itself."""
-    decompressor: Any
-    if chunk.startswith((b"\x1f\x8b", b"\x78\x01", b"\x78\x5e", b"\x78\x9c", b"\x78\xda")):
-        decompressor = zlib.decompressobj(zlib.MAX_WBITS | 32)  # gzip or zlib
-    elif chunk.startswith(b"BZh"):
-        decompressor = bz2.BZ2Decompressor()
-    elif chunk.startswith(b"\xfd7zXZ"):
-        decompressor = lzma.LZMADecompressor(memlimit=8 * MAX_DECODED_BYTES)
-    else:
-        return chunk
     try:
+        decompressor = _decompressor_for(chunk)
+        if decompressor is None:
+            return chunk
         data: bytes = decompressor.decompress(chunk, MAX_DECODED_BYTES)
-    except (zlib.error, lzma.LZMAError, OSError):
+    except Exception:  # Each library has its own error, and may be missing.
         return chunk
     return data if decompressor.eof and not decompressor.unused_data else chunk
+
+
+def _decompressor_for(chunk: bytes) -> Any:
+    """Return None for an unknown format. Raises ImportError, as Python may lack bz2 and lzma."""
+    if chunk.startswith((b"\x1f\x8b", b"\x78\x01", b"\x78\x5e", b"\x78\x9c", b"\x78\xda")):
+        return zlib.decompressobj(zlib.MAX_WBITS | 32)  # gzip or zlib
+    if chunk.startswith(b"BZh"):
+        import bz2
+
+        return bz2.BZ2Decompressor()
+    if chunk.startswith(b"\xfd7zXZ"):
+        import lzma
+
+        return lzma.LZMADecompressor(memlimit=8 * MAX_DECODED_BYTES)
+    return None
 
 
 def _parse(data: bytes) -> object:

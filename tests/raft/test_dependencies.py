@@ -18,3 +18,15 @@ def test_raft_needs_few_other_packages() -> None:
     others = {"cython_runtime", "msgpack", "mypy_extensions", "raft", "raft__mypyc"}
     assert done.stderr == ""
     assert {"msgpack", "raft"} <= set(done.stdout.split()) <= others
+
+
+def test_raft_runs_on_a_python_without_the_optional_compression_modules() -> None:
+    program = """
+import sys
+sys.modules["_bz2"] = sys.modules["_lzma"] = sys.modules["bz2"] = sys.modules["lzma"] = None
+from raft import Server
+from raft.runtime.state_digest import StateDigester
+StateDigester().add([b"BZh9", b"\\xfd7zXZ"])
+"""
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True)
+    assert (done.returncode, done.stderr) == (0, "")

@@ -404,6 +404,28 @@ async def test_holder_learns_of_a_lost_lock_before_others_get_it() -> None:
 
 
 @virtual_time
+async def test_slow_response_does_not_extend_how_long_a_lock_counts_as_held(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    async with Cluster(Objects) as cluster:
+        first, second = (Lock(cluster.servers[it], "report", seconds=30) for it in (1, 2))
+        propose = cluster.servers[1].propose
+
+        async def respond_late(command: bytes, timeout: float) -> Any:
+            result = await propose(command, timeout=timeout)
+            cluster.partition([1])
+            await asyncio.sleep(8)
+            return result
+
+        monkeypatch.setattr(cluster.servers[1], "propose", respond_late)
+        await first.acquire()
+        assert first.is_held
+        await second.acquire()
+        assert not first.is_held
+        await second.release()
+
+
+@virtual_time
 async def test_lock_is_held_after_a_wait_for_quorum_that_exceeds_its_lease() -> None:
     async with Cluster(Objects) as cluster:
         cluster.partition([1])

@@ -1,16 +1,21 @@
 """Unusable files are moved away, and stay readable."""
 
+import asyncio
 import errno
 import os
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
 import raft
-from pyetcd.bootstrap import BootstrapError
-from pyetcd.bootstrap.set_aside import require_space, set_aside
+from pyetcd.bootstrap import BootstrapError, open_log
+from pyetcd.bootstrap.set_aside import list_copies, require_space, set_aside
+from pyetcd.config import parse
 from pyetcd.maintenance.creating import Target, require_empty
 from pyetcd.maintenance.errors import BackupError
+from raft.testing import virtual_time
+from tests.pyetcd.bootstrap.network import FakeNetwork
 
 
 def create(storage: raft.StorageConfig, metadata: bytes) -> None:
@@ -74,6 +79,19 @@ def test_repair_needs_space_for_a_new_copy(tmp_path: Path) -> None:
     require_space(raft.StorageConfig(tmp_path, segment_bytes=4096))
     with pytest.raises(BootstrapError, match=r"deleting earlier copies in .*/set-aside"):
         require_space(raft.StorageConfig(tmp_path, segment_bytes=2**60))
+
+
+@virtual_time
+async def test_member_without_space_keeps_its_files_and_is_not_replaced(tmp_path: Path) -> None:
+    storage = raft.StorageConfig(tmp_path, segment_bytes=4096)
+    create(storage, b"old")
+    raft.DiskStorage.mark_outdated(storage)
+    config = parse([f"--data-dir={tmp_path}", "--initial-cluster-state=auto"], {})
+    too_large = raft.StorageConfig(tmp_path, segment_bytes=2**60)
+    network = FakeNetwork().network()
+    with ExitStack() as closing, pytest.raises(BootstrapError, match="a new copy needs"):
+        await asyncio.wait_for(open_log(config, too_large, None, network, closing), 60)
+    assert list_copies(storage) == []
 
 
 def test_restore_accepts_what_a_waiting_member_leaves_on_a_mount_point(tmp_path: Path) -> None:

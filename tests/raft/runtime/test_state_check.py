@@ -102,6 +102,21 @@ async def test_server_without_a_vote_stops_if_its_results_differ_too() -> None:
 
 
 @virtual_time
+async def test_servers_without_a_vote_cannot_outvote_a_voter() -> None:
+    async with Cluster(Store, 1, stop_on_divergence=True, **CALM) as cluster:
+        voter = cluster.servers[1]
+        for server_id in (2, 3):
+            await cluster.start(server_id, Upper)
+            await voter.add_server(server_id, cluster.url(server_id), votes=False)
+        await voter.propose(b"abc")
+        for server_id in (2, 3):
+            with pytest.raises(RaftError, match="not that of most servers"):
+                await asyncio.wait_for(cluster.servers[server_id].wait_closed(), 12)
+        await voter.propose(b"still runs")
+        await stop_all(cluster)
+
+
+@virtual_time
 async def test_state_that_changes_without_a_command_is_found() -> None:
     async with Cluster(Store, **CALM) as cluster:
         await cluster.leader()

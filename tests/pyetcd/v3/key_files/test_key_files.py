@@ -36,6 +36,7 @@ def read(content: str | bytes, **options: bytes) -> dict[str, str]:
             "a: &a {x: 1, y: 2}\nb: {y: 3, <<: *a}",
             {"a/x": "1", "a/y": "2", "b/x": "1", "b/y": "3"},
         ),
+        ("a: {<<: [{x: 1}, {x: 2, y: 3}]}", {"a/x": "1", "a/y": "3"}),
         ("a: {text: Sale, color: red}", {"a/text": "Sale", "a/color": "red"}),
         ("a: {text: Sale}\nb: {base64: aGk=}", {"a": "Sale", "b": "hi"}),
         ("a: {b: {text: Sale}}", {"a/b/text": "Sale"}),

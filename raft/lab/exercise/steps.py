@@ -427,14 +427,14 @@ STEPS: Final = (
         "replication",
         "propose, ready and applied",
         _REPLICATION,
-        'docs/learn-raft.md, "Logs that differ"',
+        'docs/learn-raft.md, "Conflicting logs"',
         has_crashes=False,
     ),
     Step(
         "persistence",
         "ready and written",
         _PERSISTENCE,
-        'docs/learn-raft.md, "What is on disk before which message"',
+        'docs/learn-raft.md, "Persistence"',
     ),
     Step(
         "snapshots",

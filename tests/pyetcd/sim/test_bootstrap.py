@@ -1,6 +1,6 @@
 """Whole members with `auto`, in virtual time.
 
-The tests of the first section follow the table "why it does no harm" in docs/decisions.md.
+The tests of the first section follow the table "Why it is safe" in docs/decisions.md.
 """
 
 import asyncio
@@ -50,7 +50,7 @@ def test_random_faults_lose_nothing_and_end_with_all_members(tmp_path: Path, see
     assert counts["writes acknowledged"] > 20
 
 
-# ------------------------------------------------------------------------- why it does no harm
+# ------------------------------------------------------------------------------ why it is safe
 
 
 @virtual_time

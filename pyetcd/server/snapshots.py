@@ -25,6 +25,8 @@ MAX_COUNTS: Final = 10
 # this share of the last snapshot if that is more.
 KEPT_LOG_BYTES: Final[StepSize] = 48 << 20
 KEPT_LOG_SHARE: Final = 0.05
+# The only member of a cluster keeps less, since a member that joins can start from a snapshot.
+KEPT_ALONE_BYTES: Final[StepSize] = 2 << 20
 # In a small container, neither size may exceed this share of the memory limit.
 MEMORY_SHARE: Final = 1 / 16
 # How often to check whether a follower needs a snapshot, while part of the log is only on disk
@@ -54,6 +56,8 @@ class MemberSnapshots(SnapshotPolicy):
         kept = max(
             self._fitting(KEPT_LOG_BYTES), int(KEPT_LOG_SHARE * self._applier.snapshot_bytes)
         )
+        if len(self._applier.cluster.members) == 1:
+            kept = min(kept, KEPT_ALONE_BYTES)
         # In batches, because each eviction moves the rest of the log.
         if core.log.size_since(0) > kept + kept // 16:
             self._raft.limit_log(kept)

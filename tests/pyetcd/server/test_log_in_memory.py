@@ -76,6 +76,14 @@ def test_leader_keeps_the_log_for_a_silent_follower_that_has_its_snapshot():
     assert core.log.base.index <= core.snapshot_index
 
 
+@pytest.mark.parametrize(("size", "is_short"), [(1, True), (3, False)])
+def test_only_member_keeps_less_of_its_log(monkeypatch, size, is_short):
+    monkeypatch.setattr(snapshots, "KEPT_ALONE_BYTES", KEPT_BYTES // 4)
+    cluster = SimulatedCluster(size)
+    write(cluster, 4)
+    assert (log_bytes(cluster.leader) < KEPT_BYTES // 2) == is_short
+
+
 def test_evicted_entries_count_towards_the_next_snapshot(monkeypatch):
     monkeypatch.setattr(snapshots, "MAX_LOG_BYTES", 3 * KEPT_BYTES)
     cluster = SimulatedCluster(1)

@@ -16,10 +16,9 @@ from pathlib import Path
 from statistics import median_low
 from typing import Final
 
-from pyetcd.version import VERSION
-from raft.consensus import core
+from pyetcd.version import IS_COMPILED, VERSION
 from scripts import raft_bench
-from scripts.bench import v2, v3
+from scripts.bench import large, v2, v3
 from scripts.bench.load import Refused
 from scripts.bench.options import (
     etcd_program,
@@ -32,10 +31,11 @@ from scripts.bench.options import (
 from scripts.bench.table import Sizes, Workload, table
 from tests.cluster.processes import COMMAND, OTHER_SERVER
 
+CHECKOUT: Final = Path(__file__).resolve().parents[2]
 V2_FLAG: Final = "--enable-v2"
-TABLES: Final = {"v3": v3.WORKLOADS, "v2": v2.WORKLOADS}
+TABLES: Final = {"v3": (*v3.WORKLOADS, large.WORKLOAD), "v2": v2.WORKLOADS}
 QUICK: Final = Sizes(
-    0.1, keys=2_000, loaded=1_000, revisions=4_000, watches=20, polls=10, writes=10
+    0.1, keys=2_000, loaded=1_000, revisions=4_000, watches=20, polls=10, writes=10, megabytes=2
 )
 
 
@@ -59,6 +59,13 @@ def main() -> None:
         "--seconds", type=float, default=1.0, metavar="S", help="for each throughput and round"
     )
     parser.add_argument(
+        "--megabytes",
+        type=positive,
+        default=Sizes().megabytes,
+        metavar="N",
+        help="the size of the large data",
+    )
+    parser.add_argument(
         "--quick",
         action="store_true",
         help="only try everything, with few keys; the numbers mean nothing",
@@ -68,7 +75,7 @@ def main() -> None:
         parser.error("--seconds must be greater than 0")
     rounds = 1 if options.quick else options.rounds
     if options.only != "raft":
-        sizes = QUICK if options.quick else Sizes(options.seconds)
+        sizes = QUICK if options.quick else Sizes(options.seconds, megabytes=options.megabytes)
         try:
             measure_members(options.etcd, options.rows or "", sizes, rounds)
         except Refused as error:
@@ -91,14 +98,23 @@ def measure_members(etcd: str | None, text: str, sizes: Sizes, rounds: int) -> N
         chosen = select(workloads, text, sizes)
         if not chosen:
             continue
-        servers = {"pyetcd": COMMAND}
+        servers = builds()
         if etcd and (api == "v3" or version_of(etcd, V2_FLAG)):
             servers["etcd"] = [etcd, V2_FLAG] if api == "v2" else [etcd]
-        beside = f", beside etcd {version}" if len(servers) > 1 else ""
+        beside = f", beside etcd {version}" if "etcd" in servers else ""
         print(f"The {api} API{beside}", end="\n\n")
         for line in table(chosen, servers, sizes, rounds):
             print(line, flush=True)
         print()
+
+
+def builds() -> dict[str, list[str]]:
+    """Return the command of the installed pyetcd; if it is compiled, also that of the sources."""
+    if OTHER_SERVER:
+        return {"pyetcd": COMMAND}
+    if not IS_COMPILED:
+        return {"uncompiled": COMMAND}
+    return {"compiled": COMMAND, "uncompiled": ["env", f"PYTHONPATH={CHECKOUT}", *COMMAND]}
 
 
 def select(workloads: Iterable[Workload], text: str, sizes: Sizes) -> list[Workload]:
@@ -113,8 +129,6 @@ def machine() -> str:
     server = f"pyetcd {VERSION}, Python {platform.python_version()}"
     if OTHER_SERVER:
         server = shlex.join(COMMAND)
-    elif core.__file__.endswith(".py"):
-        server += ", not compiled and so slower"
     return f"{os.cpu_count()} cores, {processor}; {server}"
 
 

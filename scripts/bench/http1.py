@@ -47,7 +47,7 @@ class Requests(Connection):
         self._is_answered = False
         now = time.perf_counter()
         self.answers += 1
-        self.longest_seconds = max(self.longest_seconds, now - self._sent_at)
+        self.latencies.append(now - self._sent_at)
         if now < self.end:
             self._send(now)
         else:

@@ -181,9 +181,7 @@ class Calls(Connection):
         if not ended:
             return
         now = time.perf_counter()
-        self.longest_seconds = max(
-            self.longest_seconds, now - min([self._sent.pop(stream) for stream in ended])
-        )
+        self.latencies += [now - self._sent.pop(stream) for stream in ended]
         self.answers += len(ended)
         if now < self.end:
             self._send(len(ended), now)
@@ -206,6 +204,23 @@ class Calls(Connection):
             number += 2
         self._next_stream = number
         self.socket.sendall(b"".join(parts))
+
+
+class Download(Calls):
+    """Makes one call, whose response can exceed the initial window of its stream."""
+
+    reads_data = True
+
+    def __init__(self, address: Address, path: str, message: bytes) -> None:
+        super().__init__(address, headers(path), iter([message]))
+        self._unconfirmed_data = 0
+
+    def on_data(self, stream: int, data: bytes) -> None:
+        self._unconfirmed_data += len(data)
+        if self._unconfirmed_data > WINDOW // 2:
+            size = frames.number(self._unconfirmed_data)
+            self.socket.sendall(frames.frame(frames.WINDOW_UPDATE, 0, frames.number(stream), size))
+            self._unconfirmed_data = 0
 
 
 class Streams(Connection):
@@ -243,9 +258,12 @@ class KeepAlives(Streams):
             for number, request in enumerate(requests)
         }
         self._in_flight = 0
-        self._next: list[bytes] = []
+        # The streams that have just received a response, and when each request was sent
+        self._answered: list[int] = []
+        self._sent: dict[int, float] = {}
 
     def start(self) -> None:
+        self._sent = dict.fromkeys(self._requests, time.perf_counter())
         super().start()
         self._in_flight = len(self._requests)
         # The next start finds open streams.
@@ -254,17 +272,20 @@ class KeepAlives(Streams):
     def on_data(self, stream: int, data: bytes) -> None:
         if not data.endswith(RENEWED):
             raise Refused(f"a lease was not renewed: {data!r}")
-        self._next.append(self._requests[stream])
+        self._answered.append(stream)
 
     def receive(self) -> None:
         super().receive()
-        self.answers += len(self._next)
-        if time.perf_counter() < self.end:
-            self.socket.sendall(b"".join(self._next))
+        now = time.perf_counter()
+        answered, self._answered = self._answered, []
+        self.answers += len(answered)
+        self.latencies += [now - self._sent[stream] for stream in answered]
+        if now < self.end:
+            self._sent.update(dict.fromkeys(answered, now))
+            self.socket.sendall(b"".join([self._requests[stream] for stream in answered]))
         else:
-            self._in_flight -= len(self._next)
+            self._in_flight -= len(answered)
             self.is_done = not self._in_flight
-        self._next.clear()
 
 
 class Watches(Streams):

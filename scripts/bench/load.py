@@ -28,12 +28,18 @@ class Client:
     def __init__(self, address: Address) -> None:
         self.answers = 0
         self.received_bytes = 0
-        self.longest_seconds = 0.0
+        # The seconds that each request took; empty for a client that only receives events
+        self.latencies: list[float] = []
         self.is_done = False
         # The time.perf_counter() after which it sends nothing more
         self.end = math.inf
         self.socket = socket.create_connection(address, PATIENCE_SECONDS)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+
+    @property
+    def longest_seconds(self) -> float:
+        """The latency of the slowest request."""
+        return max(self.latencies, default=0.0)
 
     def start(self) -> None:
         """Send the first requests."""

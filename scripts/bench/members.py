@@ -67,9 +67,9 @@ def cpu_seconds(cluster: Cluster) -> float:
     return sum(ticks) / os.sysconf("SC_CLK_TCK")
 
 
-def memory_bytes(member: Member) -> int:
-    """Return the memory that a member uses."""
-    [line] = [it for it in _status(member, "status").splitlines() if it.startswith("VmRSS")]
+def memory_bytes(member: Member, field: str = "VmRSS") -> int:
+    """Return the resident memory of a member; its peak with the field "VmHWM"."""
+    [line] = [it for it in _status(member, "status").splitlines() if it.startswith(field)]
     return int(line.split()[1]) * 1024
 
 

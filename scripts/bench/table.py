@@ -19,6 +19,8 @@ class Sizes(NamedTuple):
     polls: int = 200
     # The writes that each watch receives
     writes: int = 200
+    # Of the large data
+    megabytes: int = 200
 
 
 class Figure(NamedTuple):
@@ -27,6 +29,8 @@ class Figure(NamedTuple):
     value: float
     unit: str
     cpu_seconds: float | None = None
+    # p50 and p99 in seconds, for requests
+    latencies: tuple[float, ...] = ()
 
 
 # Measures a new cluster with this command line.
@@ -49,13 +53,14 @@ def table(
 ) -> Iterator[str]:
     """Yield the lines of a Markdown table, in which each server has a column.
 
-    `servers` has one or two command lines. They take turns, so that other load on the machine slows
-    down both. The ratio is that of the first to the second one.
+    The servers take turns, so that other load on the machine slows down all of them. If the last
+    one is "etcd", each of the others has a column with its ratio to that.
     """
-    columns = ["", *servers, *(["ratio"] if len(servers) > 1 else [])]
-    cpu = f"CPU time of the servers for each operation: {', '.join(servers)}"
-    yield f"| {' | '.join([*columns, cpu])} |"
-    yield f"|---|{'---:|' * (len(columns) - 1)}---|"
+    *others, last = servers
+    ratios = [f"{name} / etcd" for name in others if last == "etcd"]
+    columns = [*servers, *ratios]
+    yield f"|  | {' | '.join(columns)} | p50 / p99 latency in ms | CPU time per operation |"
+    yield f"|---|{'---:|' * len(columns)}---|---|"
     for workload in workloads:
         rounds_of_all: list[list[list[Figure]]] = [[] for _ in servers]
         for _ in range(rounds):
@@ -68,18 +73,24 @@ def table(
         for row, *results in zip(
             workload.rows(sizes), *(zip(*it, strict=True) for it in rounds_of_all), strict=True
         ):
-            yield _line(row, results)
+            yield _line(row, results, len(ratios))
 
 
-def _line(name: str, results: Sequence[Sequence[Figure]]) -> str:
+def _line(name: str, results: Sequence[Sequence[Figure]], ratios: int) -> str:
     """Return a row, with the results of all rounds for each server."""
     medians = [median(figure.value for figure in figures) for figures in results]
     unit = results[0][0].unit
     cells = [name, *(f"{value:,.{DECIMALS[unit]}f}{unit}" for value in medians)]
-    if len(medians) > 1:
-        cells.append(f"{medians[0] / medians[1]:.2f}")
+    cells += [f"{value / medians[-1]:.2f}" for value in medians[:ratios]]
+    cells.append(", ".join(filter(None, map(_latencies, results))))
     times = [
         [it.cpu_seconds for it in figures if it.cpu_seconds is not None] for figures in results
     ]
     cells.append(", ".join(f"{median(them) * 1e6:,.0f} µs" for them in times if them))
     return f"| {' | '.join(cells)} |"
+
+
+def _latencies(figures: Sequence[Figure]) -> str:
+    """Return the medians of p50 and p99 over the rounds."""
+    percentiles = zip(*(figure.latencies for figure in figures), strict=True)
+    return " / ".join(f"{median(rounds) * 1e3:,.2f}" for rounds in percentiles)

@@ -75,11 +75,20 @@ def check(api: Api, cluster: Cluster, values: Values) -> None:
 def rate(cluster: Cluster, clients: Sequence[Client], send: Callable[[], object]) -> Figure:
     """Return the answers that these clients receive per second, during a call of `send`."""
     before = sum(client.answers for client in clients)
+    for client in clients:
+        client.latencies.clear()
     started, cpu = time.perf_counter(), cpu_seconds(cluster)
     send()
     seconds, cpu = time.perf_counter() - started, cpu_seconds(cluster) - cpu
     count = sum(client.answers for client in clients) - before
-    return Figure(count / seconds, "/s", cpu / count)
+    latencies = [latency for client in clients for latency in client.latencies]
+    return Figure(count / seconds, "/s", cpu / count, percentiles(latencies))
+
+
+def percentiles(latencies: Sequence[float]) -> tuple[float, ...]:
+    """Return p50 and p99 by the nearest-rank method; nothing if there are no latencies."""
+    ordered = sorted(latencies)
+    return tuple(ordered[(len(ordered) * rank - 1) // 100] for rank in (50, 99) if ordered)
 
 
 def throughput(

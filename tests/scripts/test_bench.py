@@ -8,12 +8,12 @@ import pytest
 
 from pyetcd.testing import Server
 from pyetcd.v3.messages.rpc import PutRequest
-from scripts.bench import http1, http2, v2, v3
+from scripts.bench import http1, http2, large, v2, v3
 from scripts.bench.__main__ import QUICK
 from scripts.bench.load import Refused, run
 from scripts.bench.members import address
-from scripts.bench.table import table
-from scripts.bench.workloads import check, some_keys, write_once
+from scripts.bench.table import Figure, Workload, table
+from scripts.bench.workloads import check, percentiles, some_keys, write_once
 
 
 @pytest.mark.slow
@@ -25,6 +25,7 @@ from scripts.bench.workloads import check, some_keys, write_once
         (v3.WORKLOADS, "LeaseKeepAlive"),
         (v3.WORKLOADS, "loading {loaded:,} keys"),
         (v3.WORKLOADS, "longest request while {revisions:,} revisions are compacted"),
+        ([large.WORKLOAD], "large data: loading {megabytes:,} MB"),
         (v2.WORKLOADS, "80 % GET, 20 % PUT, 64 connections"),
         (v2.WORKLOADS, "events to {watches:,} streams"),
         (v2.WORKLOADS, "events to {polls:,} long polls"),
@@ -36,6 +37,25 @@ def test_workload_prints_a_figure(workloads, name):
     _, _, *rows = table([workload], {"pyetcd": pyetcd}, QUICK, rounds=1)
     assert [row.split(" | ")[0].removeprefix("| ") for row in rows] == workload.rows(QUICK)
     assert not [row for row in rows if row.split(" | ")[1].startswith("0/s")]
+
+
+def test_table_has_latencies_and_the_ratio_of_each_build():
+    def measure(command, _sizes):
+        speed = int(command[0])
+        yield Figure(1000 * speed, "/s", 12e-6 / speed, (0.006 / speed, 0.012 / speed))
+
+    servers = {"compiled": ["6"], "uncompiled": ["1"], "etcd": ["2"]}
+    head, _, row = table([Workload(("Put",), measure)], servers, QUICK, rounds=1)
+    assert "| etcd | compiled / etcd | uncompiled / etcd | p50 / p99" in head
+    assert row == (
+        "| Put | 6,000/s | 1,000/s | 2,000/s | 3.00 | 0.50"
+        " | 1.00 / 2.00, 6.00 / 12.00, 3.00 / 6.00 | 2 µs, 12 µs, 6 µs |"
+    )
+
+
+@pytest.mark.parametrize(("count", "expected"), [(0, ()), (1, (1, 1)), (200, (100, 198))])
+def test_percentiles_are_the_nearest_ranks(count, expected):
+    assert percentiles(range(count, 0, -1)) == expected
 
 
 @pytest.fixture

@@ -40,6 +40,8 @@ from setuptools import setup
 #   whose instances cannot be part of a reference cycle; others would never be freed. Nor for
 #   classes whose instances can be nested 50 levels deep, as those of a transaction or the versions
 #   of a key: when Python frees these, it writes to a header that only the collector's objects have.
+# - These modules also run uncompiled. There, `super().__init__`, keyword arguments to a class and
+#   members of enums each cost as much as several calls, so code that runs per request avoids them.
 # - A product of integers is fast while both factors have at most 30 bits. Appending to an `array`
 #   is slow.
 COMPILED = {

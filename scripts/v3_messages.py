@@ -137,7 +137,7 @@ def module_lines(
     yield f"from {package}.message import INT64, UINT32, UINT64, Fields, Message, add_message"
     yield f"from {package}.rare import RareMessage, field"
     yield f"from {package}.wire import MAX_DEPTH, UINT32_MASK, UINT64_MASK, DecodeError"
-    yield f"from {package}.wire import add_bytes, add_nonempty, add_nonzero, add_number"
+    yield f"from {package}.wire import add_bytes, add_number"
     yield f"from {package}.wire import read_field, read_packed, read_text, varint"
     used = {field.type_name for message in file.message_type for field in message.field}
     for name in sorted(used & homes.keys()):
@@ -182,6 +182,7 @@ def rare_message_lines(message: DescriptorProto, notes: list[str]) -> Iterator[s
 def message_lines(message: DescriptorProto, notes: list[str], recursive: set[str]) -> Iterator[str]:
     """Write one class; `notes` are the comments behind its fields."""
     yield f"class {message.name}(Message):"
+    yield f"    __slots__ = {tuple(sorted(field.name for field in message.field))}"
     if message.field:
         arguments = ", ".join(f"{field.name}: {annotation(field)}" for field in message.field)
         yield f"    def __init__(self, {arguments}) -> None:"
@@ -192,15 +193,8 @@ def message_lines(message: DescriptorProto, notes: list[str], recursive: set[str
         yield f"        self.{field.name} = {value}" + (f"  # {note}" if note else "")
     yield "    def write(self, parts: list[bytes]) -> int:"
     lines = [line for field in message.field for line in write_lines(field)]
-    if len(lines) < 2:
-        yield f"        return {lines[0].removeprefix('size += ') if lines else 0}"
-    else:
-        if lines[0].startswith("size += "):
-            lines[0] = lines[0].replace("+=", "=", 1)
-        else:
-            yield "        size = 0"  # before a loop
-        yield from (f"        {line}" for line in lines)
-        yield "        return size"
+    body = ["size = 0", *lines, "return size"] if lines else ["return 0"]
+    yield from (f"        {line}" for line in body)
     yield from decode_lines(message, recursive)
     rows = ", ".join(f"{field.name!r}: {kind(field)}" for field in message.field)
     yield "    def fields(self) -> Fields:"
@@ -236,27 +230,30 @@ def oneof_lines(message: DescriptorProto) -> Iterator[str]:
 
 
 def write_lines(field: FieldDescriptorProto) -> Iterator[str]:
-    """Write what appends a field to `parts`."""
+    """Write what appends a field to `parts`. Most fields are unset, and must not cost a call."""
     value = f"self.{field.name}"
-    is_number = tag(field) & 7 != 2
-    function = "add_nonzero" if is_number else "add_nonempty"
-    indent = ""
     if is_packed(field):
+        yield f"if {value}:"
         value = f'b"".join([varint(item) for item in {value}])'
     elif is_repeated(field):
         item = snake_case(last_name(field.type_name)) if is_message(field) else "item"
         yield f"for {item} in {value}:"
-        value, indent = item, "    "
-    elif field.HasField("oneof_index") and not is_message(field):
+        value = item
+    elif is_message(field) or field.HasField("oneof_index"):
         yield f"if {value} is not None:"
-        indent = "    "
-    if indent:
-        function = "add_number" if is_number else "add_bytes"
-    if is_message(field):
-        function = "add_message"
+    else:
+        yield f"if {value}:"
     if field.type == field.TYPE_STRING:
         value += ".encode()"
-    yield f"{indent}size += {function}(parts, {tag(field)}, {value})"
+    kind = "message" if is_message(field) else "bytes" if tag(field) & 7 == 2 else "number"
+    yield f"    size += add_{kind}(parts, {encoded_tag(field)}, {value})"
+
+
+def encoded_tag(field: FieldDescriptorProto) -> str:
+    """Return the literal for the bytes with which a field begins."""
+    high, low = divmod(tag(field), 128)
+    data = bytes([low | 128, high] if high else [low])
+    return 'b"' + "".join(f"\\x{byte:02x}" for byte in data) + '"'
 
 
 def tag(field: FieldDescriptorProto) -> int:
@@ -281,9 +278,9 @@ def decode_lines(message: DescriptorProto, recursive: set[str]) -> Iterator[str]
         yield '            raise DecodeError(f"more than {MAX_DEPTH} messages are nested")'
         yield "        end = len(data) if end < 0 else end"
     else:
-        yield "        at = 0"
+        yield "        at, end = 0, len(data)"
     yield f"        message = {message.name}()"
-    yield f"        while at < {'end' if is_part else 'len(data)'}:"
+    yield "        while at < end:"
     yield f"            {'tag, number' if message.field else '_, _'}, at = read_field(data, at)"
     for index, field in enumerate(message.field):
         yield f"            {'elif' if index else 'if'} tag == {tag(field)}:"

@@ -74,7 +74,8 @@ def frame_head(kind: int, flags: int, stream_id: bytes, size: int) -> bytes:
 def header_frames(flags: int, stream_id: bytes, block: bytes) -> bytes:
     """Return a header block as one HEADERS frame, followed by CONTINUATION frames if it is long."""
     if len(block) <= MAX_PAYLOAD:
-        return frame_head(HEADERS, flags | END_HEADERS, stream_id, len(block)) + block
+        head = len(block) << 16 | HEADERS << 8 | END_HEADERS | flags
+        return head.to_bytes(5, "big") + stream_id + block
     frames = [frame(HEADERS, flags, stream_id, block[:MAX_PAYLOAD])]
     for start in range(MAX_PAYLOAD, len(block), MAX_PAYLOAD):
         is_last = start + MAX_PAYLOAD >= len(block)

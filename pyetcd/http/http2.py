@@ -431,9 +431,9 @@ class Http2Connection:
 
     def _read_frames(self, data: bytes, position: int) -> int:
         """Handle all complete frames; return the position after them. Raises Http2Error."""
-        end = len(data)
+        end, streams = len(data), self._streams
         while end - position >= HEAD_BYTES:
-            if self._streams.read_bytes >= _READ_BYTES_PER_ITERATION:
+            if streams.read_bytes >= _READ_BYTES_PER_ITERATION:
                 self._has_deferred = True
                 break
             size = data[position] << 16 | data[position + 1] << 8 | data[position + 2]
@@ -447,12 +447,14 @@ class Http2Connection:
             if data[position + 5] >= 0x80:  # a reserved bit
                 stream_id = number(int.from_bytes(stream_id, "big") & MAX_WINDOW)
             position = start + size
-            self._streams.read_bytes += _FRAME_COST + size
+            streams.read_bytes += _FRAME_COST + size
             payload = data[start:position]
             if self._continued and (kind != CONTINUATION or stream_id != self._continued):
                 raise Http2Error(PROTOCOL_ERROR, "incomplete header block")
             if kind == DATA:
                 self._on_data(stream_id, flags, payload)
+            elif kind == HEADERS and flags == END_HEADERS:  # the usual beginning of a request
+                self._on_block(stream_id, flags, payload)
             elif kind == HEADERS:
                 self._on_headers(stream_id, flags, payload)
             else:

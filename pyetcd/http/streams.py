@@ -67,7 +67,7 @@ class Stream(Outbox):
     )
 
     def __init__(self, streams: "Streams", stream_id: bytes, headers: dict[bytes, bytes]) -> None:
-        super().__init__(streams.account)
+        Outbox.__init__(self, streams.account)
         self.streams = streams
         self.id = stream_id
         self.headers = headers
@@ -272,7 +272,7 @@ class Streams:
         if self._data_stream:
             self._end_data()
         self._frames.append(data)
-        if not self._is_scheduled:
+        if not self._is_scheduled and not self._is_held:
             self.schedule()
 
     def send_data(self, stream_id: bytes, data: bytes) -> None:
@@ -288,14 +288,13 @@ class Streams:
         self._data_size = size
         # Not joined, because thousands of watchers can share the data.
         self._frames.append(data)
-        if not self._is_scheduled:
+        if not self._is_scheduled and not self._is_held:
             self.schedule()
 
     def _end_data(self) -> None:
         """Complete the frame that more data could have joined."""
         if self._data_stream:
-            head = frame_head(DATA, 0, self._data_stream, self._data_size)
-            self._frames[self._data_at] = head
+            self._frames[self._data_at] = frame_head(DATA, 0, self._data_stream, self._data_size)
             self._data_stream = b""
 
     def send_first(self, data: bytes) -> None:

@@ -323,7 +323,7 @@ class MemberServer:
         """
         if self._is_understood(command, done):
             auth_revision = self.applier.auth_revision(command)
-            if self.cluster.command_version < USERS_VERSION:
+            if user and self.cluster.command_version < USERS_VERSION:
                 user = ""
             self.pending.propose(command, done, auth_revision, last_sweep, client, user)
 

@@ -94,7 +94,7 @@ class Proposal(Waiter):
         client: Client | None = None,
         user: str = "",
     ) -> None:
-        super().__init__(done, on_bug, sweep, client, command)
+        Waiter.__init__(self, done, on_bug, sweep, client, command)
         self.command = command
         self.auth_revision = auth_revision
         # As in `commands.Request`

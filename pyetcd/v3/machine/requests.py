@@ -36,6 +36,8 @@ _SINGLE_FIELDS: Final = 9_000
 _SUCCESS: Final = 18
 _FAILURE: Final = 26
 _REQUEST_TXN: Final = 34
+_LAST_ORDER: Final = int(max(SortOrder))
+_LAST_TARGET: Final = int(max(SortTarget))
 
 
 def max_fields(max_operations: int) -> int:
@@ -51,7 +53,7 @@ def check_fields(request: type[Message], data: bytes, limit: int) -> int:
     V3Error if there are more than the limit, and DecodeError.
     """
     # Each field has at least two bytes.
-    if len(data) <= min(_SMALL_BYTES, 2 * limit):
+    if len(data) <= _SMALL_BYTES and len(data) <= 2 * limit:
         return 0
     is_txn = request is TxnRequest
     left = _count_fields(data, 0, len(data), limit, is_txn, is_operation=False, depth=0)
@@ -78,10 +80,7 @@ def check_range(request: RangeRequest) -> None:
     """Raise V3Error if the request is invalid."""
     if not request.key:
         raise V3Error(*KEY_NOT_PROVIDED)
-    if not (
-        0 <= request.sort_order <= SortOrder.DESCEND
-        and 0 <= request.sort_target <= SortTarget.VALUE
-    ):
+    if not (0 <= request.sort_order <= _LAST_ORDER and 0 <= request.sort_target <= _LAST_TARGET):
         raise V3Error(*INVALID_SORT_OPTION)
     if request.revision < 0:
         # As in etcd, this is the newest revision.
@@ -107,9 +106,13 @@ def check_delete_range(request: DeleteRangeRequest) -> None:
 class TxnContent:
     """What the branches of a transaction have, nested transactions included."""
 
+    __slots__ = ("can_write", "cost", "has_ranges", "put_bytes", "reads")
+
     def __init__(self) -> None:
         self.can_write = False
-        # Whether `ranges_read` finds something
+        # The number of operations that read
+        self.reads = 0
+        # Whether one of these, or a comparison, covers a range instead of a single key
         self.has_ranges = False
         # The size of all keys and values that it can put
         self.put_bytes = 0
@@ -189,7 +192,9 @@ def _check_operations(
     for operation in operations:
         if operation.request_range is not None:
             check_range(operation.request_range)
-            content.has_ranges = True
+            content.reads += 1
+            if operation.request_range.range_end:
+                content.has_ranges = True
             content.cost += range_cost - 1
         elif operation.request_put is not None:
             check_put(operation.request_put)

@@ -70,14 +70,16 @@ class RevisionTimes:
 
     def note_change(self, now: int, before: int, user: str | None = "") -> None:
         """Remember when an entry has written the revisions after `before`, and by whom."""
-        # Without an earlier note, the revision before is at least as old.
-        first = before + 1 if len(self._seconds) else before
-        self._seconds.add(first, max(self._second_of(now), self._seconds.last))
+        second = self._second_of(now)
+        if second > self._seconds.last:
+            # Without an earlier note, the revision before is at least as old.
+            self._seconds.add(before + 1 if len(self._seconds) else before, second)
         place = self._places.get(user)
         if place is None:
             place = self._places[user] = len(self._users)
             self._users.append(user)
-        self._writers.add(before + 1, place)
+        if place != self._writers.last:
+            self._writers.add(before + 1, place)
 
     def _second_of(self, now: int) -> int:
         offset = self._clocks[-1].offset if self._clocks else 0

@@ -160,11 +160,12 @@ class V3State:
         store = self.store
         if self.alarms:
             check_alarms(self.alarms, command)
+        # The most frequent commands come first, because class patterns are slow when uncompiled.
+        if isinstance(command, PutRequest):
+            return store.put(command)
+        if isinstance(command, TxnRequest):
+            return store.txn(command)
         match command:
-            case PutRequest():
-                return store.put(command)
-            case TxnRequest():
-                return store.txn(command)
             case DeleteRangeRequest():
                 return store.delete_range(command)
             case RenewLeases(lease_ids):

@@ -7,8 +7,8 @@ from enum import IntEnum
 
 from pyetcd.v3.messages.message import INT64, Fields, Message, add_message
 from pyetcd.v3.messages.wire import (
-    add_nonempty,
-    add_nonzero,
+    add_bytes,
+    add_number,
     read_field,
 )
 
@@ -19,6 +19,8 @@ class EventType(IntEnum):
 
 
 class KeyValue(Message):
+    __slots__ = ("create_revision", "key", "lease", "mod_revision", "value", "version")
+
     def __init__(
         self,
         key: bytes = b"",
@@ -36,19 +38,26 @@ class KeyValue(Message):
         self.lease = lease  # 0 means none
 
     def write(self, parts: list[bytes]) -> int:
-        size = add_nonempty(parts, 10, self.key)
-        size += add_nonzero(parts, 16, self.create_revision)
-        size += add_nonzero(parts, 24, self.mod_revision)
-        size += add_nonzero(parts, 32, self.version)
-        size += add_nonempty(parts, 42, self.value)
-        size += add_nonzero(parts, 48, self.lease)
+        size = 0
+        if self.key:
+            size += add_bytes(parts, b"\x0a", self.key)
+        if self.create_revision:
+            size += add_number(parts, b"\x10", self.create_revision)
+        if self.mod_revision:
+            size += add_number(parts, b"\x18", self.mod_revision)
+        if self.version:
+            size += add_number(parts, b"\x20", self.version)
+        if self.value:
+            size += add_bytes(parts, b"\x2a", self.value)
+        if self.lease:
+            size += add_number(parts, b"\x30", self.lease)
         return size
 
     @staticmethod
     def decode(data: bytes) -> "KeyValue":
-        at = 0
+        at, end = 0, len(data)
         message = KeyValue()
-        while at < len(data):
+        while at < end:
             tag, number, at = read_field(data, at)
             if tag == 10:
                 message.key = data[at - number : at]
@@ -76,6 +85,8 @@ class KeyValue(Message):
 
 
 class Event(Message):
+    __slots__ = ("kv", "prev_kv", "type")
+
     def __init__(
         self, type: int = 0, kv: "KeyValue | None" = None, prev_kv: "KeyValue | None" = None
     ) -> None:
@@ -84,16 +95,20 @@ class Event(Message):
         self.prev_kv = prev_kv  # only if the watch requested it
 
     def write(self, parts: list[bytes]) -> int:
-        size = add_nonzero(parts, 8, self.type)
-        size += add_message(parts, 18, self.kv)
-        size += add_message(parts, 26, self.prev_kv)
+        size = 0
+        if self.type:
+            size += add_number(parts, b"\x08", self.type)
+        if self.kv is not None:
+            size += add_message(parts, b"\x12", self.kv)
+        if self.prev_kv is not None:
+            size += add_message(parts, b"\x1a", self.prev_kv)
         return size
 
     @staticmethod
     def decode(data: bytes) -> "Event":
-        at = 0
+        at, end = 0, len(data)
         message = Event()
-        while at < len(data):
+        while at < end:
             tag, number, at = read_field(data, at)
             if tag == 8:
                 message.type = number

@@ -18,7 +18,7 @@ from typing import Final, Self, TypeAlias, cast
 from mypy_extensions import mypyc_attr
 
 from pyetcd.step_size import StepSize
-from pyetcd.v3.messages.wire import MAX_DEPTH, MAX_PACKED, DecodeError, numbered
+from pyetcd.v3.messages.wire import MAX_DEPTH, MAX_PACKED, SHORT, SHORT_LIMIT, DecodeError, varint
 
 # The numbers that a field can hold
 INT64: Final = range(-(2**63), 2**63)
@@ -54,6 +54,8 @@ _MAX_DIGITS: Final = 24
 @mypyc_attr(allow_interpreted_subclasses=True)  # Only the most frequent messages are compiled.
 class Message:
     """A message of the v3 API. `scripts/v3_messages.py` generates the subclasses."""
+
+    __slots__ = ()
 
     def encode(self) -> bytes:
         """Return the binary form."""
@@ -151,16 +153,15 @@ class Encoded(Message):
         return self.prefixed[PREFIX_BYTES:]
 
 
-def add_message(parts: list[bytes], tag: int, message: Message | None) -> int:
-    """Append a field that holds a message, if there is one, to another; return its size."""
-    if message is None:
-        return 0
+def add_message(parts: list[bytes], tag: bytes, message: Message) -> int:
+    """Append a field that holds a message to another message, and return its size."""
+    parts.append(tag)
     # The size comes first, but is known at the end.
     at = len(parts)
     parts.append(b"")
     size = message.write(parts)
-    head = parts[at] = numbered(tag, size)
-    return len(head) + size
+    head = parts[at] = SHORT[size] if size < SHORT_LIMIT else varint(size)
+    return len(tag) + len(head) + size
 
 
 def prefixed(data: bytes) -> bytes:

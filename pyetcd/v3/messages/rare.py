@@ -6,7 +6,7 @@
 from typing import Any, ClassVar, Final, NamedTuple, Self, dataclass_transform
 
 from pyetcd.v3.messages.message import Fields, Kind, Message, add_message
-from pyetcd.v3.messages.wire import add_bytes, add_number, read_field, read_text
+from pyetcd.v3.messages.wire import add_bytes, add_number, read_field, read_text, varint
 
 # The wire type of fields that have a length, such as strings
 _BYTES: Final = 2
@@ -70,11 +70,11 @@ class RareMessage(Message):
             default = getattr(type(self), name)
             for item in value if is_repeated else [] if value == default else [value]:
                 if isinstance(item, Message):
-                    size += add_message(parts, tag, item)
+                    size += add_message(parts, varint(tag), item)
                 elif tag & 7 == _BYTES:
-                    size += add_bytes(parts, tag, item.encode() if kind is str else item)
+                    size += add_bytes(parts, varint(tag), item.encode() if kind is str else item)
                 else:
-                    size += add_number(parts, tag, item)
+                    size += add_number(parts, varint(tag), item)
         return size
 
     @classmethod

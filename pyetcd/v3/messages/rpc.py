@@ -12,8 +12,6 @@ from pyetcd.v3.messages.wire import (
     UINT64_MASK,
     DecodeError,
     add_bytes,
-    add_nonempty,
-    add_nonzero,
     add_number,
     read_field,
     read_packed,
@@ -57,6 +55,8 @@ class FilterType(IntEnum):
 
 
 class ResponseHeader(Message):
+    __slots__ = ("cluster_id", "member_id", "raft_term", "revision")
+
     def __init__(
         self, cluster_id: int = 0, member_id: int = 0, revision: int = 0, raft_term: int = 0
     ) -> None:
@@ -66,17 +66,22 @@ class ResponseHeader(Message):
         self.raft_term = raft_term
 
     def write(self, parts: list[bytes]) -> int:
-        size = add_nonzero(parts, 8, self.cluster_id)
-        size += add_nonzero(parts, 16, self.member_id)
-        size += add_nonzero(parts, 24, self.revision)
-        size += add_nonzero(parts, 32, self.raft_term)
+        size = 0
+        if self.cluster_id:
+            size += add_number(parts, b"\x08", self.cluster_id)
+        if self.member_id:
+            size += add_number(parts, b"\x10", self.member_id)
+        if self.revision:
+            size += add_number(parts, b"\x18", self.revision)
+        if self.raft_term:
+            size += add_number(parts, b"\x20", self.raft_term)
         return size
 
     @staticmethod
     def decode(data: bytes) -> "ResponseHeader":
-        at = 0
+        at, end = 0, len(data)
         message = ResponseHeader()
-        while at < len(data):
+        while at < end:
             tag, number, at = read_field(data, at)
             if tag == 8:
                 message.cluster_id = number & UINT64_MASK
@@ -93,6 +98,22 @@ class ResponseHeader(Message):
 
 
 class RangeRequest(Message):
+    __slots__ = (
+        "count_only",
+        "key",
+        "keys_only",
+        "limit",
+        "max_create_revision",
+        "max_mod_revision",
+        "min_create_revision",
+        "min_mod_revision",
+        "range_end",
+        "revision",
+        "serializable",
+        "sort_order",
+        "sort_target",
+    )
+
     def __init__(
         self,
         key: bytes = b"",
@@ -124,26 +145,40 @@ class RangeRequest(Message):
         self.max_create_revision = max_create_revision
 
     def write(self, parts: list[bytes]) -> int:
-        size = add_nonempty(parts, 10, self.key)
-        size += add_nonempty(parts, 18, self.range_end)
-        size += add_nonzero(parts, 24, self.limit)
-        size += add_nonzero(parts, 32, self.revision)
-        size += add_nonzero(parts, 40, self.sort_order)
-        size += add_nonzero(parts, 48, self.sort_target)
-        size += add_nonzero(parts, 56, self.serializable)
-        size += add_nonzero(parts, 64, self.keys_only)
-        size += add_nonzero(parts, 72, self.count_only)
-        size += add_nonzero(parts, 80, self.min_mod_revision)
-        size += add_nonzero(parts, 88, self.max_mod_revision)
-        size += add_nonzero(parts, 96, self.min_create_revision)
-        size += add_nonzero(parts, 104, self.max_create_revision)
+        size = 0
+        if self.key:
+            size += add_bytes(parts, b"\x0a", self.key)
+        if self.range_end:
+            size += add_bytes(parts, b"\x12", self.range_end)
+        if self.limit:
+            size += add_number(parts, b"\x18", self.limit)
+        if self.revision:
+            size += add_number(parts, b"\x20", self.revision)
+        if self.sort_order:
+            size += add_number(parts, b"\x28", self.sort_order)
+        if self.sort_target:
+            size += add_number(parts, b"\x30", self.sort_target)
+        if self.serializable:
+            size += add_number(parts, b"\x38", self.serializable)
+        if self.keys_only:
+            size += add_number(parts, b"\x40", self.keys_only)
+        if self.count_only:
+            size += add_number(parts, b"\x48", self.count_only)
+        if self.min_mod_revision:
+            size += add_number(parts, b"\x50", self.min_mod_revision)
+        if self.max_mod_revision:
+            size += add_number(parts, b"\x58", self.max_mod_revision)
+        if self.min_create_revision:
+            size += add_number(parts, b"\x60", self.min_create_revision)
+        if self.max_create_revision:
+            size += add_number(parts, b"\x68", self.max_create_revision)
         return size
 
     @staticmethod
     def decode(data: bytes) -> "RangeRequest":
-        at = 0
+        at, end = 0, len(data)
         message = RangeRequest()
-        while at < len(data):
+        while at < end:
             tag, number, at = read_field(data, at)
             if tag == 10:
                 message.key = data[at - number : at]
@@ -192,6 +227,8 @@ class RangeRequest(Message):
 
 
 class RangeResponse(Message):
+    __slots__ = ("count", "header", "kvs", "more")
+
     def __init__(
         self,
         header: "ResponseHeader | None" = None,
@@ -205,18 +242,22 @@ class RangeResponse(Message):
         self.count = count  # the number of keys in the range, ignoring the limit
 
     def write(self, parts: list[bytes]) -> int:
-        size = add_message(parts, 10, self.header)
+        size = 0
+        if self.header is not None:
+            size += add_message(parts, b"\x0a", self.header)
         for key_value in self.kvs:
-            size += add_message(parts, 18, key_value)
-        size += add_nonzero(parts, 24, self.more)
-        size += add_nonzero(parts, 32, self.count)
+            size += add_message(parts, b"\x12", key_value)
+        if self.more:
+            size += add_number(parts, b"\x18", self.more)
+        if self.count:
+            size += add_number(parts, b"\x20", self.count)
         return size
 
     @staticmethod
     def decode(data: bytes) -> "RangeResponse":
-        at = 0
+        at, end = 0, len(data)
         message = RangeResponse()
-        while at < len(data):
+        while at < end:
             tag, number, at = read_field(data, at)
             if tag == 10:
                 message.header = ResponseHeader.decode(data[at - number : at])
@@ -233,17 +274,22 @@ class RangeResponse(Message):
 
 
 class RangeStreamResponse(Message):
+    __slots__ = ("range_response",)
+
     def __init__(self, range_response: "RangeResponse | None" = None) -> None:
         self.range_response = range_response
 
     def write(self, parts: list[bytes]) -> int:
-        return add_message(parts, 10, self.range_response)
+        size = 0
+        if self.range_response is not None:
+            size += add_message(parts, b"\x0a", self.range_response)
+        return size
 
     @staticmethod
     def decode(data: bytes) -> "RangeStreamResponse":
-        at = 0
+        at, end = 0, len(data)
         message = RangeStreamResponse()
-        while at < len(data):
+        while at < end:
             tag, number, at = read_field(data, at)
             if tag == 10:
                 message.range_response = RangeResponse.decode(data[at - number : at])
@@ -254,6 +300,8 @@ class RangeStreamResponse(Message):
 
 
 class PutRequest(Message):
+    __slots__ = ("ignore_lease", "ignore_value", "key", "lease", "prev_kv", "value")
+
     def __init__(
         self,
         key: bytes = b"",
@@ -271,19 +319,26 @@ class PutRequest(Message):
         self.ignore_lease = ignore_lease  # keeps the current lease
 
     def write(self, parts: list[bytes]) -> int:
-        size = add_nonempty(parts, 10, self.key)
-        size += add_nonempty(parts, 18, self.value)
-        size += add_nonzero(parts, 24, self.lease)
-        size += add_nonzero(parts, 32, self.prev_kv)
-        size += add_nonzero(parts, 40, self.ignore_value)
-        size += add_nonzero(parts, 48, self.ignore_lease)
+        size = 0
+        if self.key:
+            size += add_bytes(parts, b"\x0a", self.key)
+        if self.value:
+            size += add_bytes(parts, b"\x12", self.value)
+        if self.lease:
+            size += add_number(parts, b"\x18", self.lease)
+        if self.prev_kv:
+            size += add_number(parts, b"\x20", self.prev_kv)
+        if self.ignore_value:
+            size += add_number(parts, b"\x28", self.ignore_value)
+        if self.ignore_lease:
+            size += add_number(parts, b"\x30", self.ignore_lease)
         return size
 
     @staticmethod
     def decode(data: bytes) -> "PutRequest":
-        at = 0
+        at, end = 0, len(data)
         message = PutRequest()
-        while at < len(data):
+        while at < end:
             tag, number, at = read_field(data, at)
             if tag == 10:
                 message.key = data[at - number : at]
@@ -311,6 +366,8 @@ class PutRequest(Message):
 
 
 class PutResponse(Message):
+    __slots__ = ("header", "prev_kv")
+
     def __init__(
         self, header: "ResponseHeader | None" = None, prev_kv: "KeyValue | None" = None
     ) -> None:
@@ -318,15 +375,18 @@ class PutResponse(Message):
         self.prev_kv = prev_kv
 
     def write(self, parts: list[bytes]) -> int:
-        size = add_message(parts, 10, self.header)
-        size += add_message(parts, 18, self.prev_kv)
+        size = 0
+        if self.header is not None:
+            size += add_message(parts, b"\x0a", self.header)
+        if self.prev_kv is not None:
+            size += add_message(parts, b"\x12", self.prev_kv)
         return size
 
     @staticmethod
     def decode(data: bytes) -> "PutResponse":
-        at = 0
+        at, end = 0, len(data)
         message = PutResponse()
-        while at < len(data):
+        while at < end:
             tag, number, at = read_field(data, at)
             if tag == 10:
                 message.header = ResponseHeader.decode(data[at - number : at])
@@ -339,22 +399,28 @@ class PutResponse(Message):
 
 
 class DeleteRangeRequest(Message):
+    __slots__ = ("key", "prev_kv", "range_end")
+
     def __init__(self, key: bytes = b"", range_end: bytes = b"", prev_kv: bool = False) -> None:
         self.key = key
         self.range_end = range_end
         self.prev_kv = prev_kv
 
     def write(self, parts: list[bytes]) -> int:
-        size = add_nonempty(parts, 10, self.key)
-        size += add_nonempty(parts, 18, self.range_end)
-        size += add_nonzero(parts, 24, self.prev_kv)
+        size = 0
+        if self.key:
+            size += add_bytes(parts, b"\x0a", self.key)
+        if self.range_end:
+            size += add_bytes(parts, b"\x12", self.range_end)
+        if self.prev_kv:
+            size += add_number(parts, b"\x18", self.prev_kv)
         return size
 
     @staticmethod
     def decode(data: bytes) -> "DeleteRangeRequest":
-        at = 0
+        at, end = 0, len(data)
         message = DeleteRangeRequest()
-        while at < len(data):
+        while at < end:
             tag, number, at = read_field(data, at)
             if tag == 10:
                 message.key = data[at - number : at]
@@ -369,6 +435,8 @@ class DeleteRangeRequest(Message):
 
 
 class DeleteRangeResponse(Message):
+    __slots__ = ("deleted", "header", "prev_kvs")
+
     def __init__(
         self,
         header: "ResponseHeader | None" = None,
@@ -380,17 +448,20 @@ class DeleteRangeResponse(Message):
         self.prev_kvs = [] if prev_kvs is None else prev_kvs
 
     def write(self, parts: list[bytes]) -> int:
-        size = add_message(parts, 10, self.header)
-        size += add_nonzero(parts, 16, self.deleted)
+        size = 0
+        if self.header is not None:
+            size += add_message(parts, b"\x0a", self.header)
+        if self.deleted:
+            size += add_number(parts, b"\x10", self.deleted)
         for key_value in self.prev_kvs:
-            size += add_message(parts, 26, key_value)
+            size += add_message(parts, b"\x1a", key_value)
         return size
 
     @staticmethod
     def decode(data: bytes) -> "DeleteRangeResponse":
-        at = 0
+        at, end = 0, len(data)
         message = DeleteRangeResponse()
-        while at < len(data):
+        while at < end:
             tag, number, at = read_field(data, at)
             if tag == 10:
                 message.header = ResponseHeader.decode(data[at - number : at])
@@ -405,6 +476,8 @@ class DeleteRangeResponse(Message):
 
 
 class RequestOp(Message):
+    __slots__ = ("request_delete_range", "request_put", "request_range", "request_txn")
+
     def __init__(
         self,
         request_range: "RangeRequest | None" = None,
@@ -418,10 +491,15 @@ class RequestOp(Message):
         self.request_txn = request_txn
 
     def write(self, parts: list[bytes]) -> int:
-        size = add_message(parts, 10, self.request_range)
-        size += add_message(parts, 18, self.request_put)
-        size += add_message(parts, 26, self.request_delete_range)
-        size += add_message(parts, 34, self.request_txn)
+        size = 0
+        if self.request_range is not None:
+            size += add_message(parts, b"\x0a", self.request_range)
+        if self.request_put is not None:
+            size += add_message(parts, b"\x12", self.request_put)
+        if self.request_delete_range is not None:
+            size += add_message(parts, b"\x1a", self.request_delete_range)
+        if self.request_txn is not None:
+            size += add_message(parts, b"\x22", self.request_txn)
         return size
 
     @staticmethod
@@ -467,6 +545,8 @@ class RequestOp(Message):
 
 
 class ResponseOp(Message):
+    __slots__ = ("response_delete_range", "response_put", "response_range", "response_txn")
+
     def __init__(
         self,
         response_range: "RangeResponse | None" = None,
@@ -480,10 +560,15 @@ class ResponseOp(Message):
         self.response_txn = response_txn
 
     def write(self, parts: list[bytes]) -> int:
-        size = add_message(parts, 10, self.response_range)
-        size += add_message(parts, 18, self.response_put)
-        size += add_message(parts, 26, self.response_delete_range)
-        size += add_message(parts, 34, self.response_txn)
+        size = 0
+        if self.response_range is not None:
+            size += add_message(parts, b"\x0a", self.response_range)
+        if self.response_put is not None:
+            size += add_message(parts, b"\x12", self.response_put)
+        if self.response_delete_range is not None:
+            size += add_message(parts, b"\x1a", self.response_delete_range)
+        if self.response_txn is not None:
+            size += add_message(parts, b"\x22", self.response_txn)
         return size
 
     @staticmethod
@@ -529,6 +614,18 @@ class ResponseOp(Message):
 
 
 class Compare(Message):
+    __slots__ = (
+        "create_revision",
+        "key",
+        "lease",
+        "mod_revision",
+        "range_end",
+        "result",
+        "target",
+        "value",
+        "version",
+    )
+
     def __init__(
         self,
         result: int = 0,
@@ -552,27 +649,32 @@ class Compare(Message):
         self.range_end = range_end  # compares all keys from `key` to `range_end`
 
     def write(self, parts: list[bytes]) -> int:
-        size = add_nonzero(parts, 8, self.result)
-        size += add_nonzero(parts, 16, self.target)
-        size += add_nonempty(parts, 26, self.key)
+        size = 0
+        if self.result:
+            size += add_number(parts, b"\x08", self.result)
+        if self.target:
+            size += add_number(parts, b"\x10", self.target)
+        if self.key:
+            size += add_bytes(parts, b"\x1a", self.key)
         if self.version is not None:
-            size += add_number(parts, 32, self.version)
+            size += add_number(parts, b"\x20", self.version)
         if self.create_revision is not None:
-            size += add_number(parts, 40, self.create_revision)
+            size += add_number(parts, b"\x28", self.create_revision)
         if self.mod_revision is not None:
-            size += add_number(parts, 48, self.mod_revision)
+            size += add_number(parts, b"\x30", self.mod_revision)
         if self.value is not None:
-            size += add_bytes(parts, 58, self.value)
+            size += add_bytes(parts, b"\x3a", self.value)
         if self.lease is not None:
-            size += add_number(parts, 64, self.lease)
-        size += add_nonempty(parts, 514, self.range_end)
+            size += add_number(parts, b"\x40", self.lease)
+        if self.range_end:
+            size += add_bytes(parts, b"\x82\x04", self.range_end)
         return size
 
     @staticmethod
     def decode(data: bytes) -> "Compare":
-        at = 0
+        at, end = 0, len(data)
         message = Compare()
-        while at < len(data):
+        while at < end:
             tag, number, at = read_field(data, at)
             if tag == 8:
                 message.result = number
@@ -624,6 +726,8 @@ class Compare(Message):
 
 
 class TxnRequest(Message):
+    __slots__ = ("compare", "failure", "success")
+
     def __init__(
         self,
         compare: "list[Compare] | None" = None,
@@ -637,11 +741,11 @@ class TxnRequest(Message):
     def write(self, parts: list[bytes]) -> int:
         size = 0
         for compare in self.compare:
-            size += add_message(parts, 10, compare)
+            size += add_message(parts, b"\x0a", compare)
         for request_op in self.success:
-            size += add_message(parts, 18, request_op)
+            size += add_message(parts, b"\x12", request_op)
         for request_op in self.failure:
-            size += add_message(parts, 26, request_op)
+            size += add_message(parts, b"\x1a", request_op)
         return size
 
     @staticmethod
@@ -667,6 +771,8 @@ class TxnRequest(Message):
 
 
 class TxnResponse(Message):
+    __slots__ = ("header", "responses", "succeeded")
+
     def __init__(
         self,
         header: "ResponseHeader | None" = None,
@@ -678,10 +784,13 @@ class TxnResponse(Message):
         self.responses = [] if responses is None else responses
 
     def write(self, parts: list[bytes]) -> int:
-        size = add_message(parts, 10, self.header)
-        size += add_nonzero(parts, 16, self.succeeded)
+        size = 0
+        if self.header is not None:
+            size += add_message(parts, b"\x0a", self.header)
+        if self.succeeded:
+            size += add_number(parts, b"\x10", self.succeeded)
         for response_op in self.responses:
-            size += add_message(parts, 26, response_op)
+            size += add_message(parts, b"\x1a", response_op)
         return size
 
     @staticmethod
@@ -707,20 +816,25 @@ class TxnResponse(Message):
 
 
 class CompactionRequest(Message):
+    __slots__ = ("physical", "revision")
+
     def __init__(self, revision: int = 0, physical: bool = False) -> None:
         self.revision = revision
         self.physical = physical  # respond after the old revisions are deleted
 
     def write(self, parts: list[bytes]) -> int:
-        size = add_nonzero(parts, 8, self.revision)
-        size += add_nonzero(parts, 16, self.physical)
+        size = 0
+        if self.revision:
+            size += add_number(parts, b"\x08", self.revision)
+        if self.physical:
+            size += add_number(parts, b"\x10", self.physical)
         return size
 
     @staticmethod
     def decode(data: bytes) -> "CompactionRequest":
-        at = 0
+        at, end = 0, len(data)
         message = CompactionRequest()
-        while at < len(data):
+        while at < end:
             tag, number, at = read_field(data, at)
             if tag == 8:
                 message.revision = number
@@ -733,17 +847,22 @@ class CompactionRequest(Message):
 
 
 class CompactionResponse(Message):
+    __slots__ = ("header",)
+
     def __init__(self, header: "ResponseHeader | None" = None) -> None:
         self.header = header
 
     def write(self, parts: list[bytes]) -> int:
-        return add_message(parts, 10, self.header)
+        size = 0
+        if self.header is not None:
+            size += add_message(parts, b"\x0a", self.header)
+        return size
 
     @staticmethod
     def decode(data: bytes) -> "CompactionResponse":
-        at = 0
+        at, end = 0, len(data)
         message = CompactionResponse()
-        while at < len(data):
+        while at < end:
             tag, number, at = read_field(data, at)
             if tag == 10:
                 message.header = ResponseHeader.decode(data[at - number : at])
@@ -754,6 +873,8 @@ class CompactionResponse(Message):
 
 
 class WatchRequest(Message):
+    __slots__ = ("cancel_request", "create_request", "progress_request")
+
     def __init__(
         self,
         create_request: "WatchCreateRequest | None" = None,
@@ -765,16 +886,20 @@ class WatchRequest(Message):
         self.progress_request = progress_request
 
     def write(self, parts: list[bytes]) -> int:
-        size = add_message(parts, 10, self.create_request)
-        size += add_message(parts, 18, self.cancel_request)
-        size += add_message(parts, 26, self.progress_request)
+        size = 0
+        if self.create_request is not None:
+            size += add_message(parts, b"\x0a", self.create_request)
+        if self.cancel_request is not None:
+            size += add_message(parts, b"\x12", self.cancel_request)
+        if self.progress_request is not None:
+            size += add_message(parts, b"\x1a", self.progress_request)
         return size
 
     @staticmethod
     def decode(data: bytes) -> "WatchRequest":
-        at = 0
+        at, end = 0, len(data)
         message = WatchRequest()
-        while at < len(data):
+        while at < end:
             tag, number, at = read_field(data, at)
             if tag == 10:
                 message._clear_oneof()
@@ -804,6 +929,17 @@ class WatchRequest(Message):
 
 
 class WatchCreateRequest(Message):
+    __slots__ = (
+        "filters",
+        "fragment",
+        "key",
+        "prev_kv",
+        "progress_notify",
+        "range_end",
+        "start_revision",
+        "watch_id",
+    )
+
     def __init__(
         self,
         key: bytes = b"",
@@ -825,21 +961,30 @@ class WatchCreateRequest(Message):
         self.fragment = fragment  # allows several responses for one revision
 
     def write(self, parts: list[bytes]) -> int:
-        size = add_nonempty(parts, 10, self.key)
-        size += add_nonempty(parts, 18, self.range_end)
-        size += add_nonzero(parts, 24, self.start_revision)
-        size += add_nonzero(parts, 32, self.progress_notify)
-        size += add_nonempty(parts, 42, b"".join([varint(item) for item in self.filters]))
-        size += add_nonzero(parts, 48, self.prev_kv)
-        size += add_nonzero(parts, 56, self.watch_id)
-        size += add_nonzero(parts, 64, self.fragment)
+        size = 0
+        if self.key:
+            size += add_bytes(parts, b"\x0a", self.key)
+        if self.range_end:
+            size += add_bytes(parts, b"\x12", self.range_end)
+        if self.start_revision:
+            size += add_number(parts, b"\x18", self.start_revision)
+        if self.progress_notify:
+            size += add_number(parts, b"\x20", self.progress_notify)
+        if self.filters:
+            size += add_bytes(parts, b"\x2a", b"".join([varint(item) for item in self.filters]))
+        if self.prev_kv:
+            size += add_number(parts, b"\x30", self.prev_kv)
+        if self.watch_id:
+            size += add_number(parts, b"\x38", self.watch_id)
+        if self.fragment:
+            size += add_number(parts, b"\x40", self.fragment)
         return size
 
     @staticmethod
     def decode(data: bytes) -> "WatchCreateRequest":
-        at = 0
+        at, end = 0, len(data)
         message = WatchCreateRequest()
-        while at < len(data):
+        while at < end:
             tag, number, at = read_field(data, at)
             if tag == 10:
                 message.key = data[at - number : at]
@@ -875,17 +1020,22 @@ class WatchCreateRequest(Message):
 
 
 class WatchCancelRequest(Message):
+    __slots__ = ("watch_id",)
+
     def __init__(self, watch_id: int = 0) -> None:
         self.watch_id = watch_id
 
     def write(self, parts: list[bytes]) -> int:
-        return add_nonzero(parts, 8, self.watch_id)
+        size = 0
+        if self.watch_id:
+            size += add_number(parts, b"\x08", self.watch_id)
+        return size
 
     @staticmethod
     def decode(data: bytes) -> "WatchCancelRequest":
-        at = 0
+        at, end = 0, len(data)
         message = WatchCancelRequest()
-        while at < len(data):
+        while at < end:
             tag, number, at = read_field(data, at)
             if tag == 8:
                 message.watch_id = number
@@ -896,14 +1046,16 @@ class WatchCancelRequest(Message):
 
 
 class WatchProgressRequest(Message):
+    __slots__ = ()
+
     def write(self, parts: list[bytes]) -> int:
         return 0
 
     @staticmethod
     def decode(data: bytes) -> "WatchProgressRequest":
-        at = 0
+        at, end = 0, len(data)
         message = WatchProgressRequest()
-        while at < len(data):
+        while at < end:
             _, _, at = read_field(data, at)
         return message
 
@@ -912,6 +1064,17 @@ class WatchProgressRequest(Message):
 
 
 class WatchResponse(Message):
+    __slots__ = (
+        "cancel_reason",
+        "canceled",
+        "compact_revision",
+        "created",
+        "events",
+        "fragment",
+        "header",
+        "watch_id",
+    )
+
     def __init__(
         self,
         header: "ResponseHeader | None" = None,
@@ -933,22 +1096,30 @@ class WatchResponse(Message):
         self.events = [] if events is None else events
 
     def write(self, parts: list[bytes]) -> int:
-        size = add_message(parts, 10, self.header)
-        size += add_nonzero(parts, 16, self.watch_id)
-        size += add_nonzero(parts, 24, self.created)
-        size += add_nonzero(parts, 32, self.canceled)
-        size += add_nonzero(parts, 40, self.compact_revision)
-        size += add_nonempty(parts, 50, self.cancel_reason.encode())
-        size += add_nonzero(parts, 56, self.fragment)
+        size = 0
+        if self.header is not None:
+            size += add_message(parts, b"\x0a", self.header)
+        if self.watch_id:
+            size += add_number(parts, b"\x10", self.watch_id)
+        if self.created:
+            size += add_number(parts, b"\x18", self.created)
+        if self.canceled:
+            size += add_number(parts, b"\x20", self.canceled)
+        if self.compact_revision:
+            size += add_number(parts, b"\x28", self.compact_revision)
+        if self.cancel_reason:
+            size += add_bytes(parts, b"\x32", self.cancel_reason.encode())
+        if self.fragment:
+            size += add_number(parts, b"\x38", self.fragment)
         for event in self.events:
-            size += add_message(parts, 90, event)
+            size += add_message(parts, b"\x5a", event)
         return size
 
     @staticmethod
     def decode(data: bytes) -> "WatchResponse":
-        at = 0
+        at, end = 0, len(data)
         message = WatchResponse()
-        while at < len(data):
+        while at < end:
             tag, number, at = read_field(data, at)
             if tag == 10:
                 message.header = ResponseHeader.decode(data[at - number : at])
@@ -982,17 +1153,22 @@ class WatchResponse(Message):
 
 
 class LeaseKeepAliveRequest(Message):
+    __slots__ = ("ID",)
+
     def __init__(self, ID: int = 0) -> None:
         self.ID = ID
 
     def write(self, parts: list[bytes]) -> int:
-        return add_nonzero(parts, 8, self.ID)
+        size = 0
+        if self.ID:
+            size += add_number(parts, b"\x08", self.ID)
+        return size
 
     @staticmethod
     def decode(data: bytes) -> "LeaseKeepAliveRequest":
-        at = 0
+        at, end = 0, len(data)
         message = LeaseKeepAliveRequest()
-        while at < len(data):
+        while at < end:
             tag, number, at = read_field(data, at)
             if tag == 8:
                 message.ID = number
@@ -1003,22 +1179,28 @@ class LeaseKeepAliveRequest(Message):
 
 
 class LeaseKeepAliveResponse(Message):
+    __slots__ = ("ID", "TTL", "header")
+
     def __init__(self, header: "ResponseHeader | None" = None, ID: int = 0, TTL: int = 0) -> None:
         self.header = header
         self.ID = ID
         self.TTL = TTL  # 0 if the lease does not exist
 
     def write(self, parts: list[bytes]) -> int:
-        size = add_message(parts, 10, self.header)
-        size += add_nonzero(parts, 16, self.ID)
-        size += add_nonzero(parts, 24, self.TTL)
+        size = 0
+        if self.header is not None:
+            size += add_message(parts, b"\x0a", self.header)
+        if self.ID:
+            size += add_number(parts, b"\x10", self.ID)
+        if self.TTL:
+            size += add_number(parts, b"\x18", self.TTL)
         return size
 
     @staticmethod
     def decode(data: bytes) -> "LeaseKeepAliveResponse":
-        at = 0
+        at, end = 0, len(data)
         message = LeaseKeepAliveResponse()
-        while at < len(data):
+        while at < end:
             tag, number, at = read_field(data, at)
             if tag == 10:
                 message.header = ResponseHeader.decode(data[at - number : at])
@@ -1033,17 +1215,22 @@ class LeaseKeepAliveResponse(Message):
 
 
 class LeaseStatus(Message):
+    __slots__ = ("ID",)
+
     def __init__(self, ID: int = 0) -> None:
         self.ID = ID
 
     def write(self, parts: list[bytes]) -> int:
-        return add_nonzero(parts, 8, self.ID)
+        size = 0
+        if self.ID:
+            size += add_number(parts, b"\x08", self.ID)
+        return size
 
     @staticmethod
     def decode(data: bytes) -> "LeaseStatus":
-        at = 0
+        at, end = 0, len(data)
         message = LeaseStatus()
-        while at < len(data):
+        while at < end:
             tag, number, at = read_field(data, at)
             if tag == 8:
                 message.ID = number
@@ -1054,6 +1241,8 @@ class LeaseStatus(Message):
 
 
 class LeaseLeasesResponse(Message):
+    __slots__ = ("header", "leases")
+
     def __init__(
         self, header: "ResponseHeader | None" = None, leases: "list[LeaseStatus] | None" = None
     ) -> None:
@@ -1061,16 +1250,18 @@ class LeaseLeasesResponse(Message):
         self.leases = [] if leases is None else leases
 
     def write(self, parts: list[bytes]) -> int:
-        size = add_message(parts, 10, self.header)
+        size = 0
+        if self.header is not None:
+            size += add_message(parts, b"\x0a", self.header)
         for lease_status in self.leases:
-            size += add_message(parts, 18, lease_status)
+            size += add_message(parts, b"\x12", lease_status)
         return size
 
     @staticmethod
     def decode(data: bytes) -> "LeaseLeasesResponse":
-        at = 0
+        at, end = 0, len(data)
         message = LeaseLeasesResponse()
-        while at < len(data):
+        while at < end:
             tag, number, at = read_field(data, at)
             if tag == 10:
                 message.header = ResponseHeader.decode(data[at - number : at])

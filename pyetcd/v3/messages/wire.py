@@ -21,11 +21,13 @@ _BYTES: Final = 2
 _FIXED_SIZES: Final = {1: 8, 5: 4}
 _WIRE_TYPES: Final = {_VARINT, _BYTES, *_FIXED_SIZES}
 _ONE_BYTE: Final = [bytes([number]) for number in range(256)]
-# A tag of one byte, and the first byte of a number. Other wire types are never written.
-_TAGGED: Final = [
-    [tag + number for number in _ONE_BYTE] if tag[0] & 7 in (_VARINT, _BYTES) else []
-    for tag in _ONE_BYTE[:128]
-]
+# The encoded numbers below `SHORT_LIMIT`, and the two bytes that begin larger ones. These tables
+# take 2 MB, and halve the time that an uncompiled member needs for a list of keys.
+SHORT_LIMIT: Final = 1 << 14
+SHORT: Final = _ONE_BYTE[:128] + [a + b for b in _ONE_BYTE[1:128] for a in _ONE_BYTE[128:]]
+_LOW_BITS: Final = [a + b for b in _ONE_BYTE[128:] for a in _ONE_BYTE[128:]]
+# Whether a byte is a complete tag of one of these two wire types
+_IS_USUAL: Final = [7 < tag < 128 and tag & 7 in (_VARINT, _BYTES) for tag in range(256)]
 # Encoded numbers that are large or negative. Most are IDs, which repeat in every response.
 _LONG: Final[dict[int, bytes]] = {}
 _MAX_LONG: Final = 1024
@@ -37,17 +39,11 @@ class DecodeError(ValueError):
 
 def varint(number: int) -> bytes:
     """Encode an integer. Seven bits go into each byte, and the lowest bits come first."""
-    if 0 <= number < 1 << 28:
-        bits: i64 = number
-        if bits < 1 << 7:
-            return _ONE_BYTE[bits]
-        if bits < 1 << 14:
-            return _ONE_BYTE[bits & 127 | 128] + _ONE_BYTE[bits >> 7]
-        low = bits & 127 | (bits & 127 << 7) << 1 | 0x8080
-        if bits < 1 << 21:
-            return int(low | bits >> 14 << 16).to_bytes(3, "little")
-        high = (bits >> 14 & 127 | 128) << 16 | bits >> 21 << 24
-        return int(low | high).to_bytes(4, "little")
+    if number >= 0:
+        if number < SHORT_LIMIT:
+            return SHORT[number]
+        if number < 1 << 28:
+            return _LOW_BITS[number & 0x3FFF] + SHORT[number >> 14]
     data = _LONG.get(number)
     if data is None:
         if len(_LONG) == _MAX_LONG:
@@ -56,56 +52,22 @@ def varint(number: int) -> bytes:
     return data
 
 
-def numbered(tag: int, number: int) -> bytes:
-    """Encode the beginning of a field: its tag, and its number or length."""
-    if tag > 127 or not 0 <= number < 1 << 14:
-        return varint(tag) + varint(number)
-    bits: i64 = number
-    if bits < 1 << 7:
-        return _TAGGED[tag][bits]
-    low: i64 = tag | (bits & 127 | 128) << 8
-    return int(low | bits >> 7 << 16).to_bytes(3, "little")
-
-
-def add_number(parts: list[bytes], tag: int, number: int) -> int:
-    """Append the beginning of a field to the parts of a message, and return its size.
-
-    This takes less time than `numbered`, because it creates no bytes.
-    """
-    if tag > 127 or not 0 <= number < 1 << 35:
-        head = varint(tag) + varint(number)
-        parts.append(head)
-        return len(head)
-    bits: i64 = number
-    if bits < 1 << 7:
-        parts.append(_TAGGED[tag][bits])
-        return 2
-    parts.append(_TAGGED[tag][bits & 127 | 128])
-    size: i64 = 3
-    bits >>= 7
-    while bits > 127:
-        parts.append(_ONE_BYTE[bits & 127 | 128])
-        size += 1
-        bits >>= 7
-    parts.append(_ONE_BYTE[bits])
-    return size
-
-
-def add_bytes(parts: list[bytes], tag: int, data: bytes) -> int:
-    """Append a field that holds bytes, and return its size."""
-    size = add_number(parts, tag, len(data)) + len(data)
+def add_number(parts: list[bytes], tag: bytes, number: int) -> int:
+    """Append a field that holds a number to the parts of a message, and return its size."""
+    data = varint(number)
+    parts.append(tag)
     parts.append(data)
-    return size
+    return len(tag) + len(data)
 
 
-def add_nonzero(parts: list[bytes], tag: int, number: int) -> int:
-    """Append a field that holds a number, unless that is 0."""
-    return add_number(parts, tag, number) if number else 0
-
-
-def add_nonempty(parts: list[bytes], tag: int, data: bytes) -> int:
-    """Append a field that holds bytes, unless there are none."""
-    return add_bytes(parts, tag, data) if data else 0
+def add_bytes(parts: list[bytes], tag: bytes, data: bytes) -> int:
+    """Append a field that holds bytes, and return its size."""
+    size = len(data)
+    head = SHORT[size] if size < SHORT_LIMIT else varint(size)
+    parts.append(tag)
+    parts.append(head)
+    parts.append(data)
+    return len(tag) + len(head) + size
 
 
 def _long_varint(number: int) -> bytes:
@@ -121,13 +83,16 @@ def read_field(data: bytes, at: int) -> tuple[int, int, int]:
 
     Numbers are signed 64-bit integers. A length is that of the bytes before the position.
     """
-    if at + 1 < len(data) and 7 < data[at] < 128 and data[at + 1] < 128:
-        # The usual case: the tag and the number have one byte each.
-        tag, number = data[at], data[at + 1]
+    end = len(data)
+    behind = at + 2
+    if behind <= end and _IS_USUAL[tag := data[at]]:
+        number = data[at + 1]
+        if number > 127:
+            number, behind = read_varint(data, at + 1)
         if tag & 7 == _VARINT:
-            return tag, number, at + 2
-        if tag & 7 == _BYTES and at + 2 + number <= len(data):
-            return tag, number, at + 2 + number
+            return tag, number, behind
+        if number >= 0 and behind + number <= end:
+            return tag, number, behind + number
     tag, at = read_varint(data, at)
     wire_type = tag & 7
     if tag >> 3 <= 0 or wire_type not in _WIRE_TYPES:
@@ -138,7 +103,7 @@ def read_field(data: bytes, at: int) -> tuple[int, int, int]:
         number, at = read_varint(data, at)
         if wire_type == _VARINT:
             return tag, number, at
-    if not 0 <= number <= len(data) - at:
+    if not 0 <= number <= end - at:
         raise DecodeError(f"a field of {number} bytes exceeds its message")
     return tag, number, at + number
 

@@ -134,7 +134,7 @@ class KVService(Service):
                     self.config.max_txn_operations,
                 )
             raise
-        if content.has_ranges:
+        if content.has_ranges or content.reads > 1:
             steps = self._check_ranges(request, content, call)
             for _ in steps:
                 self.scheduler.add(self._execute_after(steps, request, content, call), call)

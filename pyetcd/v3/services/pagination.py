@@ -75,6 +75,10 @@ def _key_size(item: Any) -> int:
 
 def divided_txn(response: TxnResponse) -> Message:
     """Return the response, in parts if it is large."""
+    return response if _are_small(response.responses) else _divided_txn(response)
+
+
+def _divided_txn(response: TxnResponse) -> Message:
     operations, response.responses = response.responses, []
     return txn_with(response, [_divided_operation(it) for it in operations])
 
@@ -82,9 +86,7 @@ def divided_txn(response: TxnResponse) -> Message:
 def txn_with(response: TxnResponse, operations: list[ResponseOp | Outer]) -> Message:
     """Return a response with the results of some operations, in parts if it is large."""
     results = [operation for operation in operations if not isinstance(operation, Outer)]
-    kvs: list[KeyValue] = []
-    nested = _collect(results, kvs)
-    if len(results) == len(operations) and nested <= PAGE_KEYS and not is_large(kvs):
+    if len(results) == len(operations) and _are_small(results):
         response.responses = results
         return response
     parts = [
@@ -92,6 +94,11 @@ def txn_with(response: TxnResponse, operations: list[ResponseOp | Outer]) -> Mes
         for operation in operations
     ]
     return Parts("responses", chain([response], parts))
+
+
+def _are_small(results: list[ResponseOp]) -> bool:
+    kvs: list[KeyValue] = []
+    return _collect(results, kvs) <= PAGE_KEYS and not (kvs and is_large(kvs))
 
 
 def _collect(results: list[ResponseOp], kvs: list[KeyValue]) -> int:
@@ -129,7 +136,7 @@ def _divided_operation(operation: ResponseOp) -> ResponseOp | Outer:
     if operation.response_range is not None:
         return range_result(divided_range(operation.response_range))
     if operation.response_txn is not None:
-        return txn_result(divided_txn(operation.response_txn))
+        return txn_result(_divided_txn(operation.response_txn))
     if operation.response_delete_range is not None:
         content = divided_deletion(operation.response_delete_range)
         if isinstance(content, Parts):
@@ -146,7 +153,7 @@ def is_large(kvs: list[KeyValue]) -> bool:
         return True
     size = 0
     for kv in kvs:
-        size += size_of(kv)
+        size += len(kv.key) + len(kv.value)
     return size > PAGE_BYTES
 
 

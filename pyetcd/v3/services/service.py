@@ -23,7 +23,7 @@ from pyetcd.v3.errors import (
 )
 from pyetcd.v3.messages import Message, Parts
 from pyetcd.v3.messages.rpc import ResponseHeader
-from pyetcd.v3.messages.wire import add_number
+from pyetcd.v3.messages.wire import varint
 from pyetcd.v3.services.guard import Guard
 from pyetcd.v3.services.slow_readers import with_history
 from pyetcd.v3.store import Store
@@ -42,9 +42,9 @@ class _Header(ResponseHeader):
     ids: bytes
 
     def write(self, parts: list[bytes]) -> int:
-        parts.append(self.ids)
-        size = add_number(parts, 24, self.revision) + add_number(parts, 32, self.raft_term)
-        return len(self.ids) + size
+        data = b"".join([self.ids, b"\x18", varint(self.revision), b"\x20", varint(self.raft_term)])
+        parts.append(data)
+        return len(data)
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)  # Only the busiest services are compiled.
@@ -160,7 +160,7 @@ class _Write:
     def __call__(self, result: Result) -> None:
         """Answer the client."""
         service, call = self._service, self._call
-        error = service.refusal(result)
+        error = None if isinstance(result, Message) else service.refusal(result)
         if error is None:
             service.answer(call, self._respond(result))
         elif isinstance(result, PermissionsChanged):

@@ -12,10 +12,13 @@ class Branch:
 
     def __init__(self, request: TxnRequest, keys: Keys) -> None:
         """Choose the branches of all levels, before any operation writes."""
-        self.succeeded = all(holds(compare, keys) for compare in request.compare)
-        operations = request.success if self.succeeded else request.failure
+        self.succeeded = True
+        for compare in request.compare:
+            if not holds(compare, keys):
+                self.succeeded = False
+                break
         # Each with the branch that runs if it is a transaction
-        self.operations: list[tuple[RequestOp, Branch | None]] = [
-            (it, None if it.request_txn is None else Branch(it.request_txn, keys))
-            for it in operations
-        ]
+        self.operations: list[tuple[RequestOp, Branch | None]] = []
+        for operation in request.success if self.succeeded else request.failure:
+            nested = operation.request_txn
+            self.operations.append((operation, None if nested is None else Branch(nested, keys)))

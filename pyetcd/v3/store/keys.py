@@ -75,7 +75,7 @@ class Keys:
 
     def get(self, key: bytes) -> Version | None:
         """Return the newest content of a key, or None if it does not exist."""
-        version = self.newest(key)
+        version = self._newest.get(key)
         return None if version is None or version.is_deletion else version
 
     def get_at(self, key: bytes, revision: int) -> Version | None:
@@ -144,12 +144,10 @@ class Keys:
         """Add new content, whose `previous` is the newest version so far."""
         key, previous = version.key, version.previous
         self._newest[key] = version
-        was_present = previous is not None and not previous.is_deletion
-        if was_present:
-            assert previous is not None
-            self.size -= previous.size
-        self.size += version.size
-        if not was_present:
+        if previous is not None and not previous.is_deletion:
+            self.size += len(version.value) - len(previous.value)
+        else:
+            self.size += version.size
             self._present.add(key)
             if previous is not None:
                 self._deleted.remove(key)

@@ -21,6 +21,10 @@ _SORT_KEYS: Final = {
     int(SortTarget.VALUE): attrgetter("value"),
 }
 
+# Plain numbers, because looking up the member of an enum takes longer than the comparison
+_DESCEND: Final = int(SortOrder.DESCEND)
+_BY_KEY: Final = int(SortTarget.KEY)
+
 # The keys of a response. None stands for a step without a result.
 Pages: TypeAlias = Iterator[list[Version] | None]
 
@@ -99,7 +103,7 @@ def _passes(request: RangeRequest, version: Version) -> bool:
 
 def _is_sorted(request: RangeRequest) -> bool:
     """Tell whether the response has another order than that of the keys."""
-    return request.sort_order == SortOrder.DESCEND or request.sort_target != SortTarget.KEY
+    return request.sort_order == _DESCEND or request.sort_target != _BY_KEY
 
 
 def _sort(request: RangeRequest, versions: list[Version]) -> list[Version]:

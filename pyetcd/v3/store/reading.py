@@ -80,7 +80,7 @@ class ReadableStore:
 
     def header(self) -> ResponseHeader:
         """Return a header with the revision."""
-        return ResponseHeader(revision=self.revision)
+        return ResponseHeader(0, 0, self.revision)
 
     def check_revision(self, revision: int) -> None:
         """Raise V3Error if the store has no such revision, or has compacted it."""

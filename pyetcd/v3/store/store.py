@@ -95,10 +95,10 @@ class Store(ReadableStore):
 
     def txn(self, request: TxnRequest) -> TxnResponse:
         """Execute a transaction. Raises V3Error."""
-        response = self._run(self.choose(request))
+        branch = self.choose(request)
+        responses = self._run(branch)
         self._commit()
-        response.header = self.header()
-        return response
+        return TxnResponse(self.header(), branch.succeeded, responses)
 
     def restore_keys(self, versions: list[tuple[Version, int]], deleted: list[bytes]) -> None:
         """Set keys to past versions with a lease, and delete others, all in one revision.
@@ -136,18 +136,18 @@ class Store(ReadableStore):
             elif operation.request_put is not None:
                 self._check_put(operation.request_put)
 
-    def _run(self, branch: Branch) -> TxnResponse:
-        """Execute the operations. The header of a nested transaction is empty."""
-        responses = [self._execute(operation, nested) for operation, nested in branch.operations]
-        return TxnResponse(ResponseHeader(), branch.succeeded, responses)
+    def _run(self, branch: Branch) -> list[ResponseOp]:
+        return [self._execute(operation, nested) for operation, nested in branch.operations]
 
     def _execute(self, operation: RequestOp, nested: Branch | None) -> ResponseOp:
         if nested is not None:
-            return ResponseOp(response_txn=self._run(nested))
+            # As in etcd, the header of a nested transaction is empty.
+            response = TxnResponse(ResponseHeader(), nested.succeeded, self._run(nested))
+            return ResponseOp(response_txn=response)
         if operation.request_range is not None:
             return ResponseOp(response_range=self._range(operation.request_range))
         if operation.request_put is not None:
-            return ResponseOp(response_put=self._put(operation.request_put))
+            return ResponseOp(None, self._put(operation.request_put))
         assert operation.request_delete_range is not None, "an operation without a request"
         deleted = self._delete_range(operation.request_delete_range)
         return ResponseOp(response_delete_range=deleted)
@@ -165,7 +165,8 @@ class Store(ReadableStore):
             if request.ignore_lease:
                 lease = present.lease
             created, version = present.create_revision, present.version + 1
-            self._add(Version(key, created, revision, version, value, lease, present))
+            # All versions share one copy of the key.
+            self._add(Version(present.key, created, revision, version, value, lease, present))
         return PutResponse(self.header(), present if request.prev_kv else None)
 
     def _delete_range(self, request: DeleteRangeRequest) -> DeleteRangeResponse:
@@ -210,8 +211,10 @@ class Store(ReadableStore):
         previous = version.previous
         if previous is not None and not previous.is_deletion:
             self.history_size += previous.size
-            self.leases.detach(version.key, previous.lease)
-        self.leases.attach(version.key, version.lease)
+            if previous.lease:
+                self.leases.detach(version.key, previous.lease)
+        if version.lease:
+            self.leases.attach(version.key, version.lease)
         self._keys.add(version)
         self.revision = version.mod_revision
         self._changes.append(version)

@@ -3,6 +3,7 @@
 from typing import Final
 
 from pyetcd.v3.messages.kv import KeyValue
+from pyetcd.v3.messages.wire import SHORT, SHORT_LIMIT, add_number, varint
 
 # Of a version without its key and value, including its share of the indexes
 OVERHEAD_BYTES: Final = 200
@@ -27,9 +28,29 @@ class Version(KeyValue):
         lease: int = 0,
         previous: "Version | None" = None,
     ) -> None:
-        super().__init__(key, create_revision, mod_revision, version, value, lease)
+        KeyValue.__init__(self, key, create_revision, mod_revision, version, value, lease)
         # The version that this one replaced
         self.previous = previous
+
+    def write(self, parts: list[bytes]) -> int:
+        """Write the same bytes as `KeyValue` in fewer steps, since lists consist of versions."""
+        key, value = self.key, self.value
+        key_size, value_size = len(key), len(value)
+        if not value or key_size + value_size >= SHORT_LIMIT:
+            return KeyValue.write(self, parts)
+        # A version with a value has all fields, except perhaps the lease.
+        fields = [
+            b"\x0a", SHORT[key_size], key,
+            b"\x10", varint(self.create_revision),
+            b"\x18", varint(self.mod_revision),
+            b"\x20", varint(self.version),
+            b"\x2a", SHORT[value_size],
+        ]  # fmt: skip
+        head = b"".join(fields)
+        parts.append(head)
+        parts.append(value)
+        size = len(head) + value_size
+        return size + add_number(parts, b"\x30", self.lease) if self.lease else size
 
     @property
     def is_deletion(self) -> bool:

@@ -19,7 +19,7 @@ from pyetcd.v3.store.watch import Change, RangeWatcher
 # milliseconds of work. The others have to catch up.
 AT_ONCE_BYTES: Final[StepSize] = 2 << 20
 # As how many bytes each of them counts, and each change in its list
-WATCHER_BYTES: Final = 2048
+WATCHER_BYTES: Final = 1536
 CHANGE_BYTES: Final = 20
 # Watchers with the same changes share a list. As how many bytes each change in a new list counts
 LISTED_BYTES: Final = 200

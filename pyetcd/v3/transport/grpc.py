@@ -150,7 +150,7 @@ class GrpcCall(Stream):
         counts: CallCounts,
         scheduler: Scheduler,
     ) -> None:
-        super().__init__(streams, stream_id, headers)
+        Stream.__init__(self, streams, stream_id, headers)
         self._counts = counts
         self._scheduler = scheduler
         self._begun_at = counts.begin(headers.get(b"client-api-version", b""))
@@ -293,11 +293,12 @@ class GrpcCall(Stream):
         request = route.method.request
         self.streams.read_bytes += _MESSAGE_BYTES
         try:
-            fields = _count_fields(self, route, body)
-            self.streams.read_bytes += _FIELD_BYTES * fields
-            if len(body) > _SMALL_BYTES and not route.method.client_streams:
-                # The decoded request stays in memory until it is answered.
-                charge(self, len(body) + _FIELD_BYTES * fields)
+            if len(body) > _SMALL_BYTES:
+                fields = _count_fields(self, route, body)
+                self.streams.read_bytes += _FIELD_BYTES * fields
+                if not route.method.client_streams:
+                    # The decoded request stays in memory until it is answered.
+                    charge(self, len(body) + _FIELD_BYTES * fields)
             return request.decode(body)
         except DecodeError as error:
             raise V3Error(INTERNAL, f"grpc: error unmarshalling request: {error}") from None
@@ -355,7 +356,7 @@ class UnaryCall(GrpcCall):
     def __init__(
         self, streams: Streams, stream_id: bytes, headers: dict[bytes, bytes], route: Route
     ) -> None:
-        super().__init__(streams, stream_id, headers, route.counts, route.scheduler)
+        GrpcCall.__init__(self, streams, stream_id, headers, route.counts, route.scheduler)
         self._route = route
         # The message with its prefix. Most messages arrive in one piece.
         self._received: list[bytes] = []

@@ -121,7 +121,7 @@ def test_change_reaches_thousands_of_watches_in_several_steps():
     call.take()
     # Between two turns of the event loop
     client.store.put(PutRequest(b"a"))
-    assert len(call.messages) == WATCHES_AT_ONCE == 1014
+    assert len(call.messages) == WATCHES_AT_ONCE == 1347
     requests.on_message(WatchRequest(progress_request=WatchProgressRequest()))
     requests.on_message(WatchRequest(cancel_request=WatchCancelRequest(count - 1)))
     client.store.put(PutRequest(b"a"))

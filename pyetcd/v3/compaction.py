@@ -95,7 +95,7 @@ class AutoCompaction:
                 self._interrupt_readers_if_needed()
             elif not self._is_freeing:
                 self._is_freeing = True
-                self._server.scheduler.add(self._free())
+                self._server.call_later(0.0, self._free)
         elif (
             self._budget.history_size > self._budget.history_allowance
             or store.history_size - store.deleted_size > self._limit()
@@ -119,12 +119,18 @@ class AutoCompaction:
         """Return the limit for all history except recent deletions."""
         return min(self._config.history_bytes, self._budget.history_limit) or UNLIMITED
 
-    def _free(self) -> Work:
-        while self._store.can_discard:
+    def _free(self) -> None:
+        """Free compacted versions, one step per event-loop iteration.
+
+        The scheduler would fill whole time slices with this, and a write waits for several of them.
+        A busy member still keeps up, because each write takes a step, too.
+        """
+        if self._store.can_discard:
             self._state.discard()
-            yield None
-        self._is_freeing = False
-        self._budget.update()
+            self._server.call_later(0.0, self._free)
+        else:
+            self._is_freeing = False
+            self._budget.update()
 
     def _begin_compaction(self) -> None:
         # The size decreases only when the previous compaction has freed its memory.

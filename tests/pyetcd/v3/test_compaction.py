@@ -1,4 +1,5 @@
 from dataclasses import replace
+from itertools import pairwise
 
 import pytest
 
@@ -104,6 +105,25 @@ def test_idle_member_frees_compacted_versions():
     propose(client.member, Compact(client.store.revision))
     cluster.run(0.5)
     assert client.store.history_size < 2000
+
+
+def test_other_work_runs_between_the_steps_that_free_versions():
+    cluster = SimulatedCluster(1)
+    client = start(cluster)
+    put(cluster, client, 900)
+    store, server, freed = client.store, client.member.server, [0]
+
+    def look() -> None:
+        freed.append(store.discarded_count)
+        if store.is_discarding:
+            server.call_later(0.0, look)
+
+    store.compact(store.revision)
+    server.budget.update()
+    server.call_later(0.0, look)
+    cluster.run(0.5)
+    assert freed[-1] == 898
+    assert max(later - earlier for earlier, later in pairwise(freed)) == 200
 
 
 def test_member_with_less_memory_than_the_leader_compacts():

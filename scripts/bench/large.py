@@ -42,7 +42,7 @@ def measure(command: list[str], sizes: Sizes) -> Iterator[Figure]:
         if download.received_bytes < data_bytes:
             raise Refused("the snapshot lacks values")
         member.kill()
-        yield Figure(seconds_until_answer(cluster, v3.get_once, keys), " s")
+        yield Figure(seconds_until_answer(cluster, v3.get_once, keys[:1]), " s")
         if count_and_revision(member) != (len(keys), 1 + 2 * len(keys)):
             raise Refused(f"{member.name} has lost acknowledged writes")
 

@@ -331,10 +331,13 @@ async def test_silence_is_not_taken_for_an_earlier_release(tmp_path: Path) -> No
     assert await reason(world, tmp_path) == "no member of cluster feed answers"
 
 
+@pytest.mark.parametrize("name", ["", "a"])
 @virtual_time
-async def test_member_that_has_run_is_preferred_to_a_lagging_view_of_it(tmp_path: Path) -> None:
+async def test_member_that_has_run_is_preferred_to_a_lagging_view_of_it(
+    tmp_path: Path, name: str
+) -> None:
     world = World()
-    lagging = {1: UNNAMED, 2: RUNNING.members[2]}
+    lagging = {1: UNNAMED._replace(name=name), 2: RUNNING.members[2]}
     world.serve(Membership(RUNNING.id, lagging), B)
     world.serve(Membership(RUNNING.id, {7: OLD._replace(id=7), 2: RUNNING.members[2]}), C)
     world.replies = {B: ["later: there is no leader"]}
@@ -458,7 +461,9 @@ async def test_removed_id_is_replaced_by_a_new_one(tmp_path: Path) -> None:
     world = World()
     world.serve(RUNNING, B, C)
     world.replies = {B: ["removed", "later: 3 leads"], C: ["later: busy", "accepted"]}
-    assert (await start(world, tmp_path)).identity.member_id != 9
+    new_id = (await start(world, tmp_path)).identity.member_id
+    assert [it.sender for it in world.questions] == [9, new_id, new_id, new_id]
+    assert new_id != 9
 
 
 # ---------------------------------------------------------------------------------- unusable data

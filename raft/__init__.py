@@ -3,9 +3,10 @@
 The algorithm is that of Ongaro, "Consensus: Bridging Theory and Practice", Stanford 2014. Comments
 refer to its sections as "thesis 3.4".
 
-The package has three levels. Use the highest one that is fast enough for your program.
+The API has three levels. Use the highest one that is fast enough for your program.
 
-**1. `Server`** has everything: disk, network and results. This is a counter on one server:
+**1. `Server`** includes storage and networking, and returns each command's result. This example
+runs a counter on a single server:
 
     class Counter:
         total = 0
@@ -24,13 +25,13 @@ The package has three levels. Use the highest one that is fast enough for your p
         async with Server(1, Counter(), directory, url, founders={1: url}) as server:
             return await server.propose(b"5")
 
-`BlockingServer` runs a `Server` for programs without asyncio. `raft.objects` has a state machine
-with dictionaries, counters, queues and locks. docs/raft-library.md continues from here with three
-servers, reads, tests and new members.
+`BlockingServer` runs a `Server` for programs without asyncio. `raft.objects` provides replicated
+dictionaries, counters, queues and locks. docs/raft-library.md covers multiple servers, reads,
+testing and membership changes.
 
-**2. `Node`** is for programs with thousands of requests at the same time, as pyetcd. It creates no
-future for each proposal. Your `raft.interfaces.StateMachine` sees every committed entry, and finds
-the client that waits for it. `raft.runtime.replicated_state` is an example. These are the steps:
+**2. `Node`** is for programs with thousands of concurrent requests, such as pyetcd. It does not
+create a future per proposal. Instead, your `raft.interfaces.StateMachine` receives every committed
+entry and matches it to the waiting client, as `raft.runtime.replicated_state` does. To set it up:
 
 1. Open the disk with `DiskStorage.open`. For a new server, use `DiskStorage.create`, and
    `bootstrap` if its cluster is new too.
@@ -39,8 +40,8 @@ the client that waits for it. `raft.runtime.replicated_state` is an example. The
    `Node`.
 4. Call `Node.start`, then `Transport.start`. To stop, stop the transport first.
 
-**3. `Core`** is the algorithm alone, without disk, network and clock. Call `Core.tick` at a fixed
-interval, and `Core.step` for each message. After every call, do this work, in this order:
+**3. `Core`** is the bare algorithm, with no disk, network or clock. Call `Core.tick` at a fixed
+interval, and `Core.step` for each message. After every call, process its output in this order:
 
     def work(core, disk, send, apply):
         while core.has_ready():
@@ -62,15 +63,15 @@ interval, and `Core.step` for each message. After every call, do this work, in t
             if ready.committed:
                 core.applied(ready.committed[-1].index)
 
-`raft.runtime.driver` does the same without waiting for the disk. It also handles snapshots and
+`raft.runtime.driver` does the same without blocking on the disk, and also handles snapshots and
 reads.
 
 Raft guarantees that all servers apply the same entries in the same order, and that a committed
-entry is never lost. This holds if `disk.write` is durable, and if the order above is kept.
+entry is never lost. This holds as long as `disk.write` is durable and you keep the order above.
 
-To read the code, begin with `messages.py`, which is the protocol. Then read `consensus/`, which
-decides, and `runtime/`, which connects it to `storage/` and `transport/`. `sim/` tests all of them
-with simulated faults. `testing/` has servers in memory for the tests of your own program.
+To read the code, start with the protocol in `messages.py`, then the algorithm in `consensus/`, and
+`runtime/`, which connects it to `storage/` and `transport/`. `sim/` tests all of them under
+simulated faults, and `testing/` provides in-memory clusters for testing your own program.
 """
 
 # ruff: noqa: E402

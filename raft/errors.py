@@ -1,8 +1,8 @@
-"""The errors that Raft raises on purpose.
+"""The exceptions that `raft` raises.
 
-A call that cannot be carried out raises one of them at once. Malformed data raises `CorruptRecord`
-if it comes from the disk, and `PeerRejected` or `raft.codec.DecodeError` if it comes from the
-network. A bug in Raft itself raises an `AssertionError`.
+Malformed data raises `CorruptRecord` if it comes from the disk, and `PeerRejected` or
+`raft.codec.DecodeError` if it comes from the network. A bug in the library itself raises
+`AssertionError`.
 """
 
 
@@ -22,11 +22,11 @@ def name_server(server_id: int) -> str:
 
 
 class RaftError(Exception):
-    """The base class of all errors of this package."""
+    """The base class of all exceptions in this package."""
 
 
 class ProposalDropped(RaftError):
-    """The proposal is in no log and never will be, so it is safe to propose it again."""
+    """The proposal is not in any log and never will be, so it is safe to retry."""
 
     def __init__(self, reason: str) -> None:
         super().__init__(reason)
@@ -34,11 +34,11 @@ class ProposalDropped(RaftError):
 
 
 class OutcomeUnknown(RaftError):
-    """The proposal may have been applied, or may be applied later: look before you repeat it."""
+    """The proposal may have been applied, or may be later. Check the state before retrying."""
 
 
 class NotLeader(RaftError):
-    """Only the leader can do this. `leader` is its ID, or 0 if none is known."""
+    """The operation requires the leader. `leader` is its ID, or 0 if it is unknown."""
 
     def __init__(self, leader: int) -> None:
         known = f"the leader is {show_id(leader)}" if leader else "no leader is known"
@@ -47,23 +47,23 @@ class NotLeader(RaftError):
 
 
 class InvalidRequest(RaftError, ValueError):
-    """The arguments of a call are wrong. Nothing was changed; the text says what to correct."""
+    """The arguments are invalid, and nothing was changed. The message says what to fix."""
 
 
 class CommandFailed(RaftError):
-    """`apply` raised an exception, on all servers alike. It is the `__cause__` of this error."""
+    """`apply` raised the same exception on all servers. It is this error's `__cause__`."""
 
 
 class CaptureFailed(RaftError):
-    """The application could not return its state for a snapshot."""
+    """The application failed to serialize its state for a snapshot."""
 
 
 class TimedOut(RaftError, TimeoutError):
-    """No answer arrived in time. The text says what was waited for."""
+    """No response arrived in time. The message says what the call was waiting for."""
 
 
 class CorruptRecord(RaftError):
-    """A file does not contain what was written to it."""
+    """A file is corrupt: its contents differ from what was written."""
 
     def __init__(self, path: str, offset: int, problem: str) -> None:
         super().__init__(f"{path}: {problem} at offset {offset}")
@@ -73,11 +73,11 @@ class CorruptRecord(RaftError):
 
 
 class UnknownFormat(RaftError):
-    """Another program, or another version of this one, wrote the files. They are unchanged."""
+    """The files were written by another program or an incompatible version, and are left as is."""
 
 
 class UnrecognizedLog(UnknownFormat):
-    """The log is of no known program or version, so its first bytes are probably damaged."""
+    """The log's format is not recognized, so its header is probably corrupt."""
 
 
 def describe_format(magic: bytes, expected: bytes) -> str:
@@ -91,10 +91,10 @@ def describe_format(magic: bytes, expected: bytes) -> str:
 
 
 class LogLost(RaftError):
-    """The server has acknowledged entries that are missing from its log, so it must not run again.
+    """The log is missing entries that the server acknowledged, so the server must not run again.
 
-    Its log was truncated or replaced by an old copy. Its votes and acknowledgements may be missing
-    too, so it could help to elect a leader that lacks committed entries.
+    The log was truncated or replaced with an old copy. Votes may be missing too, so the server
+    could help elect a leader that lacks committed entries.
     """
 
     def __init__(self, server_id: int, commit: int, last_index: int) -> None:
@@ -112,16 +112,16 @@ class LogLost(RaftError):
 
 
 class DirectoryLost(RaftError):
-    """The directory of a running server was deleted, moved or replaced."""
+    """A running server's directory was deleted, moved or replaced."""
 
 
 class DirectoryOutdated(RaftError):
-    """An earlier run found that the directory lacks acknowledged entries, so it must not vote."""
+    """An earlier run found that the directory lacks acknowledged entries, so it is unusable."""
 
 
 class PeerRejected(RaftError):
-    """One of two servers refuses the connection; the text says what to change."""
+    """One of two servers rejected the connection. The message says what to fix."""
 
 
 class Stopped(RaftError):
-    """The node was stopped, so it accepts no proposals or reads."""
+    """The server is stopped, so it does not accept proposals or reads."""

@@ -1,11 +1,11 @@
-"""Ready-made objects that several servers share: dictionaries, counters, queues and locks.
+"""Built-in replicated objects: dictionaries, counters, queues and locks.
 
     server = raft.Server(1, Objects(), "server1", url, founders=urls)
     async with server:
         await Counter(server, "visits").add(1)
 
 With a `raft.BlockingServer`, the methods need no `await`. An object is created on first use, and
-its values are what JSON can represent. `Objects` is the state machine, and the other classes
+its values must be JSON-serializable. `Objects` is the state machine, and the other classes
 propose its commands.
 """
 

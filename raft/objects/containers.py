@@ -21,17 +21,17 @@ class Counter(Handle[S_co]):
 
     @operation
     def add(self, number: float = 1, *, timeout: float | None = None) -> Call[float]:
-        """Add a number, and return the sum."""
+        """Add a number, and return the new total."""
         return self._change("add", check_number(number, "the amount to add"), timeout=timeout)
 
     @operation
     def get(self, *, timeout: float | None = None) -> Call[float]:
-        """Return the sum."""
+        """Return the total."""
         return self._read(lambda it: it, 0, timeout)
 
 
 class Dict(Handle[S_co], Generic[V, S_co]):
-    """A dictionary with string keys, and values of type `V`."""
+    """A dictionary with string keys and values of type `V`."""
 
     _kind = "dict"
 
@@ -93,15 +93,15 @@ class Dict(Handle[S_co], Generic[V, S_co]):
 class Queue(Handle[S_co], Generic[V, S_co]):
     """A FIFO queue with items of type `V`.
 
-    Each item is taken at most once, even if the worker then crashes. examples/jobs.py has a queue
-    that hands such a job to another worker.
+    Each item is delivered at most once, so it is lost if its worker crashes. See examples/jobs.py
+    for a queue that redelivers such jobs.
     """
 
     _kind = "queue"
 
     @operation
     def put(self, item: V, *, timeout: float | None = None) -> Call[int]:
-        """Add an item at the end, and return the length."""
+        """Append an item, and return the new length."""
         return self._change("put", json.dumps(item), timeout=timeout)
 
     @operation

@@ -54,11 +54,11 @@ else:
 
 
 class Handle(Generic[S_co]):
-    """One object, as a program uses it. With a `Server`, the methods return awaitables.
+    """The base class of the replicated objects. With a `Server`, the methods return awaitables.
 
-    Each method accepts a `timeout` in seconds. A change is retried until then, by default for ten
-    seconds, and applied at most once. It then raises ProposalDropped if it was not applied, and
-    OutcomeUnknown if that is not known. A read raises TimedOut.
+    Every method accepts a `timeout` in seconds. A write is retried until then, by default for ten
+    seconds, and applied at most once. On timeout, it raises ProposalDropped if it was not applied,
+    and OutcomeUnknown if it may have been. A read raises TimedOut.
     """
 
     _kind = ""
@@ -68,7 +68,7 @@ class Handle(Generic[S_co]):
         __class_getitem__ = classmethod(GenericAlias)
 
     def __init__(self, server: S_co, name: str) -> None:
-        """The application of the server is an `Objects`. Objects with one name are the same."""
+        """The server's application must be an `Objects`. Handles with the same name share state."""
         given: Server[Any] | BlockingServer[Any] = server
         self._server = given.server if isinstance(given, BlockingServer) else given
         self._blocking = given if isinstance(given, BlockingServer) else None

@@ -37,12 +37,12 @@ class _NoAnswer(TimedOut, OutcomeUnknown):
 
 
 class Lock(Handle[S_co]):
-    """A lock for one `with` or `async with` at a time. Create an object for each owner.
+    """A distributed lock for `with` or `async with`. Each owner needs its own instance.
 
-    It is renewed while the block runs. If its owner crashes or loses quorum, it expires after
-    `seconds` of cluster time. `with` returns a fencing token, which is higher for each new owner.
-    Store it with what the lock protects, and reject lower ones there, so that an owner that was
-    paused for too long does no harm.
+    The lock is renewed while the block runs. If its owner crashes or loses quorum, it expires after
+    `seconds` of cluster time. `with` returns a fencing token, which increases with each owner.
+    Store it with the protected data and reject writes with a lower token, so that an owner that was
+    paused for too long can do no harm.
     """
 
     _kind = "lock"
@@ -64,7 +64,7 @@ class Lock(Handle[S_co]):
 
     @property
     def is_held(self) -> bool:
-        """Whether this object holds the lock. It turns false before anybody else can acquire it.
+        """Whether this object holds the lock. It becomes false before anyone else can acquire it.
 
         This needs no quorum, because it only checks the age of the last renewal.
         """
@@ -81,7 +81,7 @@ class Lock(Handle[S_co]):
 
     @operation
     def release(self, *, timeout: float | None = None) -> Call[None]:
-        """Let others have the lock. Raises TimedOut if they could have had it before.
+        """Release the lock. Raises TimedOut if it may already have expired.
 
         Without quorum, this returns after `timeout`, and the lock expires later.
         """

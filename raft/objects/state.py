@@ -1,4 +1,4 @@
-"""The state machine behind the ready-made objects. It is also an example of an application."""
+"""The state machine behind the built-in objects. It is also an example of an application."""
 
 import json
 from collections.abc import Iterable, Iterator
@@ -14,9 +14,10 @@ NEW_ACTIONS: Final = frozenset({"compare_and_set", "setdefault", "update"})
 
 
 class Objects:
-    """The state machine. Commands are JSON: a token, an action, the name of an object, arguments.
+    """The state machine behind the built-in objects.
 
-    Values stay encoded, so that nobody can change them on one server only.
+    A command is JSON with a token, an action, an object name and arguments. Values are stored in
+    encoded form, so that a caller cannot mutate them on one server only.
     """
 
     def __init__(self) -> None:
@@ -81,7 +82,7 @@ class Objects:
                 raise ValueError(f"there is no action {action!r} with {arguments}")
 
     def state_digest(self) -> object:
-        """Return what the results of `set` do not say."""
+        """Return the size of each dictionary, which the results of `set` do not reveal."""
         return [[name, len(entries)] for name, entries in self.state["dict"].items()]
 
     def capture(self) -> Iterator[bytes]:

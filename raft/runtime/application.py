@@ -36,7 +36,7 @@ class _Place(NamedTuple):
 
 
 class Context(_Place):
-    """The place of a command in the log. It is the same on all servers."""
+    """A command's index, cluster time and application version, identical on all servers."""
 
     # The lowest `version` of all servers when the command was added to the log. It never goes back.
     # No item of the tuple, so that programs can unpack the other two.
@@ -44,55 +44,55 @@ class Context(_Place):
 
 
 class Application(Protocol[R_co]):
-    """Your state machine. The same commands must lead to the same state on every server.
+    """Your state machine, which must be deterministic.
 
-    It can also have a method `check_command(command)`, which raises ValueError to refuse a command.
-    `Server.propose` calls it first, and raises InvalidRequest with the same text.
+    It may define `check_command(command)`, which raises ValueError to reject a command.
+    `Server.propose` calls it first, and raises InvalidRequest with the same message.
 
     The servers periodically compare what `capture` returns, and log an error if it differs. A
-    server stops if the results of `apply`, or of an optional method `state_digest()`, differ too.
+    server stops if the results of `apply`, or of an optional `state_digest()` method, differ too.
     """
 
     def apply(self, command: bytes) -> R_co:
-        """Change the state, and return the result for `Server.propose`.
+        """Execute a command, and return the result for `Server.propose`.
 
-        An exception becomes a `CommandFailed` for the caller of `propose`. What `apply` has changed
-        before it stays changed.
+        An exception reaches the caller of `propose` as `CommandFailed`. Changes made before the
+        exception are not rolled back.
         """
 
     def capture(self) -> Iterable[bytes]:
-        """Return the present state in chunks of bytes, of any number and size.
+        """Serialize the current state as chunks of bytes, of any number and size.
 
-        The server reads all of them before it applies the next command. Other work goes on between
-        the chunks. See `Frozen` for a state that takes long to encode.
+        The server reads all chunks before it applies the next command, but does other work between
+        them. If serialization is slow, see `Frozen`.
         """
 
     def restore(self, chunks: Iterable[bytes]) -> None:
-        """Replace the whole state by the chunks of `capture`."""
+        """Replace the whole state with chunks from `capture`."""
 
 
 class ApplicationWithContext(Protocol[R_co]):
-    """An `Application` whose `apply` also receives the place of the command in the log."""
+    """An `Application` whose `apply` also receives a `Context`."""
 
     def apply(self, command: bytes, context: Context, /) -> R_co:
-        """Change the state, and return the result for `Server.propose`."""
+        """Execute a command, and return the result for `Server.propose`."""
 
     def capture(self) -> Iterable[bytes]:
-        """Return the present state in chunks of bytes."""
+        """Serialize the current state as chunks of bytes."""
 
     def restore(self, chunks: Iterable[bytes]) -> None:
-        """Replace the whole state by the chunks of `capture`."""
+        """Replace the whole state with chunks from `capture`."""
 
 
 class Frozen:
-    """Chunks for `Application.capture` that later commands do not change.
+    """A result of `Application.capture` whose chunks are unaffected by later commands.
 
-    The server reads them while it applies the next commands. So these do not wait until a large
-    state is encoded.
+    The server keeps applying commands while it reads the chunks, so serializing a large state does
+    not block them.
     """
 
     def __init__(self, chunks: Iterable[bytes]) -> None:
-        """The chunks may come from a generator that reads a copy, or data that never changes."""
+        """The chunks may come from a generator that reads a copy or immutable data."""
         self._chunks = chunks
 
     def __iter__(self) -> Iterator[bytes]:

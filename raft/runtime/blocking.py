@@ -15,14 +15,14 @@ T = TypeVar("T")
 
 
 class BlockingServer(Generic[R]):
-    """Runs a `Server`, and waits for its results. Any number of threads can use it.
+    """A thread-safe, blocking interface to a `Server`, which it runs in a background thread.
 
-    `with` starts and stops it. All methods raise InvalidRequest in a thread that runs an event
-    loop, and Stopped in a process that was forked after the start.
+    Use it as a context manager, which starts and stops it. All methods raise InvalidRequest in a
+    thread that is running an event loop, and Stopped in a process forked after the start.
     """
 
     def __init__(self, server: Server[R]) -> None:
-        """Nothing else starts or stops `server`. Its application is called in another thread."""
+        """Take ownership of `server`, whose application is then called in the background thread."""
         self.server = server
         self._lock = threading.Lock()
         # None while the server does not run.
@@ -39,7 +39,7 @@ class BlockingServer(Generic[R]):
         self.stop()
 
     def start(self) -> None:
-        """Start the server. If the program ends without `stop`, this is like a crash."""
+        """Start the server. Exiting without calling `stop` is equivalent to a crash."""
         self._check()
         with self._lock:
             if self._thread is not None:
@@ -58,7 +58,7 @@ class BlockingServer(Generic[R]):
             self._thread, self._process = thread, os.getpid()
 
     def stop(self) -> None:
-        """Stop the server. Does nothing if it does not run in this process."""
+        """Stop the server. Does nothing if it is not running in this process."""
         if self._is_forked():
             return
         self._check()
@@ -88,7 +88,7 @@ class BlockingServer(Generic[R]):
         await self.server.stop()
 
     def run(self, call: Coroutine[Any, Any, T]) -> T:
-        """Run a coroutine in the thread of the server, for example `server.add_server(4, url)`.
+        """Run a coroutine, such as `server.add_server(4, url)`, in the server's thread.
 
         An exception in the calling thread, such as KeyboardInterrupt, cancels the coroutine.
         """
@@ -135,14 +135,14 @@ class BlockingServer(Generic[R]):
         )
 
     def propose(self, command: bytes, *, timeout: float | None = None) -> R:
-        """Apply `command` on all servers, and return the result. See `Server.propose`."""
+        """Replicate `command` and return its result. See `Server.propose`."""
         return self.run(self.server.propose(command, timeout=timeout))
 
     def read(self, function: Callable[[], T], *, timeout: float | None = None) -> T:
-        """Call `function` between two commands, and return its result.
+        """Perform a linearizable read: call `function` between two commands, and return its result.
 
-        It finds the results of all commands that were answered before. It must return values or
-        copies, because later commands change the state. Raises the errors of `Server.read_barrier`.
+        The function must return a value or a copy, because later commands modify the state. Raises
+        the same errors as `Server.read_barrier`.
         """
 
         async def read() -> T:

@@ -23,13 +23,14 @@ from raft.types import CONFIG, Configuration, Entry, HardState
 
 
 def force_new_cluster(directory: str | os.PathLike[str], files: Files | None = None) -> list[int]:
-    """Remove all other servers from the log in `directory`, and return their IDs.
+    """Remove all other servers from the cluster in `directory`, and return their IDs.
 
-    Call this only if a majority is lost forever. Use the directory with the newest state, because
-    commands that are only on other servers are lost. Afterwards, start this server as usual, and
-    add new ones with new IDs and empty directories. The removed servers can never come back.
+    Use this only after a permanent loss of quorum. Choose the directory with the most recent state,
+    because commands that only the other servers had are lost. Afterwards, start this server as
+    usual, and add servers with new IDs and empty directories. The removed servers can never rejoin.
 
-    Raises InvalidRequest if the directory has no server, and DirectoryInUse if it is running.
+    Raises InvalidRequest if the directory does not contain a server, and DirectoryInUse if the
+    server is running.
     """
     config = StorageConfig(Path(directory))
     if not DiskStorage.exists(config, files):

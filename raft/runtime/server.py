@@ -48,11 +48,13 @@ log = logging.getLogger(__name__)
 
 
 class Server(Generic[R]):
-    """One server of a replicated state machine. Use it in one event loop.
+    """One server of a replicated state machine.
 
-    `async with` starts and stops it. Invariants:
-      1. A proposal is applied once or not at all, also after retries.
-      2. At most one `Run` has the disk open.
+    Use it as an async context manager, which starts and stops it. It is bound to one event loop and
+    is not thread-safe; see `BlockingServer` for threads.
+
+    Invariants: a proposal is applied at most once, even if it is retried, and at most one `Run` has
+    the directory open.
     """
 
     def __init__(
@@ -76,32 +78,32 @@ class Server(Generic[R]):
         timeout_seconds: float = 5.0,
         environment: Environment | None = None,
     ) -> None:
-        """The other servers connect to `url`, for example http://10.0.0.1:7001.
+        """Create a server that its peers reach at `url`, such as http://10.0.0.1:7001.
 
-        `founders` are the IDs and URLs of all servers of a new cluster, the same on all of them.
-        Leave them out for a server that joins a cluster later. When the directory has a state, they
-        only tell where servers are that have moved.
+        `founders` maps the IDs of a new cluster's initial servers to their URLs, and must be the
+        same on all of them. Omit it for a server that joins later. Once the directory holds state,
+        it is only used to locate servers that have moved.
 
-        A new cluster begins with the state in `backup`, a copy that `save_snapshot` has made. All
-        founders need the same file. It is not read when the directory has a state.
+        `backup` is a file from `save_snapshot` with which to initialize a new cluster. All initial
+        servers need the same file. It is ignored once the directory holds state.
 
-        With `tls`, all URLs begin with https. `listen` is an address like "0.0.0.0:7001", if it
-        differs from the one in `url`. `on_leader` receives the ID of each new leader, or 0 while
-        there is none. Servers with different cluster IDs refuse each other.
+        With `tls`, all URLs must use https. `listen` is the bind address, such as "0.0.0.0:7001",
+        if it differs from `url`. `on_leader` is called with the ID of each new leader, or with 0
+        when there is none. Servers with a different `cluster_id` reject each other.
 
-        `version` says which commands the application understands. Raise it with each change of
-        what `apply` does, and see the property of this name.
+        `version` is the version of your application. Increase it whenever the behaviour of `apply`
+        changes; see also the `version` property.
 
         The servers periodically compare their states, and log an error if they differ. With
-        `stop_on_divergence`, a server that differs from the majority also stops. Without it, it
+        `stop_on_divergence`, a server that differs from the majority also stops. Otherwise, it
         stops only if the results of `apply` differ too.
 
         The server saves a snapshot after `snapshot_entries` entries or `snapshot_bytes` of
-        commands, whichever comes first. Followers elect a new leader after 10 to 20 missed
-        heartbeats. A call without a `timeout` of its own gives up after `timeout_seconds`.
-        `environment` is for tests.
+        commands, whichever comes first. It sends heartbeats every `heartbeat_seconds` while it
+        leads, and followers start an election after missing 10 to 20 of them. `timeout_seconds`
+        applies to calls that are not given a `timeout`. `environment` is for tests.
 
-        Raises InvalidRequest, which is a ValueError.
+        Raises InvalidRequest, a subclass of ValueError, if an argument is invalid.
         """
         # Not `<`, because of NaN.
         if not (heartbeat_seconds >= _SHORTEST_SECONDS and timeout_seconds >= _SHORTEST_SECONDS):
@@ -158,10 +160,10 @@ class Server(Generic[R]):
         await self.stop()
 
     async def start(self) -> None:
-        """Recover the state from the disk and connect to the other servers.
+        """Recover the state from disk and connect to the peers. A stopped server can be restarted.
 
-        Raises OSError if the URL or the directory cannot be used, and RaftError if the directory
-        is locked, damaged, or belongs to another server. A stopped server can start again.
+        Raises OSError if the URL or the directory is unusable, and RaftError if the directory is
+        locked, is corrupt or belongs to another server.
         """
         if self._stopping is not None and not self._stopping.done():
             await asyncio.shield(self._stopping)
@@ -195,9 +197,9 @@ class Server(Generic[R]):
         return True
 
     async def stop(self) -> None:
-        """Disconnect and close the files. Calls in flight end with OutcomeUnknown or Stopped.
+        """Disconnect and close the files. In-flight calls raise OutcomeUnknown or Stopped.
 
-        Does nothing if the server does not run.
+        Does nothing if the server is not running.
         """
         run = self._run
         if run is None:
@@ -212,10 +214,10 @@ class Server(Generic[R]):
             await asyncio.shield(self._stopping)
 
     async def wait_closed(self) -> None:
-        """Return after `stop`, or raise the error that ended the server.
+        """Wait until the server stops, and raise the error that stopped it, if any.
 
-        That is a failed write, a difference from the other servers, or MemberRemoved. Call `stop`
-        afterwards.
+        The cause can be a failed write, divergence from the other servers, or MemberRemoved. Call
+        `stop` afterwards.
         """
         if self._run is None:
             raise Stopped("the server was not started")
@@ -223,53 +225,52 @@ class Server(Generic[R]):
 
     @property
     def application(self) -> Any:
-        """The application that the server was created with. Read its state directly."""
+        """The application passed to the constructor. Read its state directly."""
         return self._application.application
 
     @property
     def leader(self) -> int:
-        """The ID of the leader, or 0 if this server knows of none."""
+        """The leader's ID, or 0 if this server does not know of a leader."""
         return self._run.leader if self._run is not None else 0
 
     @property
     def urls(self) -> Mapping[int, str]:
-        """The URLs of all servers of the cluster by ID, as far as this server has applied."""
+        """The URL of each server by ID, according to the entries that this server has applied."""
         return self._run.state.urls if self._run is not None else {}
 
     @property
     def version(self) -> int:
-        """The version of the commands that all servers understand.
+        """The highest application version that all servers support.
 
-        `Context.version` is at least as high for a command that is proposed now. It is 1 before the
-        first start.
+        A command proposed now has at least this `Context.version`. It is 1 before the first start.
         """
         return max(self._run.state.version, 1) if self._run is not None else 1
 
     def status(self) -> ServerStatus:
-        """Return what this server knows about itself and the others. Raises Stopped."""
+        """Return this server's view of the cluster. Raises Stopped if it is not running."""
         return self._find_run().status()
 
     # ------------------------------------------------------------------------------- requests
 
     async def propose(self, command: bytes, *, timeout: float | None = None) -> R:
-        """Apply `command` on all servers, and return the result of this server.
+        """Replicate `command`, and return the result of applying it on this server.
 
         Raises ProposalDropped or Stopped if the command was not applied and never will be, and
-        OutcomeUnknown if it may have been applied or may be applied later. So may a command whose
-        call was cancelled. Raises InvalidRequest if the application refuses the command or if it is
-        too large, and CommandFailed if `apply` raised an exception.
+        OutcomeUnknown if it may have been applied or may be later. The outcome of a cancelled call
+        is also unknown. Raises InvalidRequest if the command is too large or the application
+        rejects it, and CommandFailed if `apply` raised an exception.
 
-        Many calls at once wait for their turn. This does not count towards `timeout_seconds`, but
-        it does towards `timeout`. A command above 2 MiB has `timeout_seconds` for each 2 MiB.
+        Calls beyond the concurrency limit are queued. Time in the queue counts towards `timeout`,
+        but not towards `timeout_seconds`, which a large command is allowed for each 2 MiB.
         """
         command = self._application.check(command)
         return cast("R", await self._find_run().proposals.propose(command, timeout))
 
     async def read_barrier(self, *, timeout: float | None = None) -> None:
-        """Wait until this server has applied all commands that are committed now.
+        """Wait until this server has applied every command committed so far.
 
-        Afterwards, read the state of the application directly. Raises TimedOut, which is a
-        TimeoutError, or Stopped.
+        Reading the application's state afterwards is a linearizable read. Raises TimedOut, a
+        subclass of TimeoutError, or Stopped.
         """
         run = self._find_run()
         confirmed = asyncio.Event()
@@ -296,17 +297,17 @@ class Server(Generic[R]):
         timeout: float | None = None,
         on_progress: OnProgress | None = None,
     ) -> None:
-        """Add a running server to the cluster, and return when it has the state and votes.
+        """Add a running server to the cluster, and return once it has caught up and become a voter.
 
-        With `votes=False`, it never votes or leads, and does not count in a majority. It can do
-        everything else. A later call without this argument gives it a vote.
+        With `votes=False`, it remains a learner: it accepts all calls, but never votes, leads or
+        counts towards the quorum. Call again without this argument to promote it.
 
-        First, the server must answer at this URL. Then it receives the state, which may take a
-        while. Until it has the state, it does not count in a majority. `on_progress` is called with
-        the number of the last entry that the server has, and of the last entry of the log.
+        The server must be reachable at `url`. It does not count towards the quorum while it
+        receives the state, which may take a while. `on_progress` is called with the index of its
+        last entry and the index of the last entry in the log.
 
-        Raises the errors of `propose`, and TimedOut if the new server does not answer. Then call it
-        again later.
+        Raises the same errors as `propose`, and TimedOut if the new server does not respond, in
+        which case you can retry later.
         """
         url = check_url(url, is_secure=self._settings.certificates is not None)
         await self.read_barrier(timeout=timeout)
@@ -314,9 +315,9 @@ class Server(Generic[R]):
         await members.add(check_id(server_id), url, votes, timeout, on_progress)
 
     async def remove_server(self, server_id: int, *, timeout: float | None = None) -> None:
-        """Remove a server for good. Raises the errors of `propose`.
+        """Permanently remove a server. Raises the same errors as `propose`.
 
-        The removed server ends with MemberRemoved. Its ID cannot be used again.
+        The removed server stops with MemberRemoved, and its ID cannot be reused.
         """
         await self.read_barrier(timeout=timeout)
         run = self._find_run()
@@ -328,10 +329,10 @@ class Server(Generic[R]):
                 raise
 
     async def transfer_leadership(self, server_id: int, *, timeout: float | None = None) -> None:
-        """Let another server lead, for example before this one stops, and wait until it does.
+        """Make another server the leader, for example before a restart, and wait until it is.
 
-        Raises NotLeader if this server does not lead, ProposalDropped if the other one has no vote,
-        and TimedOut.
+        Raises NotLeader if this server is not the leader, ProposalDropped if the other one is not a
+        voter, and TimedOut if the transfer does not complete in time.
         """
         run = self._find_run()
         if run.leader == self.server_id == server_id:
@@ -343,13 +344,13 @@ class Server(Generic[R]):
             raise TimedOut(f"server {server_id} does not lead after {seconds:g} s") from None
 
     async def save_snapshot(self, copy_to: str | os.PathLike[str] | None = None) -> int:
-        """Save a snapshot of the present state, and return the number of its last entry.
+        """Save a snapshot of the current state, and return the index of its last entry.
 
-        With `copy_to`, also copy it to this file, as a backup for `Server(backup=...)`. Call
-        `read_barrier` first, because this server can be behind the others.
+        With `copy_to`, also copy it to that file, as a backup for `Server(backup=...)`. Call
+        `read_barrier` first, because this server may be lagging.
 
-        Raises Stopped, or RaftError if the state cannot be captured or the disk has no room. Raises
-        OSError if the copy cannot be written.
+        Raises Stopped if the server is not running, RaftError if `capture` fails or the disk is
+        full, and OSError if the copy cannot be written.
         """
         run = self._find_run()
         index = await run.snapshots.save()

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class PeerStatus:
-    """A server of the cluster, as another one sees it."""
+    """One server's view of another server in the cluster."""
 
     url: str
     # Whether it counts in a majority. A server that joins does not, until it has the state.
@@ -21,7 +21,7 @@ class PeerStatus:
 
 @dataclass(frozen=True, slots=True)
 class ServerStatus:
-    """The state of a server. An index is the number of an entry in the log."""
+    """A server's role, term and position in the log, and its view of the cluster."""
 
     role: str  # "follower", "pre_candidate", "candidate" or "leader"
     term: int

@@ -9,10 +9,10 @@ from raft.errors import InvalidRequest
 
 
 class TLS(NamedTuple):
-    """The files of one server, in PEM format. Each server verifies the certificate of the other.
+    """A server's PEM files for mutual TLS: its certificate, its key and the CA certificate.
 
-    A certificate must name the host in the URL of its server, and be for servers and clients. New
-    connections use changed files.
+    The certificate must name the host in the server's URL, and be valid for both server and client
+    authentication. Changed files are reloaded for new connections.
     """
 
     certificate: str | os.PathLike[str]

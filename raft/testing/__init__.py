@@ -1,4 +1,4 @@
-"""Tests a program that uses `raft.Server`, with several servers in memory and in virtual time.
+"""In-memory clusters in virtual time, for testing programs that use `raft.Server`.
 
     from raft.testing import Cluster, virtual_time
 
@@ -10,8 +10,8 @@
             await asyncio.sleep(60)
             assert await cluster.servers[2].propose(b"1") == 6
 
-The servers are real ones. Only their clock, disks, network and threads are simulated. While nothing
-happens, time jumps, so a minute takes a fraction of a second. docs/raft-library.md shows more.
+The servers run the production code; only their clocks, disks, network and threads are simulated.
+Idle time is skipped, so a minute takes a fraction of a second. See docs/raft-library.md.
 
 - `virtual_time` runs a test in `VirtualLoop`.
 - `cluster` has the servers and the faults. `network` connects the servers in memory. The disks are

@@ -22,15 +22,18 @@ T = TypeVar("T")
 
 
 class Cluster(Generic[A]):
-    """The servers of one cluster by ID, from 1. Use it in a test with `virtual_time`."""
+    """An in-memory cluster with fault injection, for tests decorated with `virtual_time`.
+
+    Server IDs start at 1.
+    """
 
     def __init__(
         self, make_application: Callable[[], A], servers: int = 3, *, seed: int = 0, **options: Any
     ) -> None:
-        """`make_application` returns a new application, for example its class.
+        """`make_application` is a factory for the application, such as its class.
 
-        The same seed leads to the same delays and lost writes. `options` are arguments of `Server`,
-        such as `snapshot_entries`.
+        The same seed produces the same delays and lost writes. `options`, such as
+        `snapshot_entries`, are passed to `Server`.
         """
         # The running servers and their applications.
         self.servers: dict[int, Server[Any]] = {}
@@ -105,17 +108,17 @@ class Cluster(Generic[A]):
             loop.thread_seconds = 5 * max(it.write_seconds for it in self._computers.values())
 
     def url(self, server_id: int) -> str:
-        """Return the URL of a server, also of one that does not exist yet."""
+        """Return a server's URL, even if that server does not exist yet."""
         return f"http://server{server_id}:7001"
 
     async def start(
         self, server_id: int, make_application: Callable[[], Any] | None = None, **options: Any
     ) -> Server[Any]:
-        """Start a server with a new application, and the disk that it had before.
+        """Start a server with a new application instance and its existing disk.
 
-        A server that is no founder waits until it is added: `await leader.add_server(4,
-        cluster.url(4))`. To test a new program, stop a server and start it with another
-        `make_application` and `version=2`. Later starts of this server use the same.
+        A server that is not one of the initial servers waits to be added with `await
+        leader.add_server(4, cluster.url(4))`. To test an upgrade, stop a server and start it with
+        another `make_application` and `version=2`, which later starts then reuse.
         """
         assert server_id not in self.servers, f"server {server_id} is running"
         computer = self._find_computer(server_id)
@@ -137,7 +140,7 @@ class Cluster(Generic[A]):
         return server
 
     async def stop(self, server_id: int) -> None:
-        """Stop a server in the usual way."""
+        """Stop a server gracefully."""
         await self.servers.pop(server_id).stop()
 
     async def leader(self) -> Server[Any]:
@@ -165,10 +168,10 @@ class Cluster(Generic[A]):
     # --------------------------------------------------------------------------------- faults
 
     def crash(self, server_id: int, *, lose_power: bool = False) -> None:
-        """Kill a server. `start` starts it again.
+        """Kill a server. Restart it with `start`.
 
-        With `lose_power`, its disk loses writes that were not flushed, and the other servers must
-        notice the failure by themselves.
+        With `lose_power`, its disk loses unflushed writes, and its connections are not closed, so
+        the other servers have to detect the failure by timeout.
         """
         server = self.servers.pop(server_id)
         self.network.disconnect(server_id, silently=lose_power)
@@ -178,24 +181,24 @@ class Cluster(Generic[A]):
         task.add_done_callback(self._ending.discard)
 
     def partition(self, *groups: Collection[int]) -> None:
-        """Separate groups of servers. Those that are in no group stay together."""
+        """Partition the network into groups. Unlisted servers form one more group."""
         self.network.partition(groups)
 
     def slow_down(self, least_seconds: float, most_seconds: float) -> None:
-        """Let every message take this long."""
+        """Delay every message by a random time within these bounds."""
         self.network.delay_seconds = (least_seconds, most_seconds)
 
     def slow_down_disk(self, server_id: int, write_seconds: float) -> None:
-        """Let every write of a server take this long."""
+        """Delay every disk write on a server."""
         self._find_computer(server_id).write_seconds = write_seconds
         self._slow_down_threads()
 
     def fill_disk(self, server_id: int, *, full: bool = True) -> None:
-        """Take all free space from the disk of a server, or give it back."""
+        """Fill a server's disk, or free the space again."""
         self._find_computer(server_id).disk.is_full = full
 
     def heal(self) -> None:
-        """End all faults of the network and the disks. Servers that crashed stay down."""
+        """Clear all network and disk faults. Crashed servers stay down."""
         self.partition()
         self.network.delay_seconds = MemoryNetwork.delay_seconds
         for computer in self._computers.values():

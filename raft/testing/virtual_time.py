@@ -17,7 +17,7 @@ LIMIT_SECONDS: Final = 3600.0
 
 
 class VirtualLoop(asyncio.SelectorEventLoop):
-    """Its time is the sum of all that it would have waited for."""
+    """An event loop whose clock jumps to the next timer instead of waiting."""
 
     # How long a thread needs to write a chunk of a snapshot. Meanwhile, servers apply commands.
     thread_seconds = 0.005
@@ -30,7 +30,7 @@ class VirtualLoop(asyncio.SelectorEventLoop):
         return self._now
 
     def jump(self, seconds: float) -> None:
-        """Let time pass in which nothing is due."""
+        """Advance the clock through a period in which no timer is due."""
         self._now += seconds
 
     def run_in_executor(
@@ -67,10 +67,10 @@ class _Jump(selectors.SelectSelector):
 
 
 def virtual_time(test: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P, T]:
-    """Make an ordinary test function of a coroutine function.
+    """Turn a coroutine function into an ordinary test function that runs in virtual time.
 
-    Inside, `asyncio.sleep(60)` takes no time, and lets a minute pass for all servers. There must be
-    no real sockets, threads or subprocesses.
+    Inside it, `asyncio.sleep(60)` returns immediately and advances all servers by a minute. The
+    test must not use real sockets, threads or subprocesses.
     """
 
     @functools.wraps(test)

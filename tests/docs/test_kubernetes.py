@@ -1,4 +1,4 @@
-"""The Kubernetes recipes of docs/containers.md, with real members but without Kubernetes.
+"""The Kubernetes recipes of the manual, with real members but without Kubernetes.
 
 bash runs each recipe as it is printed. Its `kubectl` is a function that passes the arguments to
 `StatefulSet`, which runs the manifest's command line as local processes.
@@ -22,6 +22,8 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(240)]
 PAGE = (Path(__file__).parents[2] / "docs" / "containers.md").read_text()
 SPEC = list(yaml.safe_load_all(next(it.text for it in blocks(PAGE) if "kind:" in it.text)))[-1]
 SCALE_DOWN, ENABLE_BACKUPS, RESTORE = (it.text for it in blocks(PAGE) if it.language == "sh")
+RECOVERY = (Path(__file__).parents[2] / "docs" / "recovery.md").read_text()
+FORCE_NEW_CLUSTER, ADD_MEMBERS = (it.text for it in blocks(RECOVERY) if "kubectl" in it.text)
 KUBECTL = 'kubectl() { echo "$*" >&3; read -r out; printf %b "$out"; }; exec 3>&1 1>&2\n'
 
 
@@ -50,7 +52,9 @@ class StatefulSet:
             case "exec", name, "--", "etcdctl", *arguments:
                 (url,) = (it.client_url for it in self.pods if it.name == name)
                 ctl = [sys.executable, "-m", "pyetcd.ctl", f"--endpoints={url}"]
-                return self._retried([*ctl, *arguments])
+                return self._retried([*ctl, *map(self._local, arguments)])
+            case "wait", "--for=delete", "pod", "-l", "app=etcd", _:
+                assert not any(pod.running for pod in self.pods)
             case "apply", "-f", "etcd.yaml":
                 self.arguments = SPEC["spec"]["template"]["spec"]["containers"][0]["args"]
                 self.scale(SPEC["spec"]["replicas"])
@@ -101,13 +105,17 @@ class StatefulSet:
             self._start(pod)
             pod.wait_serving()
 
+    def _local(self, text: str) -> str:
+        """Replace the URLs of the pods with their loopback ports."""
+        for it in self.pods:
+            text = text.replace(f"http://{it.name}.etcd:2379", it.client_url)
+            text = text.replace(f"http://{it.name}.etcd:2380", it.peer_url)
+        return text
+
     def _start(self, pod: Member) -> None:
         """Start a pod, with loopback ports for host names, and a directory as its volume."""
         line = " ".join(self.arguments).replace("$(POD)", pod.name)
-        line = line.replace("0.0.0.0", f"{pod.name}.etcd")
-        for it in self.pods:
-            line = line.replace(f"http://{it.name}.etcd:2379", it.client_url)
-            line = line.replace(f"http://{it.name}.etcd:2380", it.peer_url)
+        line = self._local(line.replace("0.0.0.0", f"{pod.name}.etcd"))
         volume = self.directory / f"data-{pod.name}"
         volume.mkdir(exist_ok=True)
         pod.flags = line.replace("=/data/", f"={volume}/").split()
@@ -144,5 +152,19 @@ def test_backup_is_restored_after_all_volumes_are_deleted(cluster: StatefulSet) 
     cluster.run(ENABLE_BACKUPS)
     wait_for(lambda: [*(cluster.directory / "bucket").glob("*.db")], 60, "a backup")
     cluster.run(RESTORE)
+    assert etcdctl(cluster, "get message") == "message\nhello\n"
+    assert not cluster.environment
+
+
+def test_quorum_is_regained_from_the_last_volume(cluster: StatefulSet) -> None:
+    cluster.scale(3)
+    etcdctl(cluster, "put message hello")
+    etcdctl(cluster, "get message")
+    for pod in cluster.pods[1:3]:
+        pod.kill()
+    cluster.run(FORCE_NEW_CLUSTER)
+    assert etcdctl(cluster, "member list").count("\n") == 1
+    cluster.run(ADD_MEMBERS)
+    assert "All 3 members are up; writes continue if 1 fails" in etcdctl(cluster, "health")
     assert etcdctl(cluster, "get message") == "message\nhello\n"
     assert not cluster.environment

@@ -286,6 +286,34 @@ def test_commands_of_recovery_page_bring_the_data_back(reader: Reader) -> None:
 
 
 @pytest.mark.slow
+def test_recovery_procedures_for_systemd_bring_the_data_back(reader: Reader) -> None:
+    """The members' terminals stand in for systemd, and the reader's directory for its paths."""
+    restore, force = (it.text for it in blocks(RECOVERY) if "/etc/pyetcd.env" in it.text)
+    stop = "```sh\n# In terminals infra0, infra1, infra2: press Ctrl-C\n```\n"
+    check = "```sh\npyetcdctl cluster-health --wait\npyetcdctl get message\n```\n"
+    check += "```text\nhello\n```\n"
+
+    def run(commands: str, name: str) -> None:
+        commands = commands.replace("/etc/pyetcd.env", f"./{name}.env")
+        commands = re.sub("/var/lib/pyetcd|/backup", ".", commands)
+        reader.read(f"```sh\n{commands.replace('runuser -u pyetcd -- ', '')}```\n", alone=True)
+
+    def start(name: str) -> str:
+        return f"```sh\n# In terminal {name}:\nenv $(cat {name}.env) pyetcd\n```\n"
+
+    reader.read(CLUSTER + "```sh\npyetcdctl snapshot save monday.snapshot\n```\n", alone=True)
+    reader.read(f"```sh\npyetcdctl del message\n```\n{stop}")
+    names = ("infra0", "infra1", "infra2")
+    for name in names:
+        run(restore, name)
+    reader.read("".join(map(start, names)) + check + stop, alone=True)
+    before, after = force.split("systemctl restart pyetcd\n")
+    run(before, "infra0")
+    reader.read(start("infra0") + check)
+    run(f"{after}[ $(grep -c FORCE infra0.env) = 0 ]\n", "infra0")
+
+
+@pytest.mark.slow
 def test_programs_do_not_notice_new_certificates_by_the_page(
     reader: Reader, tmp_path: Path
 ) -> None:

@@ -2,16 +2,21 @@
 
 import asyncio
 import json
+import logging
 import math
 from collections.abc import Mapping
 from typing import Any, Final, Generic
 
-from raft.errors import InvalidRequest, TimedOut
+from raft.errors import InvalidRequest, RaftError, TimedOut
 from raft.objects.handle import Call, Handle, S_co, V, check_number, check_string, operation
 from raft.objects.state import decode
 
 # How often a blocking `take` looks at this server's copy of the queue.
 _POLL_SECONDS: Final = 0.02
+# The tasks that return items to their queues. The event loop only holds weak references to tasks.
+_returning: Final[set[asyncio.Task[None]]] = set()
+
+log = logging.getLogger(__name__)
 
 
 class Counter(Handle[S_co]):
@@ -109,6 +114,7 @@ class Queue(Handle[S_co], Generic[V, S_co]):
         """Remove the first item and return it, or return None if the queue is empty.
 
         With `block`, wait for an item instead, and raise TimedOut if none arrives in `timeout`.
+        If the call is cancelled after it has removed an item, the item is put back at the end.
         """
         return self._take(block, timeout)
 
@@ -122,7 +128,13 @@ class Queue(Handle[S_co], Generic[V, S_co]):
         deadline = clock() + (math.inf if timeout is None else timeout)
         while True:
             rest = None if timeout is None else deadline - clock()
-            text = await self._change("take", timeout=rest)
+            attempt = asyncio.create_task(self._change("take", timeout=rest))
+            try:
+                text = await asyncio.shield(attempt)
+            except asyncio.CancelledError:
+                # A proposed command cannot be withdrawn.
+                attempt.add_done_callback(self._on_abandoned)
+                raise
             if text is not None or not block:
                 return decode(text)
             # Waiting costs no log entries, because every `put` reaches this server's copy.
@@ -133,3 +145,16 @@ class Queue(Handle[S_co], Generic[V, S_co]):
                     break
                 await asyncio.sleep(_POLL_SECONDS)
                 self._server._find_run()  # Raises Stopped.
+
+    def _on_abandoned(self, attempt: asyncio.Task[str | None]) -> None:
+        if attempt.cancelled() or attempt.exception() or (text := attempt.result()) is None:
+            return
+        task = asyncio.create_task(self._put_back(text))
+        _returning.add(task)
+        task.add_done_callback(_returning.discard)
+
+    async def _put_back(self, text: str) -> None:
+        try:
+            await self._change("put", text, timeout=None)
+        except RaftError as error:
+            log.warning("a cancelled take may have lost an item of %r: %s", self._name, error)

@@ -331,6 +331,29 @@ async def test_blocking_take_waits_for_an_item_without_log_entries() -> None:
         assert await two.size() == 1
 
 
+@pytest.mark.parametrize("block", [False, True])
+@virtual_time
+async def test_cancelled_take_returns_its_item_to_the_queue(block: bool) -> None:
+    async with Cluster(Objects) as cluster:
+        jobs = Queue[int](cluster.servers[1], "jobs")
+        for milliseconds in range(100):
+            await jobs.put(milliseconds)
+            taking = asyncio.create_task(jobs.take(block=block))
+            await asyncio.sleep(milliseconds / 1000)
+            if not taking.cancel():
+                break
+            await asyncio.sleep(0.2)
+            assert taking.cancelled()
+            assert [await jobs.take(), await jobs.take()] == [milliseconds, None]
+        assert 0 < milliseconds == await taking
+
+        taking = asyncio.create_task(jobs.take(block=block))
+        await asyncio.sleep(0)
+        assert taking.cancel()
+        await asyncio.sleep(0.2)
+        assert await jobs.size() == 0
+
+
 @pytest.mark.parametrize("timeout", [0, 2, pytest.param(15, marks=pytest.mark.slow)])
 @virtual_time
 async def test_each_call_honors_its_timeout_without_quorum(timeout: float) -> None:

@@ -13,7 +13,7 @@ from pyetcd.ctl.settings import Settings
 from pyetcd.ctl.v3.connection import ClusterClient, failure
 from pyetcd.ctl.v3.differences import value_diff
 from pyetcd.ctl.v3.output import key_text, quoted, text
-from pyetcd.ctl.v3.transactions import MAX_BYTES, change, counted
+from pyetcd.ctl.v3.transactions import MAX_BYTES, change, count_deleted, counted
 from pyetcd.ctl.v3.undo import lacks_undo, undo_command
 from pyetcd.v3.messages import rpc
 from pyetcd.v3.messages.history import RevertRequest, RevertResponse
@@ -72,12 +72,17 @@ async def apply(cluster: ClusterClient, batches: Sequence[Batch], verb: str, whe
     done, has_undo = 0, True
     try:
         for batch in batches:
-            revision = await change(cluster, batch.operations(), batch.conditions)
-            if not revision:
+            response = await change(cluster, batch.operations(), batch.conditions)
+            if not response.succeeded:
                 raise failure("another client has changed the keys in the meantime; try again")
-            revisions.append(revision)
+            revisions.append((response.header or rpc.ResponseHeader()).revision)
             done += len(batch.puts)
             click.echo(f"{verb} {counted(len(batch.puts))}")
+            if batch.deletions and (revived := len(batch.puts) - count_deleted(response)):
+                raise failure(
+                    f"another client deleted {counted(revived)} in the meantime",
+                    hint="the move included deleted keys; undo it, and try again",
+                )
         has_undo = await _has_undo(cluster, batches[0].puts[0].key, revisions[0])
     finally:
         if revisions:

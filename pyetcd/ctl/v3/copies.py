@@ -12,7 +12,7 @@ from pyetcd.ctl.v3.command import cluster_command
 from pyetcd.ctl.v3.connection import ClusterClient, bad_arguments, failure
 from pyetcd.ctl.v3.keys import PREFIX
 from pyetcd.ctl.v3.output import quoted
-from pyetcd.ctl.v3.transactions import parts, read_keys
+from pyetcd.ctl.v3.transactions import MAX_OPERATIONS, parts, read_keys
 from pyetcd.parsers.folder import as_folder
 from pyetcd.v3.messages import rpc
 from pyetcd.v3.messages.kv import KeyValue
@@ -20,6 +20,8 @@ from pyetcd.v3.messages.kv import KeyValue
 _OVERWRITE: Final = switch("--overwrite", text="also replace existing keys")
 _LITERAL: Final = switch("--literal", text="use both names as typed, without regard to folders")
 _WRONG: Final = "{} command needs the old and the new name"
+# With the two conditions on ranges, so many keys fill a transaction without nested ones.
+_MAX_GUARDED_KEYS: Final = MAX_OPERATIONS - 2
 
 
 @click.command("cp", cls=GoCommand)
@@ -125,8 +127,16 @@ def _batches(
         if is_move:
             old = [next(originals).key for _ in part]
             batch.conditions.append(_unchanged(old[0], old[-1], revision))
+            # A condition on a range cannot see deleted keys. If there are too many keys for one
+            # condition each, `apply` notices deletions afterwards.
+            if len(old) <= _MAX_GUARDED_KEYS:
+                batch.conditions += map(_exists, old)
             batch.deletions.append(rpc.DeleteRangeRequest(old[0], old[-1] + b"\0"))
         yield batch
+
+
+def _exists(key: bytes) -> rpc.Compare:
+    return rpc.Compare(rpc.CompareResult.GREATER, key=key, version=0)
 
 
 def _unchanged(first: bytes, last: bytes, revision: int) -> rpc.Compare:

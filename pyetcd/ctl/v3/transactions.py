@@ -58,13 +58,19 @@ def parts(kvs: Iterable[KeyValue]) -> Iterator[list[KeyValue]]:
 
 async def change(
     cluster: ClusterClient, operations: Sequence[RequestOp], conditions: Iterable[Compare] = ()
-) -> int:
-    """Execute operations in one transaction, and return its revision; 0 if a condition is false."""
+) -> TxnResponse:
+    """Execute operations in one transaction, unless a condition is false."""
     together = nested(operations, MAX_OPERATIONS)
     assert together is not None, "too many operations for one transaction"
     request = TxnRequest(compare=[*conditions], success=together)
-    response = await cluster.call(request, TxnResponse)
-    return response.header.revision if response.succeeded and response.header else 0
+    return await cluster.call(request, TxnResponse)
+
+
+def count_deleted(response: TxnResponse) -> int:
+    """Return the number of keys that a transaction and its nested ones have deleted."""
+    results = response.responses
+    deleted = sum(it.response_delete_range.deleted for it in results if it.response_delete_range)
+    return deleted + sum(count_deleted(it.response_txn) for it in results if it.response_txn)
 
 
 async def read_keys(cluster: ClusterClient, key: bytes, *, prefix: bool) -> RangeResponse:

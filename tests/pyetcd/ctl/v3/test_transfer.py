@@ -10,8 +10,9 @@ from typing import TypeAlias
 
 import pytest
 
-from pyetcd.client import Client
+from pyetcd.client import Client, Put
 from pyetcd.ctl.main import run
+from pyetcd.ctl.v3 import copies
 from pyetcd.testing import Server
 from pyetcd.testing.gateway import enable_auth
 
@@ -75,6 +76,38 @@ def test_folder_with_many_keys_is_moved_in_one_change(etcd: Server, ctl: Ctl) ->
     assert {kv.key: kv.value for kv in listing.kvs} == {
         key.replace("old", "new"): value for key, value in before.items()
     }
+
+
+def delete_after_read(monkeypatch: pytest.MonkeyPatch, client: Client, key: str) -> None:
+    """Delete a key after mv has read it, and before mv writes."""
+    apply = copies.apply
+
+    async def apply_late(*arguments) -> None:
+        client.delete(key)
+        await apply(*arguments)
+
+    monkeypatch.setattr(copies, "apply", apply_late)
+
+
+@pytest.mark.parametrize(
+    ("count", "line"), [(1, "a/0 b"), (3, "--prefix a/ b/"), (126, "--prefix a/ b/")]
+)
+def test_move_does_not_revive_a_deleted_key(etcd, ctl, monkeypatch, count: int, line: str) -> None:
+    etcd.client.txn([], [Put(f"a/{it}", "") for it in range(count)])
+    delete_after_read(monkeypatch, etcd.client, f"a/{count // 2}")
+    code, output = ctl("mv", *line.split())
+    assert (code, "another client has changed the keys" in output) == (1, True)
+    assert (etcd.client.count_prefix("a/"), etcd.client.count_prefix("b")) == (count - 1, 0)
+
+
+def test_large_move_reports_a_revived_key_and_can_be_undone(etcd, capfd, monkeypatch) -> None:
+    etcd.client.txn([], [Put(f"a/{it}", "") for it in range(127)])
+    delete_after_read(monkeypatch, etcd.client, "a/7")
+    assert run(["--endpoints", etcd.url, "mv", "--prefix", "a/", "b/"]) == 1
+    errors = capfd.readouterr().err
+    assert "another client deleted 1 key" in errors
+    assert run(shlex.split(re.findall("to undo this: pyetcdctl (.*)", errors)[0])) == 0
+    assert {*values(etcd.client)} == {f"a/{it}" for it in range(127) if it != 7}
 
 
 @pytest.mark.parametrize(

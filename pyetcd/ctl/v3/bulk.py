@@ -2,7 +2,8 @@
 
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
-from itertools import takewhile
+from itertools import groupby, takewhile
+from operator import itemgetter
 from typing import Any, NamedTuple
 
 import click
@@ -10,11 +11,13 @@ import click
 from pyetcd.client.errors import ClientError, NotEtcd, Refused
 from pyetcd.ctl.grammar import switch
 from pyetcd.ctl.settings import Settings
+from pyetcd.ctl.v3.arguments import selected
 from pyetcd.ctl.v3.connection import ClusterClient, failure
 from pyetcd.ctl.v3.differences import value_diff
 from pyetcd.ctl.v3.output import key_text, quoted, text
 from pyetcd.ctl.v3.transactions import MAX_BYTES, change, count_deleted, counted
 from pyetcd.ctl.v3.undo import lacks_undo, undo_command
+from pyetcd.v3.errors import PERMISSION_REFUSED
 from pyetcd.v3.messages import rpc
 from pyetcd.v3.messages.history import RevertRequest, RevertResponse
 from pyetcd.v3.messages.kv import KeyValue
@@ -26,6 +29,13 @@ class Planned(NamedTuple):
     key: bytes
     before: KeyValue | None
     after: KeyValue | None
+
+
+class _Scope(NamedTuple):
+    """The key or prefix of one undo command."""
+
+    name: bytes
+    is_prefix: bool
 
 
 @dataclass
@@ -68,6 +78,7 @@ async def apply(cluster: ClusterClient, batches: Sequence[Batch], verb: str, whe
     Progress goes to stdout. A summary and the undo command go to stderr, even after a failure.
     """
     await _validate(cluster, batches)
+    scopes = await _undo_scopes(cluster, batches)
     revisions: list[int] = []
     done, has_undo = 0, True
     try:
@@ -89,7 +100,7 @@ async def apply(cluster: ClusterClient, batches: Sequence[Batch], verb: str, whe
             total = sum(len(it.puts) for it in batches)
             count = counted(total) if done == total else f"only {done} of {counted(total)}"
             click.echo(f"in total, {verb} {count} {where}", err=True)
-            undo = f"to undo this: {_undo(cluster.settings, batches, revisions)}"
+            undo = f"to undo this: {_undo(cluster.settings, scopes, revisions)}"
             click.echo(undo if has_undo else "no undo: that requires pyetcd 1.2", err=True)
 
 
@@ -136,17 +147,51 @@ async def _has_undo(cluster: ClusterClient, key: bytes, revision: int) -> bool:
     return True
 
 
-def _undo(settings: Settings, batches: Sequence[Batch], revisions: list[int]) -> str:
+async def _undo_scopes(cluster: ClusterClient, batches: Sequence[Batch]) -> list[_Scope]:
+    """Return what to revert in order to undo the batches, with one command each."""
     written = [put.key for batch in batches for put in batch.puts]
     # The ends of the deleted ranges, which are one zero byte after their last key
     deleted = [key for it in batches for d in it.deletions for key in (d.key, d.range_end[:-1])]
-    # A user may lack permission for the folder that contains both, so each gets its own command.
-    is_restricted = bool(settings.user or settings.cert or settings.auth_jwt_token)
-    commands = []
-    for keys in filter(None, [deleted, written] if is_restricted else [deleted + written]):
-        is_prefix = len(set(keys)) > 1 or b"\0" in keys[0]
-        name = common_folder(keys) if is_prefix and not is_restricted else _common_prefix(keys)
-        # No argument can contain a zero byte.
-        name = name.partition(b"\0")[0]
-        commands.append(undo_command(text(name), revisions, is_prefix=is_prefix, settings=settings))
-    return " && ".join(commands)
+    settings = cluster.settings
+    if not (settings.user or settings.cert or settings.auth_jwt_token):
+        scope = _scope(deleted + written)
+        return [scope._replace(name=common_folder([scope.name])) if scope.is_prefix else scope]
+    # The user may lack permission for a common prefix, which is then split into longer ones.
+    scopes = [_scope(deleted)] if deleted else []
+    pending = [sorted(written)]
+    while pending:
+        keys = pending.pop()
+        scope = _scope(keys)
+        at = len(scope.name)
+        groups = [[*group] for _, group in groupby(keys, itemgetter(slice(at, at + 1)))]
+        if len(groups) > 1 and await _is_denied(cluster, scope.name):
+            pending += reversed(groups)
+        else:
+            scopes.append(scope)
+    return scopes
+
+
+def _scope(keys: Sequence[bytes]) -> _Scope:
+    """Return the only key, or else the longest prefix of all keys."""
+    # No argument can contain a zero byte.
+    name = _common_prefix(keys).partition(b"\0")[0]
+    return _Scope(name, is_prefix=len(set(keys)) > 1 or b"\0" in keys[0])
+
+
+async def _is_denied(cluster: ClusterClient, prefix: bytes) -> bool:
+    """Return whether the user lacks the permission to revert a prefix.
+
+    Members check the permission first, and then reject this request because it has no revision.
+    """
+    try:
+        await cluster.call(RevertRequest(*selected(prefix, b"", True, False)), RevertResponse)
+    except (Refused, NotEtcd) as error:
+        return str(error) == PERMISSION_REFUSED[1]
+    return False
+
+
+def _undo(settings: Settings, scopes: list[_Scope], revisions: list[int]) -> str:
+    return " && ".join(
+        undo_command(text(name), revisions, is_prefix=is_prefix, settings=settings)
+        for name, is_prefix in scopes
+    )

@@ -283,6 +283,27 @@ def test_restricted_user_changes_all_or_nothing_and_can_undo(capfd, tmp_path: Pa
         root.close()
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize(("user", "commands"), [("ann", 3), ("root", 1)])
+def test_undo_stays_within_the_permissions(capfd, tmp_path: Path, user: str, commands: int) -> None:
+    file = tmp_path / "keys.yaml"
+    file.write_text("app: {one: {a: 1, b: 2}, other: {a: 3, b: 4}}\nflag: 5\n")
+    with Server() as server:
+        enable_auth(server.url, "pw")
+        with Client(server.url, username="root", password="pw") as root:
+            root.user_add("ann", "pw")
+            root.role_add("r")
+            root.user_grant_role("ann", "r")
+            root.role_grant_permission("r", "read", "", prefix=True)
+            for name in ("app/one/", "app/other/", "flag"):
+                root.role_grant_permission("r", "readwrite", name, prefix=name.endswith("/"))
+            assert run(["--endpoints", server.url, f"--user={user}:pw", "import", str(file)]) == 0
+            undo = capfd.readouterr().err.splitlines()[-1].removeprefix("to undo this: ")
+            for command in undo.split(" && "):
+                assert run([*shlex.split(command)[1:], "--password=pw"]) == 0
+            assert (values(root), undo.count("revert")) == ({}, commands)
+
+
 def test_one_level_is_listed(etcd: Server, ctl: Ctl, monkeypatch) -> None:
     monkeypatch.setattr("pyetcd.ctl.v3.listing._PAGE_KEYS", 2)
     for key in ("/a/1", "/a/b", "/a/b/1", "/a/b/2", "/a/b/3", "/a/b0", "/a/c/d/1", "/ab", "top"):

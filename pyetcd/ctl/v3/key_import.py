@@ -18,6 +18,7 @@ from pyetcd.v3.messages import rpc
 from pyetcd.v3.messages.kv import KeyValue
 
 MAX_FILE_BYTES: Final = 256 << 20
+_SHOWN_KEYS: Final = 5
 
 
 @click.command("import", cls=GoCommand, params=import_snapshot.params[:-1])
@@ -68,8 +69,10 @@ def import_(
             await apply(cluster, batches, "imported", where)
         if same := len(wanted) - len(changed):
             click.echo(f"{counted(same)} had the same value")
-        if left := len(found) - len(wanted):
-            click.echo(f"left out {counted(left)} with a lease", err=True)
+        if left := [kv.key for kv in found if kv.lease]:
+            names = ", ".join(map(quoted, left[:_SHOWN_KEYS]))
+            more = ", ..." if len(left) > _SHOWN_KEYS else ""
+            click.echo(f"left out {counted(len(left))} with a lease: {names}{more}", err=True)
 
     with_cluster(settings, action, limited=False)
 
@@ -80,11 +83,15 @@ def _read(name: str, *, prefix: bytes, strip: bytes) -> list[KeyValue]:
             data = file.read(MAX_FILE_BYTES + 1)
         if len(data) > MAX_FILE_BYTES:
             raise InvalidFile(f"the file is larger than {MAX_FILE_BYTES >> 20} MiB; split it")
-        return Reader(data, prefix=prefix, strip=strip).read()
+        reader = Reader(data, prefix=prefix, strip=strip)
+        kvs = reader.read()
     except (OSError, InvalidFile) as error:
         raise bad_arguments(f"cannot read {name}: {error}") from error
     except MemoryError:
         raise bad_arguments(f"cannot read {name}: out of memory; split the file") from None
+    for warning in reader.warnings:
+        click.echo(f"Warning: {warning}", err=True)
+    return kvs
 
 
 def _put(kv: KeyValue, current: dict[bytes, KeyValue]) -> rpc.PutRequest:

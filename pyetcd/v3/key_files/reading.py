@@ -29,6 +29,8 @@ class Reader:
         self._strip = as_folder(strip)
         self._lines: dict[bytes, int] = {}
         self.kvs: list[KeyValue] = []
+        # What the file may have meant differently
+        self.warnings: list[str] = []
 
     def read(self) -> list[KeyValue]:
         """Return all keys at once. Raises InvalidFile."""
@@ -57,11 +59,20 @@ class Reader:
         else:
             for name, node in root.content.items():
                 if record := _record(name, node):
+                    self._warn_if_ambiguous(name, node)
                     yield self._add(record, node.line)
                 else:
                     yield from self._flatten(_encoded(name, node.line), node)
         if not self.kvs:
             raise InvalidFile("the file contains no keys")
+
+    def _warn_if_ambiguous(self, name: str, record: Node) -> None:
+        """An export never writes `name: {text: x}`, so it may be ordinary nested data."""
+        if isinstance(record.content, dict) and record.content.keys() == {"text"}:
+            self.warnings.append(
+                f'line {record.line}: "text" is taken as the value of {excerpt(name)}; to store it'
+                f" under its own key, name it {excerpt(f'{name}/text')} at the top level"
+            )
 
     def _flatten(self, name: bytes, root: Node) -> Steps[None]:
         # Not recursive, because aliases can nest deeper than the file does.

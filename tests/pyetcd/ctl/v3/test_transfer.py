@@ -147,7 +147,7 @@ def test_exported_folder_is_imported_again(
         code, output = ctl("import", file, "--dry-run")
         assert (code, "change /app/empty\ncreate /app/lines\n" in output) == (0, True)
         assert len(values(etcd.client)) == 2
-        same, left = "1 key had the same value\n", "left out 1 key with a lease\n"
+        same, left = "1 key had the same value\n", 'left out 1 key with a lease: "/app/worker"\n'
         assert ctl("import", file) == (0, f"imported 9 keys\n{same}{left}")
         assert values(etcd.client) == VALUES
     assert "/app/empty" not in values(etcd.client)
@@ -172,6 +172,14 @@ def test_wrong_file_changes_nothing(
     assert code
     assert reason in output
     assert not values(etcd.client)
+
+
+def test_import_warns_about_a_field_that_becomes_no_key(etcd, ctl, tmp_path: Path) -> None:
+    (tmp_path / "file").write_text("logo: {base64: aGk=}\nbanner:\n  text: Sale\n")
+    code, output = ctl("import", str(tmp_path / "file"), "--prefix", "app/")
+    assert (code, output.count("Warning")) == (0, 1)
+    assert 'line 2: "text" is taken as the value of "banner"' in output
+    assert values(etcd.client) == {"app/banner": b"Sale", "app/logo": b"hi"}
 
 
 def test_export_to_a_full_disk_keeps_the_earlier_file(

@@ -18,6 +18,7 @@ from pyetcd.ctl.v3.moment import EXAMPLES, NO_PAST, find_revision, not_offered
 from pyetcd.ctl.v3.output import key_text, show
 from pyetcd.ctl.v3.transactions import read_each
 from pyetcd.ctl.v3.undo import lacks_undo, parse_revisions, undo_command
+from pyetcd.parsers.folder import as_folder
 from pyetcd.v3.messages.history import (
     ChangesRequest,
     ChangesResponse,
@@ -25,7 +26,7 @@ from pyetcd.v3.messages.history import (
     RevertRequest,
     RevertResponse,
 )
-from pyetcd.v3.messages.rpc import ResponseHeader
+from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse, ResponseHeader
 
 _REASONS: Final = {
     Outcome.LEASE_ENDED: "its lease has ended",
@@ -78,7 +79,9 @@ async def revert(
     elif revision:
         request.revision = revision
     else:
-        raise bad_arguments("the keys are as they are now")
+        raise bad_arguments(
+            f'--to "{moment}" means now, so nothing would change', f"pass {EXAMPLES}"
+        )
     try:
         answer = await cluster.call(request, RevertResponse)
     except (Refused, NotEtcd) as error:
@@ -90,6 +93,20 @@ async def revert(
         raise not_offered(error, *NO_PAST) from error
     diffs = await _diffs(cluster, request, answer) if with_diff else {}
     show(cluster.settings, answer, _reverted(answer, request, name, cluster.settings, diffs))
+    is_empty = not (answer.put or answer.deleted or answer.left_out)
+    if is_empty and not prefix and await _is_folder(cluster, key):
+        click.echo("Warning: this selects a single key; for the folder, add --prefix", err=True)
+
+
+async def _is_folder(cluster: ClusterClient, key: bytes) -> bool:
+    """Return whether a name ends like a folder, or has keys below it that the user may see."""
+    if (folder := as_folder(key)) == key:
+        return True
+    request = RangeRequest(*selected(folder, b"", True, False), count_only=True)
+    try:
+        return (await cluster.call(request, RangeResponse)).count > 0
+    except Refused:
+        return False
 
 
 async def _diffs(

@@ -221,6 +221,20 @@ def test_empty_variable_does_not_mean_now(ctl: Ctl, line: str) -> None:
     ]
 
 
+def test_revert_of_a_folder_without_prefix_says_why_nothing_changed(etcd, ctl: Ctl) -> None:
+    revision = etcd.client.put("shop/a", "good")
+    etcd.client.put("shop/a", "bad")
+    for name, has_hint in (("shop/", True), ("shop", True), ("sho", False)):
+        code, lines = ctl("revert", name, "--to", str(revision))
+        assert (code, any("add --prefix" in it for it in lines)) == (0, has_hint)
+    assert etcd.client.get_value("shop/a") == b"bad"
+
+
+def test_revert_to_zero_explains_that_it_is_not_the_first_revision(ctl: Ctl) -> None:
+    code, lines = ctl("revert", "a", "--to", "0")
+    assert (code, lines[0]) == (128, 'Error: --to "0" means now, so nothing would change')
+
+
 def test_moment_before_the_history_says_since_when_it_is_known(ctl: Ctl) -> None:
     code, lines = ctl("get", "a", "--at", "2 days ago")
     assert code == 1

@@ -3,6 +3,7 @@
 Both functions block, so call them in a thread.
 """
 
+import logging
 from pathlib import Path
 
 from pyetcd.bootstrap import Identity, NewestBackup
@@ -13,7 +14,11 @@ from pyetcd.maintenance.backup import create_members, new_identities
 from pyetcd.maintenance.creating import Target, require_empty
 from pyetcd.maintenance.errors import BackupError
 from pyetcd.parsers.backup_location import S3Url
+from pyetcd.parsers.moment import show_with_offset
 from pyetcd.parsers.urls import UrlsMap
+from pyetcd.system.logs import NOTICE
+
+log = logging.getLogger(__name__)
 
 
 def find_newest(catalog: Catalog) -> NewestBackup:
@@ -51,5 +56,8 @@ def restore_newest(
             f"{'; '.join(restored.problems)}; to accept this, run pyetcdctl snapshot restore"
         )
     identity = identity or new_identities(initial_cluster, token, restored.salt)[target.name]
+    revision = restored.data[2].store.revision  # Creating the member raises it.
     create_members(restored.data, [(target, identity)])
+    text = "restored the data as of %s, revision %d; any later writes are lost"
+    log.log(NOTICE, text, show_with_offset(restored.time), revision)
     return identity

@@ -1,5 +1,6 @@
 """Scheduled and continuous backups of real members, in a real directory."""
 
+import re
 import shutil
 import subprocess
 import threading
@@ -17,6 +18,7 @@ from pyetcd.maintenance.backup import read
 from pyetcd.maintenance.creating import Target
 from pyetcd.maintenance.errors import BackupError
 from pyetcd.maintenance.newest import restore_newest
+from pyetcd.system.logs import NOTICE
 from pyetcd.testing import Server
 from tests.real_etcd import ETCDUTL, needs_etcd
 
@@ -72,6 +74,15 @@ def test_restore_replays_the_changes_and_keeps_their_timestamps(
     assert abs(v3.revision_times.time_of(4) - time.time()) < 600
     modes = {it.stat().st_mode & 0o777 for it in location.rglob("*")}
     assert modes == {0o600, 0o700}
+
+
+@pytest.mark.slow
+def test_automatic_restore_logs_how_recent_the_data_is(
+    location: Path, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    with caplog.at_level(NOTICE, "pyetcd"):
+        restore_newest(location, Target("a", tmp_path / "new"), {"a": ("http://a:1",)}, "t")
+    assert re.search(r"restored the data as of \d{4}-.*, revision 4;", caplog.text)
 
 
 @pytest.mark.slow

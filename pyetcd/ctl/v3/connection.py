@@ -271,10 +271,15 @@ async def receive(lines: Lines, answer: type[Answer]) -> Answer | None:
 def failure(reason: Exception | str, code: int = Exit.ERROR, hint: str = "") -> Failed:
     """Return the failure of a command. The hint is a line of its own."""
     notes = getattr(reason, "__notes__", [])
-    hint = hint or _HINTS.get(type(reason)) or _HINTS.get(str(reason), "")
+    hint = hint or hint_for(reason)
     lines = [f"Error: {describe(reason)}", *notes, hint]
     code = Exit.BAD_CONNECTION if str(reason) in _BAD_LOGINS else code
     return Failed(code, "".join(f"{line}\n" for line in lines if line))
+
+
+def hint_for(reason: Exception | str) -> str:
+    """Return what the user can do about a common error, or ""."""
+    return _HINTS.get(type(reason)) or _HINTS.get(str(reason), "")
 
 
 def bad_arguments(text: str, hint: str = "") -> Failed:

@@ -8,7 +8,7 @@ import click
 
 from pyetcd.ctl.grammar import GoCommand, arguments, number, string, switch
 from pyetcd.ctl.settings import Failed, Settings, pass_settings
-from pyetcd.ctl.v3.connection import Exit, bad_arguments, failure
+from pyetcd.ctl.v3.connection import Exit, bad_arguments, failure, hint_for
 from pyetcd.ctl.v3.endpoint import ask_endpoint, endpoint_urls
 from pyetcd.ctl.v3.output import go_fields, quoted, show_json, show_table
 from pyetcd.parsers.sizes import size_text
@@ -50,6 +50,8 @@ def top(
         )
         if response is None:
             click.echo(f"Failed to get the load of endpoint {url} ({error})", err=True)
+            if hint := hint_for(error):
+                click.echo(hint, err=True)
             is_complete = False
         else:
             found[response.member_id] = response

@@ -67,3 +67,10 @@ def test_members_are_added_up_and_a_lease_counts_once(top, capsys):
         assert top(second.url)[1][b"jobs/"]["sent_bytes"] > 0
         assert run(["--endpoints", first.url, "top"]) == 0
         assert "1 of 3 members; add --cluster" in capsys.readouterr().err
+
+
+def test_anonymous_caller_is_told_to_log_in(capsys):
+    with Server() as server:
+        server.enable_auth("secret")
+        assert run(["--endpoints", server.url, "top"]) == 1
+    assert capsys.readouterr().err.endswith("\nlog in: pyetcdctl --user=NAME\n")

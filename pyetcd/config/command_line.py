@@ -268,22 +268,22 @@ def help_text() -> str:
         "       run a member of an etcd cluster, or a proxy",
         "",
         "       pyetcd gateway --help",
-        "       pass connections of clients on to the members",
+        "       forward client connections to the members",
         "",
         "       pyetcd grpc-proxy --help",
-        "       forward requests to the members, with certificates of its own",
+        "       forward requests to the members, optionally terminating TLS",
         "",
         "       pyetcd discovery --help",
         "       run a discovery service, through which new clusters find their members",
         "",
         "       pyetcd run --help",
-        "       run a command, such as a test suite, with an etcd server of its own",
+        "       run a command, such as a test suite, with a temporary etcd server",
         "",
-        "       pyetcd -version",
-        "       pyetcd -h | -help",
+        "       pyetcd --version",
+        "       pyetcd -h | --help",
         "",
-        "Flags can have one dash or two. Environment variables can replace them:",
-        "ETCD_DATA_DIR sets -data-dir.",
+        "Flags take one dash or two, and can also be set with environment variables:",
+        "ETCD_DATA_DIR sets --data-dir.",
     ]
     for section in SECTIONS:
         if section.in_help:
@@ -296,7 +296,7 @@ def _help_lines(section: Section) -> list[str]:
     lines = ["", *wrap(about, HELP_COLUMNS, break_on_hyphens=False)] if about else []
     lines.append("")
     for row in section.flags:
-        lines.append(f"  -{row.name} '{row.default}'")
+        lines.append(f"  --{row.name} '{row.default}'")
         text = wrap(row.description, HELP_COLUMNS - 8, break_on_hyphens=False)
         lines += [f"        {line}" for line in text]
     return lines

@@ -119,266 +119,269 @@ def read_rows(text: str) -> tuple[Flag, ...]:
 
 _MEMBER = read_rows(f"""
 name TEXT {DEFAULT_NAME}
-    name of this member, different on each
+    name of this member, which must be unique in the cluster
 data-dir TEXT
-    directory for all data of this member; without this flag, NAME.etcd in the current directory.
-    memory: keeps the data in memory, until the member stops
+    directory for this member's data (default: NAME.etcd in the current directory). The value
+    memory: keeps the data in memory only, so it is lost when the member stops
 wal-dir TEXT
-    directory for the log, such as one on a faster disk, instead of the data directory
+    separate directory for the write-ahead log (WAL), for example on a faster disk
 snapshot-count NUMBER 10000
-    number of log entries after which a member saves a snapshot. A lower value shortens restarts,
-    but writes more to the disk. Without this flag, the log must also reach 16 MiB or 100000 entries
+    number of log entries between snapshots. A lower value shortens restarts but increases disk
+    writes. Unless this flag is set, the log must also reach 16 MiB or 100000 entries
 snapshot-catchup-entries NUMBER 5000
-    number of log entries, up to 16 MiB, that a member keeps in memory after a snapshot, for members
-    that are behind
+    number of log entries, up to 16 MiB, kept in memory after a snapshot so that slow followers can
+    catch up
 experimental-snapshot-catchup-entries NUMBER 5000
-    old name for -snapshot-catchup-entries
+    deprecated alias for --snapshot-catchup-entries
 heartbeat-interval NUMBER 100
-    milliseconds between two heartbeats of the leader. Use at least the round-trip time between the
-    members, and the same value on all
+    interval between the leader's heartbeats, in milliseconds. Use at least the round-trip time
+    between members, and the same value on all of them
 election-timeout NUMBER 1000
-    milliseconds without a heartbeat after which a member starts an election: at least five
-    heartbeat intervals, and at most 50000. If it is low, a short network delay can cause an
-    election
+    time without a heartbeat after which a member starts an election, in milliseconds; at least five
+    heartbeat intervals and at most 50000. With a low value, brief network delays can trigger
+    elections
 listen-peer-urls URLS {DEFAULT_PEER_URLS}
-    addresses on which this member accepts connections from other members. The host 0.0.0.0 means
-    all network interfaces. On one machine, members can also use unix://PATH
+    URLs to listen on for traffic from other members. Use the host 0.0.0.0 for all interfaces, or
+    unix://PATH for members on the same machine
 listen-client-urls URLS {DEFAULT_CLIENT_URLS}
-    addresses on which this member accepts connections from clients: http, https, unix://PATH, or
-    unixs://PATH with TLS. One port can have an http and an https URL
+    URLs to listen on for client traffic: http, https, unix://PATH, or unixs://PATH for a socket
+    with TLS. One port can serve both http and https
 listen-client-http-urls URLS
-    more addresses for clients
+    additional URLs to listen on for client traffic
 listen-metrics-urls URLS
-    more addresses for the metrics and health checks only, for example without TLS
+    additional URLs that serve only metrics and health checks, for example without TLS
 max-snapshots NUMBER 5
     number of snapshots to keep; 0 keeps all. Unless this flag or --max-wals is set, old snapshots
     are kept only up to a total of 128 MiB
 max-wals NUMBER 5
-    number of log files that always stay; 0 keeps all
+    number of WAL files to retain; 0 keeps all
 backup-dir TEXT
     existing directory, or s3://bucket/prefix, for scheduled and continuous backups. If several
     members share it, one of them saves each backup
 backup-interval DURATION 1h
-    time between two full backups in --backup-dir
+    interval between full backups to --backup-dir
 backup-changes-interval DURATION 3s
     how often changes are shipped to --backup-dir between full backups; 0 disables continuous backup
 max-backups NUMBER 24
     number of recent full backups to keep, with their changes; 0 keeps everything
 max-daily-backups NUMBER 7
-    number of days whose last full backup is kept as well
+    number of days for which the last full backup of the day is also kept
 max-weekly-backups NUMBER 4
-    number of weeks whose last full backup is kept as well
+    number of weeks for which the last full backup of the week is also kept
 cors TEXT
-    origins whose web pages may use this server (CORS), separated by commas. * allows all
+    comma-separated origins allowed to make cross-origin (CORS) requests; * allows all
 host-whitelist TEXT *
-    host names that clients without TLS may use for this server, separated by commas. * allows all
+    comma-separated host names accepted in requests without TLS, as a defence against DNS rebinding;
+    * allows all
 """)
 
 _CLUSTERING = read_rows(f"""
 initial-advertise-peer-urls URLS {DEFAULT_PEER_URLS}
-    URLs at which the other members reach this one, as in -initial-cluster
+    URLs at which other members reach this one. They must match its entry in --initial-cluster
 initial-cluster TEXT {DEFAULT_NAME}=http://localhost:2380,{DEFAULT_NAME}=http://localhost:7001
     all members of the cluster, as NAME=URL,NAME=URL. Ignored after the first start, except with
-    --initial-cluster-state=auto, where it must stay complete
+    --initial-cluster-state=auto, which requires it to be kept up to date
 initial-cluster-state new|existing|auto new
-    how to start with an empty data directory: new creates a cluster, existing joins a running one.
-    With auto, a member that has lost its data replaces itself, and the members of a new cluster
-    create it together
+    what to do with an empty data directory: new bootstraps a cluster, and existing joins a running
+    one. With auto, a member that has lost its data rejoins its cluster, and members that are all
+    new bootstrap one together
 initial-cluster-token TEXT etcd-cluster
-    text that is mixed into all IDs, the same on all members. Choose a different one for each
-    cluster. Ignored after the first start, except with --initial-cluster-state=auto
+    string from which the cluster and member IDs are derived. Use the same value on all members, and
+    a different one for each cluster. Ignored after the first start, except with
+    --initial-cluster-state=auto
 if-backups-exist wait|restore|ignore wait
     what members with --initial-cluster-state=auto do if all of them are empty and --backup-dir has
     backups: wait for a decision, restore the newest one, or bootstrap an empty cluster
 advertise-client-urls URLS {DEFAULT_CLIENT_URLS}
     URLs at which clients reach this member
 discovery TEXT
-    URL of a discovery token, through which the members of a new cluster find each other, instead of
-    -initial-cluster
+    discovery URL through which the members of a new cluster find each other, instead of
+    --initial-cluster
 discovery-fallback exit|proxy proxy
-    what to do if the cluster of the discovery token has all its members already: start a proxy,
-    or exit with an error
+    what to do if the discovered cluster is already full: start as a proxy, or exit with an error
 discovery-proxy TEXT
     URL of an HTTP proxy for requests to the discovery service
 discovery-srv TEXT
-    DNS domain whose SRV records _etcd-server-ssl._tcp and _etcd-server._tcp list the members,
-    instead of -initial-cluster
+    DNS domain whose _etcd-server-ssl._tcp and _etcd-server._tcp SRV records list the members,
+    instead of --initial-cluster
 discovery-srv-name TEXT
-    name after etcd-server in the SRV records: with x, they are _etcd-server-x._tcp
+    suffix for the SRV service name; for example, x selects _etcd-server-x._tcp
 discovery-endpoints TEXT
-    client URLs of a running cluster, through whose keys the members of a new cluster find each
-    other. Replaces -initial-cluster, and needs -discovery-token
+    client URLs of an existing cluster through which the members of a new one find each other (v3
+    discovery), instead of --initial-cluster. Requires --discovery-token
 discovery-token TEXT
-    name of the new cluster in -discovery-endpoints. The key /_etcd/registry/TOKEN/_config/size
-    there must have the number of members
+    name of the new cluster at --discovery-endpoints, where the key
+    /_etcd/registry/TOKEN/_config/size must hold the number of members
 discovery-user TEXT
-    user for -discovery-endpoints, as NAME or NAME:PASSWORD
+    user for --discovery-endpoints, as NAME or NAME:PASSWORD
 discovery-password TEXT
-    password of -discovery-user
+    password for --discovery-user
 discovery-cacert TEXT
-    certificates of the authorities for https URLs in -discovery-endpoints
+    trusted CA certificates for --discovery-endpoints
 discovery-cert TEXT
-    certificate for connections to -discovery-endpoints
+    client certificate for --discovery-endpoints
 discovery-key TEXT
-    private key of -discovery-cert
+    private key for --discovery-cert
 discovery-insecure-transport SWITCH true
-    use http for those of -discovery-endpoints without a scheme
+    use http for discovery endpoints that have no scheme
 discovery-insecure-skip-tls-verify SWITCH false
-    accept every certificate of -discovery-endpoints; only for tests
+    do not verify the certificates of --discovery-endpoints; for testing only
 strict-reconfig-check SWITCH true
-    refuse to add or remove a member if the running members would then have no majority
+    reject membership changes that would leave the running members without a quorum
 max-learners NUMBER 1
-    largest number of members without a vote
+    maximum number of learners (non-voting members)
 leader-priority NUMBER 0
-    preference for this member as the leader; the leadership moves to the healthy, caught-up member
-    with the highest value
+    preference for this member as leader. Leadership moves to the healthy, caught-up member with the
+    highest value
 """)
 
 _PROXY = read_rows("""
 proxy off|readonly|on off
-    start a proxy instead of a member: on forwards all requests to the cluster, readonly only
-    GET
+    run as a proxy instead of a member: on forwards all requests to the cluster, and readonly
+    forwards only GET requests
 proxy-failure-wait NUMBER 5000
-    milliseconds for which a proxy sends no requests to a member that has failed
+    how long the proxy avoids a member after a failure, in milliseconds
 proxy-refresh-interval NUMBER 30000
-    milliseconds between two updates of the proxy's list of members
+    interval between refreshes of the proxy's member list, in milliseconds
 proxy-dial-timeout NUMBER 1000
-    milliseconds that a proxy waits for a connection to a member; 0 is no limit
+    timeout for connecting to a member, in milliseconds; 0 disables it
 proxy-write-timeout NUMBER 5000
-    milliseconds that a proxy waits until a member accepts the next part of a request; 0 is no limit
+    timeout for sending each part of a request to a member, in milliseconds; 0 disables it
 proxy-read-timeout NUMBER 0
-    milliseconds that a proxy waits for the next part of an answer, or event of a watch; 0 is no
-    limit
+    timeout for receiving the next part of a response or the next watch event, in milliseconds; 0
+    disables it
 """)
 
 _SECURITY = read_rows("""
 ca-file TEXT
-    old name for -trusted-ca-file together with -client-cert-auth
+    deprecated alias for --trusted-ca-file together with --client-cert-auth
 cert-file TEXT
-    certificate for https client URLs, in PEM format
+    server certificate for https client URLs, in PEM format
 key-file TEXT
-    private key of the certificate, without a passphrase
+    private key for the certificate, without a passphrase
 client-cert-auth SWITCH false
-    refuse clients without a certificate that -trusted-ca-file has signed. The common name in it is
-    the user of the v3 API
+    require client certificates signed by a CA in --trusted-ca-file (mTLS). The certificate's common
+    name is used as the v3 user name
 trusted-ca-file TEXT
-    certificates of authorities. Clients or members without a certificate of one of them are refused
+    trusted CA certificates. Connections without a certificate from one of these CAs are rejected
 client-crl-file TEXT
-    list of revoked certificates (CRL), in PEM or DER format
+    certificate revocation list (CRL), in PEM or DER format
 client-cert-allowed-cn TEXT
-    common names that certificates may have, separated by commas
+    comma-separated common names (CN) to accept in certificates
 client-cert-allowed-hostname TEXT
-    host names, separated by commas. A certificate must be valid for one of them
+    comma-separated host names; a certificate is accepted only if it is valid for one of them
 peer-ca-file TEXT
-    old name for -peer-trusted-ca-file together with -peer-client-cert-auth
+    deprecated alias for --peer-trusted-ca-file together with --peer-client-cert-auth
 peer-cert-file TEXT
-    certificate for connections between members, in PEM format, as server and as client
+    certificate for connections between members, in PEM format. It is used as both the server and
+    the client certificate
 peer-key-file TEXT
-    private key of the certificate, without a passphrase
+    private key for the certificate, without a passphrase
 peer-client-cert-auth SWITCH false
-    refuse members without a certificate that -peer-trusted-ca-file has signed. Without both flags,
-    everybody who reaches the peer port can change all data
+    require other members to present a certificate signed by a CA in --peer-trusted-ca-file (mTLS).
+    If neither flag is set, anyone who can reach the peer port can change all data
 peer-trusted-ca-file TEXT
-    certificates of authorities. Clients or members without a certificate of one of them are refused
+    trusted CA certificates. Connections without a certificate from one of these CAs are rejected
 peer-client-cert-file TEXT
-    certificate for connections to other members, instead of -peer-cert-file
+    client certificate for outgoing connections to other members, instead of --peer-cert-file
 peer-client-key-file TEXT
-    private key of -peer-client-cert-file
+    private key for --peer-client-cert-file
 peer-crl-file TEXT
-    list of revoked certificates (CRL), in PEM or DER format
+    certificate revocation list (CRL), in PEM or DER format
 peer-cert-allowed-cn TEXT
-    common names that certificates may have, separated by commas
+    comma-separated common names (CN) to accept in certificates
 peer-cert-allowed-hostname TEXT
-    host names, separated by commas. A certificate must be valid for one of them
+    comma-separated host names; a certificate is accepted only if it is valid for one of them
 auto-tls SWITCH false
-    create a certificate for https client URLs. It encrypts connections, but clients cannot
-    verify it. -cert-file has priority
+    generate a self-signed certificate for https client URLs. Traffic is encrypted, but clients
+    cannot verify the server. --cert-file takes precedence
 peer-auto-tls SWITCH false
-    create a certificate for https peer URLs. It encrypts connections, but everybody who reaches the
-    peer port can change all data. -peer-cert-file has priority
+    generate a self-signed certificate for https peer URLs. Traffic is encrypted, but anyone who can
+    reach the peer port can still change all data. --peer-cert-file takes precedence
 self-signed-cert-validity NUMBER 1
-    years for which the certificates of -auto-tls and -peer-auto-tls are valid
+    validity of the certificates generated by --auto-tls and --peer-auto-tls, in years
 tls-min-version |TLS1.2|TLS1.3 TLS1.2
-    oldest version of TLS
+    minimum TLS version
 tls-max-version |TLS1.2|TLS1.3
-    newest version of TLS
+    maximum TLS version
 cipher-suites TEXT
-    cipher suites, separated by commas, such as TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256. TLS 1.3
-    always uses all of its own
+    comma-separated cipher suites, such as TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256. Does not apply to
+    TLS 1.3
 auth-token TEXT simple
-    tokens of the v3 API: simple, or signed with a key that all members share, such as
-    jwt,sign-method=HS256,priv-key=FILE,ttl=5m. Methods are HS256, RS256, PS256, ES256 (also with
-    384 and 512) and EdDSA. With pub-key instead of priv-key, a member accepts tokens, but issues
-    none
+    type of v3 authentication token: simple, or JWT signed with a key that all members share, such
+    as jwt,sign-method=HS256,priv-key=FILE,ttl=5m. The methods are HS256, RS256, PS256, ES256 (each
+    also with 384 and 512) and EdDSA. With pub-key instead of priv-key, a member verifies tokens but
+    does not issue them
 auth-token-ttl NUMBER 300
-    seconds after which a simple token expires if nobody uses it
+    time after which an unused simple token expires, in seconds
 bcrypt-cost NUMBER 10
-    cost of the hash of a new password, from 4 to 31. Each step doubles the time of a login
+    bcrypt cost for hashing new passwords, from 4 to 31. Each increment doubles the time that a
+    login takes
 """)
 
 _LOGGING = read_rows("""
 debug SWITCH false
-    log debug messages, too
+    enable debug logging
 log-package-levels TEXT
-    log level for each package, such as raft=WARNING,etcdserver=DEBUG
+    per-package log levels, such as raft=WARNING,etcdserver=DEBUG
 log-outputs TEXT default
-    where to write the log, separated by commas: stderr, stdout, systemd/journal, or the path of a
-    file
+    comma-separated log destinations: stderr, stdout, systemd/journal or a file path
 log-output TEXT default
-    old name for -log-outputs
+    deprecated alias for --log-outputs
 log-format console|json console
-    format of the log: console for lines of text, json for the format of etcd 3
+    log format: console for plain text, or json for etcd 3's structured format
 log-level TEXT info
-    least important messages to log: debug, info, warn, error or fatal. -log-package-levels has
-    priority
+    minimum log level: debug, info, warn, error or fatal. --log-package-levels takes precedence
 enable-log-rotation SWITCH false
-    start a new log file when the old one is full, as -log-rotation-config-json says
+    rotate the log file as configured by --log-rotation-config-json
 log-rotation-config-json TEXT
-    limits for log files: MiB in each one, days and number of old files to keep (0 keeps all), local
-    time in their names, and compression. The default is
+    log rotation settings: maximum file size in MiB, maximum age in days and number of rotated files
+    (0 keeps all), local time in file names, and compression. The default is
     {"maxsize":100,"maxage":0,"maxbackups":0,"localtime":false,"compress":false}
 warning-unary-request-duration DURATION 300ms
-    log and remember a request as slow if it waits longer; at least 10ms, and 0 is the default
+    report a request as slow if it waits longer than this; at least 10ms, and 0 selects the default
 experimental-warning-unary-request-duration DURATION 300ms
-    old name for -warning-unary-request-duration
+    deprecated alias for --warning-unary-request-duration
 warning-apply-duration DURATION 100ms
-    log and remember a change as slow if its execution alone takes longer
+    report a write as slow if applying it takes longer than this
 experimental-warning-apply-duration DURATION 100ms
-    old name for -warning-apply-duration
+    deprecated alias for --warning-apply-duration
 """)
 
 _UNSAFE = read_rows("""
 force-new-cluster SWITCH false
-    remove all other members from the cluster, and keep the data of this one. Writes that this
-    member has not received are lost, also acknowledged ones. So use it only if a majority of
-    the members is lost forever
+    start a single-member cluster from this member's data, removing all other members. Writes that
+    this member has not received are lost, even if they were acknowledged, so use it only if quorum
+    is lost for good
 """)
 
 _APIS = read_rows("""
 enable-v2 SWITCH true
-    serve the v2 API. Without it, only /v2/members and /v2/admin/snapshot exist
+    serve the v2 API. If false, only /v2/members and /v2/admin/snapshot remain
 ui off|read|edit edit
-    the web page at /ui/: edit lets users change what the API allows them to change, read offers
-    no changes, off removes the page
+    mode of the web UI at /ui/: edit allows the same changes as the API, read makes it read-only,
+    and off disables it
 max-request-bytes NUMBER 1572864
-    largest write in bytes, up to 60 MiB. With a high limit, one write can delay all others
+    maximum size of a write request in bytes, up to 60 MiB. With a high limit, one large write can
+    delay all others
 max-txn-ops NUMBER 128
-    largest number of operations in a transaction
+    maximum number of operations in a transaction
 quota-backend-bytes LIMIT 0
-    limit in bytes on all current keys, leases and users, which also sets the budget for the
-    history. 0 means 2 GiB, and -1 means no limit
+    storage quota in bytes for current keys, leases and users, which also determines the budget for
+    the history. 0 means 2 GiB, and -1 means no limit
 quota-connection-bytes NUMBER 536870912
-    memory for what clients hold open: connections, requests, watches and unread responses. One
-    connection can use three quarters of it. At least 16 times --max-request-bytes
+    memory limit in bytes for client connections, requests, watches and unread responses. One
+    connection can use three quarters of it. Must be at least 16 times --max-request-bytes
 auto-compaction-mode periodic|revision periodic
-    what -auto-compaction-retention counts: time, or revisions
+    whether --auto-compaction-retention is a time (periodic) or a number of revisions
 auto-compaction-retention TEXT
-    history to keep while it fits into its budget: hours, a duration such as 30m, or a number of
-    revisions. 0 keeps as much as fits. Without this flag, the history has a lower limit
+    how much history to keep, as long as it fits its budget: a number of hours, a duration such as
+    30m, or a number of revisions. 0 keeps as much as fits. Unless this flag is set, the budget is
+    smaller
 watch-progress-notify-interval DURATION 10m
-    time after which a watch without events tells its client the current revision
+    interval between progress notifications, which report the current revision on idle watches
 experimental-watch-progress-notify-interval DURATION 10m
-    old name for -watch-progress-notify-interval
+    deprecated alias for --watch-progress-notify-interval
 """)
 
 
@@ -396,16 +399,16 @@ def useless_rows(support: Support, flags: Mapping[str, str]) -> tuple[Flag, ...]
 _REFUSED = useless_rows(
     Support.NEVER,
     {
-        "the v2 API has keys of its own": "experimental-enable-v2v3",
+        "the v2 API has a separate keyspace": "experimental-enable-v2v3",
         "members always serve the v3 API": "experimental-v3demo=false",
-        "use -initial-cluster": "peers peers-file",
+        "use --initial-cluster": "peers peers-file",
     },
 )
 
 _WITHOUT_EFFECT = useless_rows(
     Support.NO_EFFECT,
     {
-        "pyetcd has no such experiment or feature to switch": (
+        "pyetcd does not have this feature or feature gate": (
             "feature-gates experimental-stop-grpc-service-on-defrag=false"
             " experimental-txn-mode-write-with-shared-buffer=true v2-deprecation"
         ),
@@ -416,7 +419,7 @@ _WITHOUT_EFFECT = useless_rows(
             " bootstrap-defrag-threshold-megabytes=0"
             " experimental-bootstrap-defrag-threshold-megabytes=0"
         ),
-        "a compaction never holds up requests": (
+        "compaction never blocks requests": (
             "compaction-batch-limit=1000 experimental-compaction-batch-limit=1000"
             " compaction-sleep-interval experimental-compaction-sleep-interval"
         ),
@@ -426,11 +429,11 @@ _WITHOUT_EFFECT = useless_rows(
             " experimental-compact-hash-check-enabled=false"
             " experimental-initial-corrupt-check=false"
         ),
-        "the remaining time of a lease always survives a change of the leader": (
+        "a lease's remaining TTL always survives a leader change": (
             "experimental-enable-lease-checkpoint=false"
             " experimental-enable-lease-checkpoint-persist=false"
         ),
-        "a member always asks the others before it starts an election": "pre-vote=true",
+        "pre-vote is always enabled": "pre-vote=true",
         "the first election is always fast": "initial-election-tick-advance=true",
         "pyetcd chooses this value itself": (
             "raft-read-timeout=5s raft-write-timeout=5s max-concurrent-streams=4294967295"
@@ -438,24 +441,26 @@ _WITHOUT_EFFECT = useless_rows(
             " discovery-dial-timeout=2s discovery-request-timeout=5s discovery-keepalive-time=2s"
             " discovery-keepalive-timeout=6s"
         ),
-        "a member can always use its port again after a restart": (
+        "a member can always reuse its port after a restart": (
             "socket-reuse-port=false socket-reuse-address=false"
         ),
         "the JSON gateway is always served": "enable-grpc-gateway=true",
-        "pyetcd has no downgrades": "downgrade-check-time=5s experimental-downgrade-check-time=5s",
-        "a member makes no connections to client ports": "client-cert-file client-key-file",
-        "members do not compare certificates with addresses of clients": (
+        "pyetcd does not support the downgrade API": (
+            "downgrade-check-time=5s experimental-downgrade-check-time=5s"
+        ),
+        "members never connect to client ports": "client-cert-file client-key-file",
+        "members do not check peer addresses against certificate SANs": (
             "peer-skip-client-san-verification=false"
             " experimental-peer-skip-client-san-verification=false"
         ),
-        "every acknowledged write is on the disk": "unsafe-no-fsync=false",
+        "acknowledged writes are always synced to disk": "unsafe-no-fsync=false",
         "/metrics always has all metrics": "metrics=basic",
         "there is only one logger": "logger=zap",
-        "it belongs to -experimental-v3demo": (
+        "it only applies to --experimental-v3demo": (
             "experimental-auto-compaction-retention=0 experimental-gRPC-addr=127.0.0.1:2378"
         ),
         "only Go programs have these profiles": "enable-pprof=false",
-        "pyetcd sends no traces": " ".join(
+        "pyetcd does not support distributed tracing": " ".join(
             f"{prefix}{word}"
             for prefix in ("", "experimental-")
             for word in (
@@ -471,8 +476,8 @@ _WITHOUT_EFFECT = useless_rows(
 
 _OTHER = read_rows("""
 config-file TEXT
-    file with the settings, as in etcd: YAML with the names of the flags. All other flags and
-    variables are then ignored
+    YAML configuration file whose keys are flag names, as in etcd. If it is set, all other flags and
+    environment variables are ignored
 version SWITCH false
     print the version and exit
 """)
@@ -483,10 +488,10 @@ _IGNORED_BY_ETCD_2: Final = (
 )
 
 _OLD = (
-    Flag("addr", Kind.ADDRESS, "", "old form of -advertise-client-urls"),
-    Flag("bind-addr", Kind.ADDRESS, "", "old form of -listen-client-urls"),
-    Flag("peer-addr", Kind.ADDRESS, "", "old form of -initial-advertise-peer-urls"),
-    Flag("peer-bind-addr", Kind.ADDRESS, "", "old form of -listen-peer-urls"),
+    Flag("addr", Kind.ADDRESS, "", "deprecated form of --advertise-client-urls"),
+    Flag("bind-addr", Kind.ADDRESS, "", "deprecated form of --listen-client-urls"),
+    Flag("peer-addr", Kind.ADDRESS, "", "deprecated form of --initial-advertise-peer-urls"),
+    Flag("peer-bind-addr", Kind.ADDRESS, "", "deprecated form of --listen-peer-urls"),
     *(
         Flag(name, Kind.IGNORED, "", "etcd 2 ignores it with a warning", Support.NO_EFFECT)
         for name in _IGNORED_BY_ETCD_2.split()
@@ -498,9 +503,9 @@ SECTIONS: Final = (
     Section("clustering", _CLUSTERING),
     Section("proxy", _PROXY),
     Section("security", _SECURITY),
-    Section("APIs", _APIS, "All limits are those of the v3 API."),
+    Section("APIs", _APIS, "The limits apply to the v3 API."),
     Section("logging", _LOGGING),
-    Section("unsafe", _UNSAFE, "These flags can lose data. Use them only for recovery."),
+    Section("unsafe", _UNSAFE, "These flags can cause data loss. Use them only for recovery."),
     Section("other", _OTHER),
     Section(
         "refused",
@@ -512,7 +517,7 @@ SECTIONS: Final = (
         _WITHOUT_EFFECT,
         in_help=False,
     ),
-    Section("old", _OLD, "Flags of etcd 0.4.", in_help=False),
+    Section("old", _OLD, "These flags come from etcd 0.4.", in_help=False),
 )
 
 # The flags for the log of the command `pyetcd`

@@ -21,7 +21,7 @@ def version(args: tuple[str, ...]) -> None:
 @arguments("")
 @click.pass_context
 def options(ctx: click.Context, args: tuple[str, ...]) -> None:
-    """Print the flags that all commands have."""
+    """Print the global flags."""
     root = ctx.find_root()
     formatter = root.make_formatter()
     records = [record for param in root.command.params if (record := param.get_help_record(root))]

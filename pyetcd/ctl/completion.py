@@ -128,9 +128,9 @@ Register-ArgumentCompleter -Native -CommandName {name} -ScriptBlock {{
 @arguments("<bash|zsh|fish|powershell>")
 @click.pass_context
 def completion(ctx: click.Context, args: tuple[str, ...]) -> None:
-    """Print the code with which a shell completes commands, flags, keys and files.
+    """Print a shell completion script for commands, flags, keys and files.
 
-    For bash, write this line into ~/.bashrc: source <(pyetcdctl completion bash)
+    For bash, add this line to ~/.bashrc: source <(pyetcdctl completion bash)
     """
     if len(args) != 1 or args[0] not in _SHELLS:
         raise bad_arguments(f"name one shell: {', '.join(_SHELLS)}")

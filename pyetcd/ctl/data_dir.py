@@ -16,15 +16,15 @@ from pyetcd.system.process import interrupted_by_signals
 
 
 @click.command("backup", cls=GoCommand)
-@string("--data-dir", text="data directory; its member may be running")
-@string("--wal-dir", text="directory of the log, if it is not in the data directory")
-@string("--backup-dir", text="where to write the copy; a new or empty directory")
-@string("--backup-wal-dir", text="where to write the log, if not in the backup directory")
+@string("--data-dir", text="data directory to copy; its member may be running")
+@string("--wal-dir", text="WAL directory, if it is outside the data directory")
+@string("--backup-dir", text="new or empty directory for the copy")
+@string("--backup-wal-dir", text="separate WAL directory for the copy")
 @interrupted_by_signals()
 def backup(data_dir: str, wal_dir: str, backup_dir: str, backup_wal_dir: str) -> None:
     """Copy a data directory.
 
-    The copy is for a new cluster of one member, which starts with this directory as -data-dir.
+    Starting a member with the copy as its --data-dir creates a new single-member cluster.
     """
     from pyetcd.maintenance.backup import BackupError
     from pyetcd.maintenance.backup import backup as back_up
@@ -51,10 +51,10 @@ def backup(data_dir: str, wal_dir: str, backup_dir: str, backup_wal_dir: str) ->
 
 @click.command("doctor", cls=GoCommand)
 @arguments("<data directory>...")
-@string("--wal-dir", text="directory of the log, if it is not in the data directory")
+@string("--wal-dir", text="WAL directory, if it is outside the data directory")
 @switch("--repair", text="repair the files, and keep a copy of all removed data")
 def doctor(args: tuple[str, ...], wal_dir: str, repair: bool) -> None:
-    """Check data directories for damage, and find the newest of several.
+    """Check data directories for corruption, and identify the most recent one.
 
     The exit code is 1 if a member could not start with one of them.
     """

@@ -105,23 +105,26 @@ _COMMANDS: Final = Commands(V3, V2, SHARED)
     multiple=True,
     # A comma tells an empty list from a missing flag.
     callback=lambda _ctx, _param, given: ",".join(given) or "," * bool(given),
-    help="client URLs, separated by commas (127.0.0.1:2379)",
+    help="comma-separated client URLs (default: 127.0.0.1:2379)",
 )
-@string("--discovery-srv", "-d", "-D", text="find the endpoints by the DNS SRV records of a domain")
-@string("--user", "--username", "-u", text="name[:password]; asks for a missing password")
-@string("--password", text="password, if --user has only the name")
-@string("--cacert", "--ca-file", text="certificate authorities to trust, not those of the system")
-@string("--cert", "--cert-file", text="certificate of the client")
-@string("--key", "--key-file", text="key of the client's certificate")
-@switch("--insecure-skip-tls-verify", text="accept every certificate; only for tests")
+@string("--discovery-srv", "-d", "-D", text="domain whose DNS SRV records list the endpoints")
+@string("--user", "--username", "-u", text="name[:password]; prompts for the password if omitted")
+@string("--password", text="password, if --user gives only the name")
+@string("--cacert", "--ca-file", text="CA bundle to trust instead of the system's")
+@string("--cert", "--cert-file", text="client certificate")
+@string("--key", "--key-file", text="private key for the client certificate")
+@switch("--insecure-skip-tls-verify", text="do not verify certificates; for testing only")
 @click.option(
     "--insecure-transport/--secure-transport",
     default=True,
     help="v3: use http (default) or https for endpoints without a scheme and certificates",
 )
-@duration("--dial-timeout", "--timeout", default="2s", text="limit for a connection (2s)")
+@duration("--dial-timeout", "--timeout", default="2s", text="connection timeout (default: 2s)")
 @duration(
-    "--command-timeout", "--total-timeout", default="5s", text="limit for a short command (5s)"
+    "--command-timeout",
+    "--total-timeout",
+    default="5s",
+    text="timeout for short commands (default: 5s)",
 )
 @click.option(
     *("--output", "--write-out", "-o", "-w"),
@@ -129,27 +132,28 @@ _COMMANDS: Final = Commands(V3, V2, SHARED)
     shell_complete=lambda _ctx, _param, word: [it for it in _formats() if it.startswith(word)],
     help="output format: simple, json, fields, table or protobuf; v2: simple, extended or json",
 )
-@switch("--hex", text="print keys and values as hexadecimal bytes")
+@switch("--hex", text="print keys and values in hexadecimal")
 @switch("--debug", text="print each request as a curl command")
-@string("--auth-jwt-token", text="token of a user, instead of a name and a password")
+@string("--auth-jwt-token", text="JWT to use instead of a name and password")
 @string("--discovery-srv-name", text="suffix of the service name in the DNS SRV records")
 @click.option(
     "--insecure-discovery/--secure-discovery",
     default=True,
     help="also use http endpoints of the DNS SRV records (default), or only https",
 )
-@duration("--keepalive-time", default="2s", text="accepted for scripts; has no effect")
-@duration("--keepalive-timeout", default="6s", text="accepted for scripts; has no effect")
-@number("--max-request-bytes", text="accepted for scripts; has no effect")
-@number("--max-recv-bytes", text="accepted for scripts; has no effect")
-@switch("--no-sync", text="v2: use only the given endpoints; do not ask the members for all")
+@duration("--keepalive-time", default="2s", text="ignored; accepted for compatibility")
+@duration("--keepalive-timeout", default="6s", text="ignored; accepted for compatibility")
+@number("--max-request-bytes", text="ignored; accepted for compatibility")
+@number("--max-recv-bytes", text="ignored; accepted for compatibility")
+@switch("--no-sync", text="v2: use only the given endpoints, not the member list")
 @click.version_option(VERSION, "--version", "-v", message="%(prog)s version %(version)s")
 @click.pass_context
 def pyetcdctl(ctx: click.Context, /, **flags: Any) -> None:
-    """Read and change the keys, members and users of a cluster.
+    """Manage the keys, members and users of a cluster.
 
-    Run "pyetcdctl COMMAND --help" for the flags of a command. Variables can replace the flags
-    below: ETCDCTL_ENDPOINTS sets --endpoints. ETCDCTL_API=2 selects the commands of etcdctl 2.
+    Run "pyetcdctl COMMAND --help" for the flags of a command. The flags below can also be set with
+    environment variables, such as ETCDCTL_ENDPOINTS for --endpoints. ETCDCTL_API=2 selects the
+    commands of etcdctl 2.
     """
     ctx.obj = Settings(**flags)
 

@@ -10,20 +10,20 @@ from pyetcd.ctl.grammar import GoGroup, arguments
 
 @click.group("monitoring", cls=GoGroup)
 def monitoring() -> None:
-    """Print alerts for Prometheus, or a dashboard for Grafana."""
+    """Print Prometheus alerting rules or a Grafana dashboard."""
 
 
 @monitoring.command("alerts")
 @arguments("")
 def alerts(args: tuple[str, ...]) -> None:
-    """Print a file with alerts, for rule_files in the configuration of Prometheus."""
+    """Print alerting rules for the rule_files setting of Prometheus."""
     click.echo(files("pyetcd.monitoring").joinpath("alerts.yaml").read_text("utf-8"), nl=False)
 
 
 @monitoring.command("dashboard")
 @arguments("")
 def dashboard(args: tuple[str, ...]) -> None:
-    """Print a dashboard, to import it in Grafana."""
+    """Print a dashboard to import into Grafana."""
     import json
 
     from pyetcd.monitoring.dashboard import create_dashboard

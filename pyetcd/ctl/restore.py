@@ -41,9 +41,9 @@ CLIENT_PORT: Final = 2379
 
 @click.command("restore", cls=GoCommand)
 @arguments("<file>")
-@string("--name", text="name of the member to create; without it, all members are created")
-@string("--data-dir", text="data directory (NAME.etcd); where to create them, if several")
-@string("--wal-dir", text="directory of its log, if not in the data directory")
+@string("--name", text="member to restore (default: all members)")
+@string("--data-dir", text="data directory (default: NAME.etcd), or the parent of several")
+@string("--wal-dir", text="WAL directory, if it is outside the data directory")
 @string("--initial-cluster", text="names and peer URLs of the new members: NAME=URL,...")
 @string("--initial-advertise-peer-urls", text="peer URLs of the member, as in --initial-cluster")
 @click.option(
@@ -51,10 +51,10 @@ CLIENT_PORT: Final = 2379
     default="etcd-cluster",
     help="token of the new cluster; choose a new one",
 )
-@switch("--skip-hash-check", text="accept a copy of etcd's file member/snap/db, which has no hash")
-@string("--bump-revision", text="how much to increase the revision (a billion)")
-@switch("--mark-compacted", text="compact all earlier revisions, as always")
-@string("--initial-memory-map-size", text="has no effect")
+@switch("--skip-hash-check", text="accept a copy of etcd's member/snap/db, which has no hash")
+@string("--bump-revision", text="amount to add to the revision (default: one billion)")
+@switch("--mark-compacted", text="compact earlier revisions; required with --bump-revision")
+@string("--initial-memory-map-size", text="ignored; accepted for compatibility")
 @past_time("--at", text="restore the state at this time, from a --backup-dir")
 @click.option("--from", "start", default="", help="full backup to start from, in a --backup-dir")
 @interrupted_by_signals()
@@ -75,9 +75,9 @@ def restore(
 ) -> None:
     """Create the data directories of a new cluster from a backup.
 
-    This can be a file or the data directory of a member, from pyetcd, etcd 2 or etcd 3. It can also
+    The backup can be a snapshot file or a data directory from pyetcd, etcd 2 or etcd 3. It can also
     be a --backup-dir (a directory or s3://bucket/prefix), which is restored up to its last change.
-    The new cluster has the keys, TTLs and users, but new IDs and higher revisions.
+    The new cluster has the same keys, TTLs and users, but new IDs and higher revisions.
     """
     from pyetcd.maintenance.backup import BackupError, check_targets, create_members, new_identities
 

@@ -69,10 +69,10 @@ def save(settings: Settings, args: tuple[str, ...]) -> None:
 @arguments("<file>")
 @pass_settings
 def status(settings: Settings, args: tuple[str, ...]) -> None:
-    """Check a backup, also one of etcd, or all backups and changes in a --backup-dir.
+    """Verify a pyetcd or etcd backup, or all backups and changes in a --backup-dir.
 
-    Prints the hash of each one, its revision, the number of its keys, its size, and the version of
-    its format. For a directory, the name of the file comes first.
+    Prints each backup's hash, revision, key count, size and format version. For a directory, each
+    line starts with the file name.
     """
     from pyetcd.maintenance.archive.location import open_location
     from pyetcd.maintenance.archive.verification import check_changes

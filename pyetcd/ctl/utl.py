@@ -41,13 +41,13 @@ etcdutl: Final = Utility(
     params=[param for param in pyetcdctl.params if param.name == "output"],
     help="""Work with the files of a member that is not running, and with backups.
 
-    Run "etcdutl COMMAND --help" for the flags of a command. pyetcdctl has more: for example, its
-    command doctor examines and repairs a data directory.
+    Run "etcdutl COMMAND --help" for the flags of a command. To check or repair a data
+    directory, use "pyetcdctl doctor".
     """,
     context_settings=pyetcdctl.context_settings,
 )
 # etcd 3.7 waits so long for a member that uses the file. Here, such files are refused.
-duration("--timeout", "dial_timeout", default="10s", text="accepted for scripts; has no effect")(
+duration("--timeout", "dial_timeout", default="10s", text="ignored; accepted for compatibility")(
     etcdutl
 )
 
@@ -63,12 +63,12 @@ snapshot.add_command(status)
 
 @click.command("hashkv", cls=GoCommand)
 @arguments("<file>")
-@number("--rev", text="newest revision to include; 0 is the last one")
+@number("--rev", text="last revision to include; 0 means the latest")
 @pass_settings
 def hash_kv(settings: Settings, args: tuple[str, ...], rev: int) -> None:
     """Print the hash of the keys and their history in a snapshot, as etcd computes it.
 
-    Equal hashes mean equal keys. Members of pyetcd compute another hash for "endpoint hashkv".
+    Equal hashes mean equal keys. pyetcd members compute a different hash for "endpoint hashkv".
     """
     from pyetcd.maintenance.backup import BackupError
     from pyetcd.maintenance.status import read_history_hash
@@ -95,18 +95,18 @@ def hash_kv(settings: Settings, args: tuple[str, ...], rev: int) -> None:
 @string("--data-dir", text="data directory of a member")
 @arguments("")
 def defrag(args: tuple[str, ...], data_dir: str) -> None:
-    """Free unused space in the database of etcd; pyetcd needs no such command."""
+    """Defragment an etcd database; pyetcd does not need this."""
     _check(data_dir)
     click.echo(f"finished defragmenting directory {data_dir}, which has no unused space")
 
 
 @click.command("migrate", cls=GoCommand)
 @string("--data-dir", text="data directory of a member")
-@string("--target-version", text="version X.Y of etcd, for example 3.6")
-@switch("--force", text="has no effect")
+@string("--target-version", text="etcd version as X.Y, for example 3.6")
+@switch("--force", text="ignored; accepted for compatibility")
 @arguments("")
 def migrate(args: tuple[str, ...], data_dir: str, target_version: str, force: bool) -> None:
-    """Prepare the database of etcd for another version; pyetcd needs no such command."""
+    """Migrate an etcd database to another version; pyetcd does not need this."""
     if not re.fullmatch(r"[0-9]+\.[0-9]+", target_version):
         wrong = f'wrong target version format, expected "X.Y", got "{target_version}"'
         raise bad_arguments(wrong)
@@ -122,7 +122,7 @@ def migrate(args: tuple[str, ...], data_dir: str, target_version: str, force: bo
 @click.command("version", cls=GoCommand)
 @arguments("")
 def version(args: tuple[str, ...]) -> None:
-    """Print the version of etcd whose commands these are."""
+    """Print the etcd version that these commands are compatible with."""
     click.echo(f"etcdutl version: {ETCD_VERSION}\nAPI version: {major_minor(ETCD_VERSION)}")
 
 

@@ -16,23 +16,23 @@ DISCOVERY: Final = Section(
     "discovery",
     read_rows("""
 listen TEXT http://localhost:8087
-    URL on which to accept connections
+    URL to listen on
 etcd TEXT
-    URL of an etcd cluster that stores the tokens. Without it, the service stores them
+    URL of an etcd cluster in which to store the tokens. By default, the service stores them itself
 data-dir TEXT discovery.etcd
-    directory for the tokens, without -etcd
+    directory for the tokens, unless --etcd is set
 url TEXT
-    public URL of the service, with which new tokens begin. Needed behind a reverse proxy
+    public base URL for new tokens; required behind a reverse proxy
 ttl NUMBER 604800
-    seconds until a new token expires, at least 60
+    lifetime of a new token in seconds, at least 60
 max-size NUMBER 100
-    maximum number of members of a cluster
+    maximum number of members in a cluster
 rate NUMBER 20
-    maximum number of new tokens for each client address in a minute
+    maximum number of new tokens per minute for each client address
 cert-file TEXT
     certificate for an https URL, in PEM format
 key-file TEXT
-    private key of the certificate
+    private key for the certificate, without a passphrase
 """),
     "`pyetcd discovery` runs a discovery service, through which new clusters find their members.",
 )

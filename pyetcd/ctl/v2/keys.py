@@ -26,7 +26,7 @@ TTL_TEXT: Final = "seconds until the key expires"
 
 @click.command("get", cls=GoCommand)
 @switch("--sort", text="sort the keys of a directory")
-@switch("--quorum", text="see all acknowledged writes, also if the member is behind")
+@switch("--quorum", text="linearizable read, which sees all acknowledged writes")
 @arguments("<key>")
 @pass_settings
 def get(settings: Settings, args: tuple[str, ...], sort: bool, quorum: bool) -> None:
@@ -46,7 +46,7 @@ def get(settings: Settings, args: tuple[str, ...], sort: bool, quorum: bool) -> 
 @switch("--sort", text="sort the keys of a directory")
 @switch("--recursive", text="also print the keys of all subdirectories")
 @switch("-p", "slash", text="append a slash to directories")
-@switch("--quorum", text="see all acknowledged writes, also if the member is behind")
+@switch("--quorum", text="linearizable read, which sees all acknowledged writes")
 @arguments("[key]")
 @pass_settings
 def ls(
@@ -88,10 +88,10 @@ def set_(
     swap_with_value: str,
     swap_with_index: int,
 ) -> None:
-    """Set a key of the v2 API. To read it, write: ETCDCTL_API=2 pyetcdctl get KEY.
+    """Set a v2 key. To read it, run: ETCDCTL_API=2 pyetcdctl get KEY.
 
-    Reads the value from stdin if it is missing. If the value begins with a dash, write two dashes
-    before the key: set -- KEY VALUE.
+    If the value is omitted, it is read from stdin. If it starts with a dash, put two dashes before
+    the key: set -- KEY VALUE.
     """
     key, value = key_and_value(args)
     run_write(
@@ -109,12 +109,12 @@ def set_(
 
 
 @click.command("mk", cls=GoCommand)
-@switch("--in-order", text="create a key with the next number as its name in the directory <key>")
+@switch("--in-order", text="create a sequentially numbered key in the directory <key>")
 @number("--ttl", text=TTL_TEXT)
 @arguments("<key> <value>")
 @pass_settings
 def mk(settings: Settings, args: tuple[str, ...], in_order: bool, ttl: int) -> None:
-    """Create a key; fail if it exists."""
+    """Create a key, failing if it already exists."""
     key, value = key_and_value(args)
     seconds = positive(ttl)
 
@@ -159,7 +159,9 @@ def _directory_command(name: str, text: str, prev_exist: bool | None) -> click.C
     return command
 
 
-mkdir: Final = _directory_command("mkdir", "Create a directory; fail if it exists.", False)
+mkdir: Final = _directory_command(
+    "mkdir", "Create a directory, failing if it already exists.", False
+)
 setdir: Final = _directory_command("setdir", "Create a directory, or change its TTL.", None)
 updatedir: Final = _directory_command("updatedir", "Change the TTL of an existing directory.", True)
 

@@ -18,7 +18,7 @@ _UPDATE_USAGE: Final = (
 
 @click.group("member", cls=GoGroup)
 def member() -> None:
-    """List and change the members of the cluster."""
+    """Manage cluster membership."""
 
 
 @member.command("list")
@@ -48,7 +48,7 @@ async def list_(client: Client) -> None:
 async def add(client: Client, name: str, url: str) -> None:
     """Add a member to the cluster.
 
-    Prints the environment variables for the start of its process.
+    Prints the environment variables to start it with.
     """
     added = await client.members.add(parse_urls([url]))
     click.echo(f"Added member named {name} with ID {added.id} to cluster")

@@ -23,7 +23,7 @@ _WRONG_NAME: Final = "Please provide a role name"
 
 @click.group("role", cls=GoGroup)
 def role() -> None:
-    """List and change roles and their permissions."""
+    """Manage roles and their permissions."""
 
 
 @role.command("add")
@@ -72,10 +72,10 @@ def _add_command(name: str, text: str, done: str) -> None:
     """Add the command grant or revoke; `done` is what has happened already if nothing changes."""
 
     @role.command(name, help=text)
-    @string("--path", text="a key, or the beginning of keys and an asterisk")
-    @switch("--read", text="read the path")
-    @switch("--write", text="write the path")
-    @switch("--readwrite", text="read and write the path")
+    @string("--path", text="a key, or a prefix followed by *")
+    @switch("--read", text="read access")
+    @switch("--write", text="write access")
+    @switch("--readwrite", text="read and write access")
     @arguments("<role>")
     @pass_settings
     def command(
@@ -109,7 +109,7 @@ def _add_command(name: str, text: str, done: str) -> None:
 
 _add_command(
     "grant",
-    "Allow a role to access a key, or all keys that begin with /app/ for the path /app/*.",
+    "Grant a role access to a key, or to a prefix such as /app/*.",
     "granted",
 )
 _add_command("revoke", "Revoke access to a path that was granted.", "revoked")

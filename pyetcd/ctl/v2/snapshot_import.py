@@ -47,9 +47,9 @@ class Copy:
 
 
 @click.command("import", cls=GoCommand)
-@string("--snap", text="snapshot file of etcd 0.4")
-@strings("--hidden", text="hidden directory to import; repeat the flag for more")
-@number("-c", "--clients", default=CLIENTS, text="number of keys to write at the same time")
+@string("--snap", text="etcd 0.4 snapshot file")
+@strings("--hidden", text="hidden directory to import; can be repeated")
+@number("-c", "--clients", default=CLIENTS, text="number of concurrent writes")
 @arguments("")
 @pass_settings
 def import_(

@@ -22,13 +22,13 @@ _WRONG_NAME: Final = "Please provide a username"
 
 @click.group("user", cls=GoGroup)
 def user() -> None:
-    """List and change users."""
+    """Manage users."""
 
 
 @user.command("add")
 @client_command("<user>[:<password>]", _WRONG_NAME, limited=False)
 async def add(client: Client, argument: str) -> None:
-    """Create a user; ask for a missing password."""
+    """Create a user, prompting for the password if it is not given."""
     name = argument.partition(":")[0]
     try:
         await client.auth.user(name)
@@ -70,7 +70,7 @@ async def remove(client: Client, name: str) -> None:
 @user.command("passwd")
 @client_command("<user>", _WRONG_NAME, limited=False)
 async def passwd(client: Client, name: str) -> None:
-    """Change the password of a user; ask for the new one."""
+    """Change a user's password."""
     await client.auth.user(name)
     await client.auth.set_password(name, ask_password("New password: "))
     click.echo("Password updated")
@@ -80,7 +80,7 @@ def _add_command(name: str, text: str) -> None:
     """Add the command grant or revoke."""
 
     @user.command(name, help=text)
-    @strings("--roles", text="a role; repeat the flag for more")
+    @strings("--roles", text="role name; can be repeated")
     @arguments("<user>")
     @pass_settings
     def command(settings: Settings, args: tuple[str, ...], roles: tuple[str, ...]) -> None:

@@ -17,7 +17,7 @@ from pyetcd.ctl.v3.program import describe_end
 
 @click.command("watch", cls=GoCommand)
 @switch("--forever", text="print all changes until Ctrl-C")
-@number("--after-index", text="begin with the first change after this index")
+@number("--after-index", text="start with the first change after this index")
 @switch("--recursive", text="also watch all keys below the key")
 @arguments("<key>")
 @pass_settings
@@ -45,7 +45,7 @@ def watch(
 
 
 @click.command("exec-watch", cls=GoCommand)
-@number("--after-index", text="begin with the first change after this index")
+@number("--after-index", text="start with the first change after this index")
 @switch("--recursive", text="also watch all keys below the key")
 @arguments("<key> -- <command> [args...]")
 @pass_settings
@@ -56,7 +56,7 @@ def exec_watch(
 
     Example: exec-watch /a -- sh -c 'echo $ETCD_WATCH_VALUE'
 
-    The environment of the program contains ETCD_WATCH_ACTION, ETCD_WATCH_KEY, ETCD_WATCH_VALUE and
+    The program's environment contains ETCD_WATCH_ACTION, ETCD_WATCH_KEY, ETCD_WATCH_VALUE and
     ETCD_WATCH_MODIFIED_INDEX.
     """
     if len(args) < 2:

@@ -22,7 +22,7 @@ from pyetcd.v3.messages.auth import Permission, Type, UserAddOptions
 _INTERACTIVE: Final = click.option(
     "--interactive/--no-interactive",
     default=True,
-    help="ask for the password, or read it from the first line of stdin",
+    help="prompt for the password, or read it from the first line of stdin",
 )
 _NO_ROOT_ROLE: Final = "etcdserver: root user does not have root role"
 _ROLE_EXISTS: Final = "etcdserver: role name already exists"
@@ -98,7 +98,7 @@ async def status(cluster: ClusterClient) -> None:
 
 @click.group("user", cls=GoGroup)
 def user() -> None:
-    """List and change users."""
+    """Manage users."""
 
 
 @user.command("add")
@@ -114,7 +114,7 @@ def add_user(
     no_password: bool,
     interactive: bool,
 ) -> None:
-    """Create a user; ask for a missing password."""
+    """Create a user, prompting for the password if it is not given."""
     if len(args) != 1:
         raise bad_arguments("user add command requires user name as its argument")
     name, password = args[0], new_user_password
@@ -133,7 +133,7 @@ def add_user(
 @arguments("<user>")
 @pass_settings
 def passwd(settings: Settings, args: tuple[str, ...], interactive: bool) -> None:
-    """Change the password of a user; ask for the new one."""
+    """Change a user's password."""
     if len(args) != 1:
         raise bad_arguments("user passwd command requires user name as its argument")
     password = _new_password(args[0], interactive)
@@ -214,7 +214,7 @@ async def revoke_role(cluster: ClusterClient, user_name: str, role_name: str) ->
 
 @click.group("role", cls=GoGroup)
 def role() -> None:
-    """List and change roles, which have permissions for keys."""
+    """Manage roles and their permissions."""
 
 
 @role.command("add")
@@ -263,7 +263,7 @@ async def delete_role(cluster: ClusterClient, role_name: str) -> None:
 def grant_permission(
     settings: Settings, args: tuple[str, ...], prefix: bool, from_key: bool
 ) -> None:
-    """Permit a role to read or write keys."""
+    """Grant a role permission to read or write keys."""
     if not 3 <= len(args) <= 4:
         raise bad_arguments(
             "role grant command requires role name, permission type, and key [endkey]"
@@ -285,7 +285,7 @@ def grant_permission(
 def revoke_permission(
     settings: Settings, args: tuple[str, ...], prefix: bool, from_key: bool
 ) -> None:
-    """Revoke a permission of a role. Select the same keys as in `role grant-permission`."""
+    """Revoke a role's permission. Specify the same keys as in `role grant-permission`."""
     if not 2 <= len(args) <= 3:
         raise bad_arguments(
             "role revoke-permission command requires role name and key [endkey] as its argument"

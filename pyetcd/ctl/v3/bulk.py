@@ -57,7 +57,7 @@ class Batch:
 
 def preview_flags(command: Callable[..., Any]) -> Any:
     """Add the flags --dry-run and --diff. The latter arrives as `with_diff`."""
-    dry_run = switch("--dry-run", text="list the keys that would change, and change nothing")
+    dry_run = switch("--dry-run", text="list the keys that would change, without changing them")
     diff = switch("--diff", "with_diff", text="like --dry-run, and show how the values differ")
     return dry_run(diff(command))
 

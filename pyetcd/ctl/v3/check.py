@@ -63,7 +63,7 @@ Measure: TypeAlias = Callable[[ClusterClient, str, str, Load], Awaitable[list[st
 
 @click.group("check", cls=GoGroup)
 def check() -> None:
-    """Measure the speed of the cluster, or the memory that keys need."""
+    """Measure the cluster's performance or memory usage."""
 
 
 COMMANDS: Final = (check,)
@@ -73,7 +73,7 @@ def _add_command(name: str, measure: Measure) -> None:
     @check.command(name, help=measure.__doc__)
     @click.option("--load", default="s", help="s (default), m, l or xl")
     @click.option("--prefix", default=f"/etcdctl-check-{name}/", help="write keys with this prefix")
-    @switch("--auto-compact", text="drop the old revisions afterwards")
+    @switch("--auto-compact", text="compact the history afterwards")
     @switch("--auto-defrag", text="defragment all endpoints afterwards")
     @arguments("")
     @pass_settings
@@ -120,13 +120,13 @@ async def _check(
 
 
 async def _perf(cluster: ClusterClient, _url: str, prefix: str, load: Load) -> list[str]:
-    """Write for a minute, and check throughput and latency; the exit code is 1 if one is bad."""
+    """Run a one-minute load test; exit with 1 if throughput or latency is inadequate."""
     click.echo(f"writing {load.writes_per_second} keys/s for {load.seconds:g} s", err=True)
     return results(await _write(cluster, prefix, load.clients, _delays(load), (256, 1024)), load)
 
 
 async def _datascale(cluster: ClusterClient, url: str, prefix: str, load: Load) -> list[str]:
-    """Write many keys of 1 kB, and print how much memory the first endpoint needs."""
+    """Write many 1 kB keys, and report the first endpoint's memory usage."""
     before = await _memory(cluster, url)
     click.echo(
         f"Start data scale check for work load [{load.keys} key-value pairs, "

@@ -29,7 +29,7 @@ from pyetcd.v3.messages.cluster import Member, MemberListRequest, MemberListResp
 from pyetcd.v3.messages.maintenance import AlarmAction, AlarmType, DowngradeAction
 from pyetcd.v3.messages.rpc import ResponseHeader
 
-_PEER_URLS: Final = string("--peer-urls", text="peer URLs of the member, separated by commas")
+_PEER_URLS: Final = string("--peer-urls", text="comma-separated peer URLs of the member")
 _NO_ID: Final = "member ID is not provided"
 # Shorter than the time limit of the command, which would hide the error in its arguments
 _HINT_SECONDS: Final = 1.0
@@ -39,7 +39,7 @@ _TITLES: Final = ("ID", "STATUS", "NAME", "PEER ADDRS", "CLIENT ADDRS", "IS LEAR
 
 @click.group("member", cls=GoGroup)
 def member() -> None:
-    """List and change the members of the cluster."""
+    """Manage cluster membership."""
 
 
 @member.command("list")
@@ -105,7 +105,7 @@ def _fields(each: Member) -> list[tuple[str, object]]:
 @arguments("<name>")
 @pass_settings
 def add(settings: Settings, args: tuple[str, ...], peer_urls: str, learner: bool) -> None:
-    """Add a member, and print the variables for the start of its process."""
+    """Add a member, and print the environment variables to start it with."""
     if len(args) != 1:
         urls = [f", did you mean --peer-urls={it}" for it in args if it.lower().startswith("http")]
         raise bad_arguments(
@@ -142,7 +142,7 @@ def add(settings: Settings, args: tuple[str, ...], peer_urls: str, learner: bool
 @member.command("promote")
 @cluster_command("<memberID>", _NO_ID)
 async def promote(cluster: ClusterClient, id_or_name: str) -> None:
-    """Let a learner vote."""
+    """Promote a learner to a voting member."""
     member_id = await _member_id(cluster, id_or_name)
     await _change(cluster, membership.MemberPromoteRequest(member_id), "promoted in")
 
@@ -212,7 +212,7 @@ def _urls(text: str) -> list[str]:
 
 @click.group("alarm", cls=GoGroup)
 def alarm() -> None:
-    """List and end alarms."""
+    """List and disarm alarms."""
 
 
 @alarm.command("list")
@@ -225,7 +225,7 @@ async def list_alarms(cluster: ClusterClient) -> None:
 @alarm.command("disarm")
 @cluster_command("", "alarm disarm command accepts no arguments")
 async def disarm(cluster: ClusterClient) -> None:
-    """End all alarms."""
+    """Disarm all alarms."""
     active = (await cluster.execute(maintenance.AlarmRequest())).alarms
     ended = maintenance.AlarmResponse()
     # The server ends only the alarm that a request names.
@@ -250,7 +250,7 @@ def _show_alarms(cluster: ClusterClient, answer: maintenance.AlarmResponse) -> N
 @arguments("<memberID>")
 @pass_settings
 def move_leader(settings: Settings, args: tuple[str, ...]) -> None:
-    """Transfer the leadership to another member."""
+    """Transfer leadership to another member."""
     if len(args) != 1:
         raise bad_arguments("move-leader command needs 1 argument")
     try:
@@ -276,7 +276,7 @@ def move_leader(settings: Settings, args: tuple[str, ...]) -> None:
 
 @click.group("downgrade", cls=GoGroup)
 def downgrade() -> None:
-    """Check or change the version to which the cluster can be downgraded."""
+    """Validate, start or cancel a downgrade of an etcd cluster."""
 
 
 def _add_downgrade_command(action: DowngradeAction, text: str, usage: str = "<version>") -> None:

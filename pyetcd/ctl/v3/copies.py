@@ -18,7 +18,7 @@ from pyetcd.v3.messages import rpc
 from pyetcd.v3.messages.kv import KeyValue
 
 _OVERWRITE: Final = switch("--overwrite", text="also replace existing keys")
-_LITERAL: Final = switch("--literal", text="use both names as typed, without regard to folders")
+_LITERAL: Final = switch("--literal", text="use both names exactly as typed, not as folders")
 _WRONG: Final = "{} command needs the old and the new name"
 # With the two conditions on ranges, so many keys fill a transaction without nested ones.
 _MAX_GUARDED_KEYS: Final = MAX_OPERATIONS - 2
@@ -33,7 +33,7 @@ _MAX_GUARDED_KEYS: Final = MAX_OPERATIONS - 2
 async def copy(cluster: ClusterClient, old: str, new: str, **flags: Any) -> None:
     """Copy a key with its lease, or a folder: cp --prefix /app/ /backup/.
 
-    Up to 4,000 keys with 1 MiB are copied atomically. A command that undoes the change is printed
+    The copy is atomic for up to 4,000 keys and 1 MiB. A command that undoes the change is printed
     on stderr.
     """
     await _copy(cluster, encoded(old), encoded(new), is_move=False, **flags)

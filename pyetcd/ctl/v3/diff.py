@@ -23,12 +23,12 @@ from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse, ResponseHeader
 
 @click.command("diff", cls=GoCommand)
 @PREFIX
-@past_time("--from", "start", text=f"the earlier moment: {EXAMPLES}")
-@past_time("--to", "end", text="the later moment; now by default")
+@past_time("--from", "start", text=f"start time or revision: {EXAMPLES}")
+@past_time("--to", "end", text="end time or revision (default: now)")
 @arguments("<key> [other_key]")
 @pass_settings
 def diff(settings: Settings, args: tuple[str, ...], prefix: bool, start: str, end: str) -> None:
-    """Show what has changed between two moments, or how two keys or folders differ.
+    """Compare keys at two points in time, or compare two keys or folders.
 
     With one key, each change is shown with its time, user and revision. With two, the first is read
     at --from and the second at --to, both now by default: diff --prefix /staging/ /prod/.

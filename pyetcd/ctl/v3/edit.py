@@ -50,10 +50,11 @@ class Version:
 @pass_settings
 @interrupted_by_signals()
 def edit(settings: Settings, args: tuple[str, ...]) -> None:
-    """Change the value of a key in the editor of $VISUAL or $EDITOR.
+    """Edit a key's value in $VISUAL or $EDITOR.
 
-    Before it writes, the command checks JSON and YAML, shows the difference, and asks. If somebody
-    else has changed the key meanwhile, both changes are kept, or you see both.
+    Before saving, the command validates JSON and YAML, shows a diff and asks for confirmation. If
+    someone else has changed the key meanwhile, the changes are merged, or you are shown the
+    conflict.
     """
     if len(args) != 1:
         raise bad_arguments("edit command needs one key")

@@ -64,7 +64,7 @@ def endpoint() -> None:
 @arguments("")
 @pass_settings
 def status(settings: Settings, args: tuple[str, ...], cluster: bool) -> None:
-    """Print the leader, the size of the data and the indexes of the log."""
+    """Print each endpoint's leader status, data size and Raft indexes."""
     _report(
         settings,
         cluster,
@@ -152,7 +152,7 @@ def hash_kv(settings: Settings, args: tuple[str, ...], cluster: bool, rev: int) 
 @arguments("")
 @pass_settings
 def slow(settings: Settings, args: tuple[str, ...], cluster: bool) -> None:
-    """Print the recent slow requests, and what they waited for. Only pyetcd remembers them."""
+    """Print recent slow requests and what they waited for (pyetcd only)."""
     _report(
         settings,
         cluster,
@@ -233,11 +233,11 @@ def _report_health(form: str, found: Sequence[tuple[str, str, str]]) -> None:
 
 @click.command("defrag", cls=GoCommand)
 @_CLUSTER
-@string("--data-dir", text="data directory of a stopped member of pyetcd")
+@string("--data-dir", text="data directory of a stopped pyetcd member")
 @arguments("")
 @pass_settings
 def defrag(settings: Settings, args: tuple[str, ...], cluster: bool, data_dir: str) -> None:
-    """Free unused space in the database of etcd; pyetcd needs no such command."""
+    """Defragment an etcd database; pyetcd does not need this."""
     if data_dir:
         check_data_dir(Path(data_dir))
         click.echo(f"finished defragmenting directory {data_dir}, which has no unused space")

@@ -33,10 +33,10 @@ _MAX_THREADS: Final = 16
 @arguments("")
 @pass_settings
 def health(settings: Settings, args: tuple[str, ...]) -> None:
-    """Tell whether the cluster is healthy, and what to do if it is not.
+    """Check the cluster's health, and suggest a remedy for each problem.
 
     The exit code is 0 if it is healthy, 1 if something needs attention, 2 if that is critical, and
-    3 if no member gives a verdict.
+    3 if no member returns a report.
     """
     if args:
         raise bad_arguments("health command accepts no arguments")

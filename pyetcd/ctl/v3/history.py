@@ -23,9 +23,9 @@ from pyetcd.v3.messages.lease import LeaseTimeToLiveRequest, LeaseTimeToLiveResp
 
 @click.command("history", cls=GoCommand)
 @switch("--prefix", text="show the changes of all keys with this prefix")
-@past_time("--from", "start", text=f"only show changes after this moment: {EXAMPLES}")
-@past_time("--to", "end", text="only show changes up to this moment")
-@number("--limit", text="maximum number of changes, the newest ones")
+@past_time("--from", "start", text=f"only show changes after this time: {EXAMPLES}")
+@past_time("--to", "end", text="only show changes up to this time")
+@number("--limit", text="show only this many of the latest changes")
 @switch("--diff", "with_diff", text="show the changed lines instead of whole values")
 @cluster_command("<key>", "history command needs one key")
 async def history(
@@ -37,9 +37,9 @@ async def history(
     limit: int,
     with_diff: bool,
 ) -> None:
-    """Print who has changed a key, when, and how, as far as the cluster has kept it.
+    """Show who changed a key, when and how, since the last compaction.
 
-    Each line has the revision, the time, the user and the change. `get KEY --at=REVISION` reads the
+    Each line shows the revision, time, user and change. `get KEY --at=REVISION` reads the
     key as it was at a revision.
     """
     key, range_end = selected(encoded(name), b"", prefix, False)
@@ -111,13 +111,13 @@ def _line(change: Change, as_hex: bool, *, has_key: bool) -> str:
 
 
 @click.command("undelete", cls=GoCommand)
-@switch("--without-lease", text="also restore a key whose lease has ended")
+@switch("--without-lease", text="also restore a key whose lease has expired")
 @cluster_command("<key>", "undelete command needs one key")
 async def undelete(cluster: ClusterClient, name: str, without_lease: bool) -> None:
-    """Set a deleted key to its last value, with its lease.
+    """Restore a deleted key's last value and lease.
 
-    If the lease has ended, this is refused. Without one, the key would stay until somebody deletes
-    it, and the key of a lock or an election would block all others.
+    If the lease has expired, this requires --without-lease, which makes the key permanent. A
+    permanent lock or election key would block everyone else.
     """
     key = encoded(name)
     events = await changes(cluster, key)

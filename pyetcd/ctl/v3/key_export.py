@@ -21,7 +21,7 @@ from pyetcd.v3.key_files.writing import to_text
 @arguments("<key> [file]")
 @pass_settings
 def export(settings: Settings, /, args: tuple[str, ...], prefix: bool) -> None:
-    """Write keys to a file, as YAML or JSON.
+    """Export keys to a YAML or JSON file.
 
     The format is YAML with --write-out=yaml or if the file name ends in .yaml or .yml, and JSON
     otherwise. Without a file, the keys are printed. For a folder: export --prefix /app/ app.yaml.

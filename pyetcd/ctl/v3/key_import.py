@@ -22,8 +22,8 @@ _SHOWN_KEYS: Final = 5
 
 
 @click.command("import", cls=GoCommand, params=import_snapshot.params[:-1])
-@string("--prefix", text="import into this folder, by adding it to each name")
-@string("--strip-prefix", text="first remove this folder from each name in the file")
+@string("--prefix", text="folder to prepend to each name")
+@string("--strip-prefix", text="folder to remove from each name first")
 @preview_flags
 @arguments("<file>")
 @pass_settings
@@ -38,10 +38,10 @@ def import_(
     snap: str,
     **flags: Any,
 ) -> None:
-    """Set keys to the values in a YAML or JSON file.
+    """Import keys from a YAML or JSON file.
 
-    Nested names become folders. The whole file, of up to 256 MiB, is checked before the first
-    write. With --snap, import the keys of the v2 API from a snapshot of etcd 0.4.
+    Nested names become folders. The whole file, which can be up to 256 MiB, is validated before
+    anything is written. With --snap, import v2 keys from an etcd 0.4 snapshot instead.
     """
     if snap:
         if prefix or strip_prefix or dry_run or with_diff:

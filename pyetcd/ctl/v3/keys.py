@@ -43,11 +43,11 @@ from pyetcd.v3.messages.lease import (
 )
 
 PREFIX: Final = switch("--prefix", text="select all keys with this prefix")
-FROM_KEY: Final = switch("--from-key", text="select all keys from this one on")
+FROM_KEY: Final = switch("--from-key", text="select all keys greater than or equal to this one")
 CONSISTENCY: Final = click.option(
     "--consistency",
     default="l",
-    help="l sees all acknowledged writes (default); s asks one member only",
+    help="l (linearizable, the default) or s (serializable)",
 )
 # How long the user can interrupt a deletion that may be a mistake
 _DELAY_SECONDS: Final = 2
@@ -68,15 +68,15 @@ _TARGETS: Final = {
 @string("--order", text="ASCEND or DESCEND")
 @string("--sort-by", text="CREATE, KEY, MODIFY, VALUE or VERSION")
 @CONSISTENCY
-@switch("--keys-only", text="print no values")
-@switch("--print-value-only", text="print no keys")
-@switch("--count-only", text="print the number of keys; needs --write-out=fields")
-@switch("--ttl", text="also print the seconds that are left for each key; -1 without a lease")
+@switch("--keys-only", text="print only the keys")
+@switch("--print-value-only", text="print only the values")
+@switch("--count-only", text="print only the key count; requires --write-out=fields")
+@switch("--ttl", text="also print each key's remaining TTL in seconds; -1 without a lease")
 @number("--min-create-rev", text="omit keys that were created before this revision")
 @number("--max-create-rev", text="omit keys that were created after this revision")
 @number("--min-mod-rev", text="omit keys whose last change was before this revision")
 @number("--max-mod-rev", text="omit keys whose last change was after this revision")
-@switch("--stream", text="accepted for scripts; has no effect")
+@switch("--stream", text="ignored; accepted for compatibility")
 @arguments("<key> [range_end]")
 @pass_settings
 def get(
@@ -208,7 +208,7 @@ def is_serializable(consistency: str) -> bool:
 
 
 @click.command("put", cls=GoCommand)
-@click.option("--lease", default="0", help="ID of the lease with which the key ends")
+@click.option("--lease", default="0", help="ID of the lease to attach the key to")
 @click.option("--ttl", metavar="SECONDS", help="expire the key after this time, such as 60 or 5m")
 @switch("--prev-kv", text="also print the previous value")
 @switch("--ignore-value", text="keep the value; change only the lease")
@@ -218,8 +218,8 @@ def is_serializable(consistency: str) -> bool:
 def put(settings: Settings, /, args: tuple[str, ...], ttl: str | None, **flags: Any) -> None:
     """Set a key.
 
-    Reads the value from stdin if it is missing. If the value begins with a dash, write two dashes
-    before the key: put -- KEY VALUE.
+    If the value is omitted, it is read from stdin. If it starts with a dash, put two dashes before
+    the key: put -- KEY VALUE.
     """
     seconds = 0 if ttl is None else _ttl_seconds(ttl)
     request = put_request(args, **flags)
@@ -282,7 +282,7 @@ def put_request(
 @PREFIX
 @FROM_KEY
 @switch("--prev-kv", text="also print the deleted keys and values")
-@switch("--range", "is_range", text="delete a range at once, without time to interrupt")
+@switch("--range", "is_range", text="delete a range without the safety delay")
 @arguments("<key> [range_end]")
 @pass_settings
 def delete(
@@ -293,7 +293,7 @@ def delete(
     prev_kv: bool,
     is_range: bool,
 ) -> None:
-    """Delete keys, and print their number.
+    """Delete keys, and print how many were deleted.
 
     With range_end, delete all keys from <key> up to, but not including, range_end.
     """
@@ -333,10 +333,10 @@ async def note_missing(
 
 
 @click.command("compaction", cls=GoCommand)
-@switch("--physical", text="wait until the old revisions are deleted on the disk")
+@switch("--physical", text="wait until the old revisions are physically removed")
 @cluster_command("<revision>", "compaction command needs 1 argument")
 async def compaction(cluster: ClusterClient, revision_text: str, physical: bool) -> None:
-    """Drop all older revisions. Nobody can read or watch them afterwards."""
+    """Discard the history before a revision. It can no longer be read or watched."""
     try:
         revision = integer(revision_text)
     except ValueError as error:

@@ -45,13 +45,13 @@ _ID_TEXT: Final = "<leaseID>"
 
 @click.group("lease", cls=GoGroup)
 def lease() -> None:
-    """Create and renew leases. A key is deleted when its lease ends."""
+    """Manage leases. A key is deleted when its lease expires."""
 
 
 @lease.command("grant")
 @cluster_command("<ttl>", "lease grant command needs TTL argument")
 async def grant(cluster: ClusterClient, ttl_text: str) -> None:
-    """Create a lease that ends after <ttl> seconds, unless it is renewed."""
+    """Create a lease that expires after <ttl> seconds unless it is renewed."""
     try:
         ttl = integer(ttl_text)
     except ValueError as error:
@@ -70,7 +70,7 @@ async def grant(cluster: ClusterClient, ttl_text: str) -> None:
 @lease.command("revoke")
 @cluster_command(_ID_TEXT, "lease revoke command needs 1 argument")
 async def revoke(cluster: ClusterClient, id_text: str) -> None:
-    """End a lease, and delete its keys."""
+    """Revoke a lease and delete its keys."""
     lease_id = _lease_id(id_text)
     try:
         answer = await cluster.call(LeaseRevokeRequest(lease_id), LeaseRevokeResponse)
@@ -84,7 +84,7 @@ async def revoke(cluster: ClusterClient, id_text: str) -> None:
 @switch("--keys", text="also print the keys of the lease")
 @cluster_command(_ID_TEXT, "lease timetolive command needs lease ID as argument")
 async def time_to_live(cluster: ClusterClient, id_text: str, keys: bool) -> None:
-    """Print when a lease ends."""
+    """Print a lease's remaining time to live (TTL)."""
     lease_id = _lease_id(id_text)
     request = LeaseTimeToLiveRequest(lease_id, keys)
     answer = await cluster.call(request, LeaseTimeToLiveResponse)
@@ -117,7 +117,7 @@ async def list_(cluster: ClusterClient) -> None:
 
 
 @lease.command("keep-alive")
-@switch("--once", text="renew the lease once, and end")
+@switch("--once", text="renew the lease once and exit")
 @arguments(_ID_TEXT)
 @pass_settings
 def keep_alive(settings: Settings, args: tuple[str, ...], once: bool) -> None:

@@ -25,15 +25,15 @@ _SIGNALED: Final = 255
 
 
 @click.command("lock", cls=GoCommand)
-@number("--ttl", default=_TTL_SECONDS, text="seconds after which the lock of a crashed owner ends")
+@number("--ttl", default=_TTL_SECONDS, text="seconds until the lock expires if its holder crashes")
 @arguments("<name> [program args...]")
 @pass_settings
 def lock(settings: Settings, args: tuple[str, ...], ttl: int) -> None:
-    """Wait for a lock, and own it until Ctrl-C, or while a program runs.
+    """Acquire a lock, and hold it until interrupted or while a program runs.
 
-    The environment of the program contains ETCD_LOCK_KEY and ETCD_LOCK_REV. After a signal, the
-    lock stays until the program has ended. The exit code is that of the program. If the program
-    succeeds, but the lock was lost or cannot be released, it is 1.
+    The program's environment contains ETCD_LOCK_KEY and ETCD_LOCK_REV. Even after a signal, the
+    lock is held until the program exits. The exit code is the program's, or 1 if it succeeded but
+    the lock was lost or could not be released.
     """
     if not args:
         raise bad_arguments("lock takes a lock name argument and an optional command to execute")
@@ -50,11 +50,11 @@ def lock(settings: Settings, args: tuple[str, ...], ttl: int) -> None:
 
 
 @click.command("elect", cls=GoCommand)
-@switch("--listen", "-l", text="print the leader, and each change")
+@switch("--listen", "-l", text="observe the election, and print each new leader")
 @arguments("<election> [value]")
 @pass_settings
 def elect(settings: Settings, args: tuple[str, ...], listen: bool) -> None:
-    """Take part in an election with a value, and lead until Ctrl-C."""
+    """Campaign in a leader election, and lead until interrupted."""
     if not 1 <= len(args) <= 2:
         raise bad_arguments(
             "elect takes one election name argument and an optional proposal argument"

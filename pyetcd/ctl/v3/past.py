@@ -46,7 +46,7 @@ _REASONS: Final = {
     help="reverse only the changes of these revisions, such as 7,9-12",
 )
 @preview_flags
-@switch("--without-lease", text="also restore keys whose lease has ended")
+@switch("--without-lease", text="also restore keys whose lease has expired")
 @cluster_command("<key>", "revert command needs one key, or --prefix and the beginning of some")
 async def revert(
     cluster: ClusterClient,
@@ -58,10 +58,10 @@ async def revert(
     with_diff: bool,
     without_lease: bool,
 ) -> None:
-    """Restore keys to an earlier time in one atomic change.
+    """Atomically revert keys to an earlier time or revision.
 
-    Keys that did not exist then are deleted. Keys that running programs have put with a lease are
-    left alone. The last line of the output is a command that undoes the revert.
+    Keys that did not exist then are deleted. Keys that running programs have written with a lease
+    are left unchanged. The last line of the output is a command that undoes the revert.
     """
     if not moment and only is None:
         raise bad_arguments("--to is missing", f"pass {EXAMPLES}")

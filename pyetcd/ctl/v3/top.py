@@ -20,9 +20,9 @@ _TITLES: Final = [name.upper() for name in _ORDERS]
 
 
 @click.command("top", cls=GoCommand)
-@switch("--cluster", text="ask all members, at the endpoints that they advertise")
+@switch("--cluster", text="query all members at their advertised endpoints")
 @string("--sort-by", text=f"one of {', '.join(_ORDERS)}; the default is requests")
-@number("--depth", text="how many levels of a key form its prefix", default=2)
+@number("--depth", text="number of key levels to group by", default=2)
 @number("--limit", text="the number of rows in each table, at most 50", default=10)
 @arguments("")
 @pass_settings

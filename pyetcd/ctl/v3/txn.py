@@ -36,14 +36,14 @@ _TARGETS: Final = {
 
 
 @click.command("txn", cls=GoCommand)
-@switch("--interactive", "-i", text="print what to type")
+@switch("--interactive", "-i", text="prompt for each section")
 @arguments("")
 @pass_settings
 def txn(settings: Settings, args: tuple[str, ...], interactive: bool) -> None:
-    """Execute a transaction, which is read from stdin.
+    """Run a transaction read from stdin.
 
-    First type the conditions, one a line; then the commands that are executed if all conditions are
-    true; then the others. An empty line ends each part.
+    Enter the conditions, one per line, then the requests to run if they all hold, and then the
+    requests to run otherwise. End each section with an empty line.
 
     \b
         mod("key") > "0"

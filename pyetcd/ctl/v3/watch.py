@@ -60,9 +60,9 @@ class WatchCommand(GoCommand):
     text="read lines from stdin: `watch KEY --prefix`, or `progress` for the current revision",
 )
 @switch("--prefix", text="watch all keys with this prefix")
-@number("--rev", text="begin with the changes of this revision")
+@number("--rev", text="revision to start watching from")
 @switch("--prev-kv", text="also print the previous value")
-@switch("--progress-notify", text="print a line if the server reports that nothing has changed")
+@switch("--progress-notify", text="print the server's periodic progress notifications")
 @arguments("[key] [range_end] [-- program args...]")
 @pass_settings
 def watch(
@@ -73,11 +73,11 @@ def watch(
     interactive: bool,
     **flags: Any,
 ) -> None:
-    """Print all changes of a key until Ctrl-C, and run a program for each of them.
+    """Watch a key until interrupted, optionally running a program for each change.
 
     Example: watch key -- sh -c 'echo $ETCD_WATCH_VALUE'
 
-    The environment of the program contains ETCD_WATCH_REVISION, ETCD_WATCH_EVENT_TYPE,
+    The program's environment contains ETCD_WATCH_REVISION, ETCD_WATCH_EVENT_TYPE,
     ETCD_WATCH_KEY and ETCD_WATCH_VALUE.
     """
     if interactive:

@@ -76,4 +76,4 @@ def test_help_lists_all_flags_that_have_an_effect() -> None:
     text = help_text()
     for section in SECTIONS:
         for row in section.flags:
-            assert (f"\n  -{row.name} '{row.default}'\n" in text) == section.in_help, row.name
+            assert (f"\n  --{row.name} '{row.default}'\n" in text) == section.in_help, row.name

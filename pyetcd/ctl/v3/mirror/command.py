@@ -18,17 +18,17 @@ _DESTINATION_HINT: Final = "this error comes from the destination; check --dest-
 
 @click.command("mirror", cls=GoCommand)
 @string("--prefix", text="copy only the keys with this prefix")
-@string("--dest-prefix", text="replace the prefix by this one in the destination")
+@string("--dest-prefix", text="prefix to use instead at the destination")
 @switch("--no-dest-prefix", text="remove the prefix in the destination")
-@switch("--overwrite", text="replace all other keys of the destination, or with its prefix")
-@switch("--once", text="end when the destination has all keys of the source")
-@number("--rev", text="accepted for scripts; the mirror finds out itself what is missing")
-@number("--max-txn-ops", default=MAX_OPERATIONS, text="the flag --max-txn-ops of the destination")
-@string("--dest-user", text="name[:password] in the destination; asks for a missing password")
-@string("--dest-password", text="password, if --dest-user has only the name")
-@string("--dest-cacert", text="certificate authorities to trust for the destination")
-@string("--dest-cert", text="certificate of the client for the destination")
-@string("--dest-key", text="key of that certificate")
+@switch("--overwrite", text="replace existing keys at the destination, within its prefix")
+@switch("--once", text="exit once the destination has caught up")
+@number("--rev", text="ignored; the mirror detects what is missing")
+@number("--max-txn-ops", default=MAX_OPERATIONS, text="the destination's --max-txn-ops limit")
+@string("--dest-user", text="name[:password] at the destination; prompts if omitted")
+@string("--dest-password", text="password, if --dest-user gives only the name")
+@string("--dest-cacert", text="CA bundle to trust for the destination")
+@string("--dest-cert", text="client certificate for the destination")
+@string("--dest-key", text="private key for --dest-cert")
 @click.option(
     "--dest-insecure-transport/--dest-secure-transport",
     default=True,
@@ -54,11 +54,11 @@ def mirror(
     dest_key: str,
     dest_insecure_transport: bool,
 ) -> None:
-    """Copy all keys and then all changes to another cluster, until Ctrl-C.
+    """Continuously replicate keys to another cluster until interrupted.
 
-    <destination> has the client URLs of that cluster, separated by commas. If the command is
-    repeated, it continues where it has stopped. The copies have no leases: when a lease ends, the
-    mirror deletes its keys.
+    <destination> is a comma-separated list of that cluster's client URLs. When restarted, the
+    command resumes where it stopped. The copies have no leases; instead, the mirror deletes them
+    when the original lease expires.
     """
     if len(args) != 1:
         raise bad_arguments("make-mirror takes one destination argument")

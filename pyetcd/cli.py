@@ -80,7 +80,7 @@ _DISK_FAILED: Final = "check the disk and how it is mounted, then start the memb
 _ADVICE: Final[dict[str | int, str]] = {
     errno.EADDRINUSE: "stop the process that uses it (see ss -ltnp), or use another port",
     errno.EADDRNOTAVAIL: "listen on an address of this machine (see ip address)",
-    "in use by another process": "stop that process, or use another -data-dir",
+    "in use by another process": "stop that process, or use another --data-dir",
     "is an old copy": "--initial-cluster-state=auto does that automatically",
     "holds the log of etcd": "to copy its keys there, see pyetcdctl snapshot restore --help",
 }
@@ -108,8 +108,8 @@ def main() -> None:
     except OSError as error:
         reason = (error.strerror or str(error)).lower()
         print(  # noqa: T201  (there is no log yet)
-            f"pyetcd: cannot write the log to {error.filename}: {reason}; write -log-outputs with"
-            " stderr, stdout or the path of a file",
+            f"pyetcd: cannot write the log to {error.filename}: {reason}; set --log-outputs to"
+            " stderr, stdout or a file path",
             file=sys.stderr,
         )
         sys.exit(1)
@@ -327,7 +327,7 @@ def _with_advice(error: Exception) -> str:
         advice = "free some space" if is_full else "check the path and its permissions"
         return f"cannot use {error.filename}: {reason}; {advice}"
     if isinstance(error, CorruptRecord):
-        return f"{error}; pyetcdctl doctor DATA-DIR says what to do"
+        return f"{error}; run pyetcdctl doctor DATA-DIR for advice"
     code = getattr(error.__cause__, "errno", None)
     found = [
         advice

@@ -51,11 +51,11 @@ class Server:
         """`flags` are those of the command `pyetcd`. Raises ConfigError for invalid ones."""
         self._config = config = parse(flags, {})
         if config.proxy.enabled:
-            raise ConfigError("Server runs a member, and no -proxy; start pyetcd for that")
+            raise ConfigError("Server does not support --proxy; run the pyetcd command instead")
         for note in config.notes:
             logging.getLogger(note.logger).log(note.level, "%s", note.text)
         for name in sorted(config.explicit & LOG_FLAGS):
-            log.warning("-%s has no effect, because this program configures its loggers", name)
+            log.warning("--%s has no effect, because this program configures its loggers", name)
 
     async def __aenter__(self) -> Self:
         """Start the member. Raises an error of `RunningMember.start`."""

@@ -492,7 +492,7 @@ def _warnings(peer_urls: Urls) -> list[str]:
     """Return a warning for each peer port that accepts other machines without TLS."""
     return [
         f"{url} has no TLS: anyone who can connect to it can read and change everything; use https"
-        " in -listen-peer-urls and -peer-client-cert-auth, or block the port in your firewall"
+        " in --listen-peer-urls and --peer-client-cert-auth, or block the port in your firewall"
         for url in peer_urls
         if not is_secure(url) and not is_loopback(url)
     ]
@@ -506,7 +506,7 @@ async def _wait_for_last_write(storage: raft.StorageConfig) -> None:
             is_waiting = True
             log.warning(
                 "%s is locked by a process that was killed during a write, or that runs in another"
-                " container; waiting for its end",
+                " container; waiting for it to exit",
                 storage.directory,
             )
         await asyncio.sleep(LOCK_SECONDS)

@@ -7,17 +7,17 @@ from typing import Final
 
 # After authentication was enabled for the v3 API, whose root then manages the users of both.
 V2_IS_OPEN: Final = (
-    "everybody can still read and write the keys of the v2 API; to prevent that, start all members"
-    " with -enable-v2=false, or type: ETCDCTL_API=2 pyetcdctl --user root user add root;"
+    "anyone can still read and write the keys of the v2 API; to prevent that, start all members"
+    " with --enable-v2=false, or run: ETCDCTL_API=2 pyetcdctl --user root user add root;"
     " ETCDCTL_API=2 pyetcdctl --user root auth enable"
 )
 # After authentication was enabled for the v2 API
 V3_IS_OPEN: Final = (
-    "everybody can still read and write the keys of the v3 API; to prevent that, type:"
-    " ETCDCTL_API=3 pyetcdctl user add root; ETCDCTL_API=3 pyetcdctl auth enable"
+    "anyone can still read and write the keys of the v3 API; to prevent that, run: ETCDCTL_API=3"
+    " pyetcdctl user add root; ETCDCTL_API=3 pyetcdctl auth enable"
 )
 GUESTS_ARE_ADMITTED: Final = (
-    "clients without a user can still read and write the keys of the v2 API, because the role guest"
-    " permits it; to prevent that, type:"
-    " ETCDCTL_API=2 pyetcdctl --user root role revoke guest --path '/*' --readwrite"
+    "clients without a user can still read and write the keys of the v2 API, because the role"
+    " guest permits it; to prevent that, run: ETCDCTL_API=2 pyetcdctl --user root role revoke"
+    " guest --path '/*' --readwrite"
 )

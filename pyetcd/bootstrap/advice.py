@@ -9,7 +9,7 @@ from pyetcd.config.flags import AUTO
 from pyetcd.parsers.urls import Urls, format_urls_map, is_secure
 from pyetcd.server.membership import Member
 
-_AUTO: Final = "-initial-cluster-state auto, with which the member replaces itself"
+_AUTO: Final = "--initial-cluster-state auto, so that the member replaces itself"
 
 
 def already_bootstrapped(entry: Member, config: Config, remote: RemoteCluster) -> BootstrapError:
@@ -19,8 +19,7 @@ def already_bootstrapped(entry: Member, config: Config, remote: RemoteCluster) -
     """
     return BootstrapError(
         f"member {entry.id:x} has already been bootstrapped, but {config.data_dir} has no log of"
-        f" it; write the -data-dir that it had, or {_AUTO}, or"
-        f" {how_to_replace(entry, config, remote)}"
+        f" it; set its previous --data-dir, or {_AUTO}, or {how_to_replace(entry, config, remote)}"
     )
 
 
@@ -33,13 +32,14 @@ def how_to_join(config: Config, own_urls: Urls, remote: RemoteCluster) -> str:
     for entry in members:
         if entry.peer_urls == own_urls:
             if entry.client_urls:  # It has run before.
-                return f"write {_AUTO}, or {how_to_replace(entry, config, remote)}"
-            return f"write {_flags(config, own_urls, remote)}"
+                return f"set {_AUTO}, or {how_to_replace(entry, config, remote)}"
+            return f"set {_flags(config, own_urls, remote)}"
     namesakes = [url for other in members for url in other.peer_urls if url in own_urls]
     if namesakes:
         return (
-            f"-initial-cluster gives the name {config.name} to several members, of which one runs"
-            f" at {namesakes[0]}; write another -name for this one, also in -initial-cluster"
+            f"--initial-cluster gives the name {config.name} to several members, of which one runs"
+            f" at {namesakes[0]}; choose a different --name for this one, and use it in"
+            " --initial-cluster"
         )
     listed = {url for urls in config.initial_cluster.values() for url in urls}
     for other in members:
@@ -49,13 +49,13 @@ def how_to_join(config: Config, own_urls: Urls, remote: RemoteCluster) -> str:
             if set(map(is_secure, own_urls)) != set(map(is_secure, other.peer_urls)):
                 return f"member {other.id:x} was added with {added}; correct that: {correct}"
             return (
-                f"member {other.id:x} was added with other peer URLs and has not started yet; write"
-                f" -initial-advertise-peer-urls {added} {_flags(config, other.peer_urls, remote)},"
-                f" or correct them: {correct}"
+                f"member {other.id:x} was added with other peer URLs and has not started yet; set"
+                f" --initial-advertise-peer-urls {added}"
+                f" {_flags(config, other.peer_urls, remote)}, or correct them: {correct}"
             )
     # With auto, this member keeps running until it is added.
     is_waiting = config.initial_cluster_state == AUTO
-    end = "it joins by itself" if is_waiting else "start it with the flags that this prints"
+    end = "it joins automatically" if is_waiting else "start it with the flags that this prints"
     return (
         f"add this member first: {_command(remote)} add {config.name}"
         f" --peer-urls={','.join(own_urls)}; then {end}"
@@ -77,7 +77,7 @@ def _flags(config: Config, own_urls: Urls, remote: RemoteCluster) -> str:
     for other in remote.members:
         name = config.name if other.peer_urls == own_urls else other.name or f"{other.id:x}"
         urls_map[name] = other.peer_urls
-    return f"-initial-cluster-state existing -initial-cluster {format_urls_map(urls_map)}"
+    return f"--initial-cluster-state existing --initial-cluster {format_urls_map(urls_map)}"
 
 
 def _command(remote: RemoteCluster, besides: int = 0) -> str:

@@ -125,7 +125,7 @@ class AutoStart:
                     self._waiting.reason = found
                     log_at, level = now + PATIENCE_SECONDS, NOTICE
                 elif now >= log_at:
-                    log.log(level, "%s has no data, and waits: %s", self._config.name, found)
+                    log.log(level, "%s has no data and is waiting: %s", self._config.name, found)
                     log_at, level = now + REMIND_SECONDS, logging.WARNING
                 pause = max(PAUSE_SECONDS, (now - self._began) / 20)
                 await asyncio.sleep(min(pause, LAST_PAUSE_SECONDS))
@@ -152,7 +152,7 @@ class AutoStart:
         ids = sorted({it.cluster_id for it in clusters})
         if len(ids) > 1:
             where = ", ".join(f"{it.cluster_id:x} at {it.url}" for it in clusters)
-            return f"members of several clusters answer: {where}; stop those of the wrong one"
+            return f"members of several clusters responded: {where}; stop those of the wrong one"
         for remote in clusters:
             same = next((it for it in remote.members if it.id == self._own.id), None)
             if same is not None:
@@ -173,7 +173,9 @@ class AutoStart:
             answered = {it.url for it in findings if not isinstance(it, Failure)}
             for member in remote.members:
                 if member.id != self._own.id and answered.isdisjoint(member.peer_urls):
-                    return f"{member.name} does not answer, and may know this member's earlier run"
+                    return (
+                        f"{member.name} is not responding, and may know this member's previous ID"
+                    )
         return self._join(remote, self._own.id)
 
     def _draw_again(self) -> str:
@@ -181,7 +183,7 @@ class AutoStart:
         used = self._own.id
         self._waiting.member = self._own._replace(id=draw_id(self._config, self._random))
         self._may_have_run = False
-        return f"member ID {used:x} may have been used before, so this member has drawn another"
+        return f"member ID {used:x} may have been used before, so this member generated a new one"
 
     async def _succeed(
         self, clusters: list[RemoteCluster], findings: list[Finding]
@@ -194,7 +196,7 @@ class AutoStart:
         if old.name not in ("", config.name):
             raise BootstrapError(
                 f"{','.join(old.peer_urls)} belongs to {old.name} in cluster"
-                f" {remote.cluster_id:x}; write -name {old.name}, or other URLs for {config.name}"
+                f" {remote.cluster_id:x}; set --name {old.name}, or other URLs for {config.name}"
             )
         voters = [it.id for it in remote.members if not it.is_learner]
         if not old.name and old.id in voters and len(voters) == 2:
@@ -207,8 +209,8 @@ class AutoStart:
         """Raise BootstrapError if another member has the ID of this one."""
         if not await same_urls(entry.peer_urls, self._own.peer_urls, self._network):
             raise BootstrapError(
-                f"the member at {','.join(entry.peer_urls)} has the ID {entry.id:x}, too; each"
-                f" member needs a -data-dir of its own, and no copy: delete {self._config.data_dir}"
+                f"the member at {','.join(entry.peer_urls)} also has the ID {entry.id:x}; each"
+                f" member needs its own --data-dir, not a copy: delete {self._config.data_dir}"
             )
 
     async def _find_old(self, clusters: list[RemoteCluster]) -> Member | None:
@@ -255,7 +257,7 @@ class AutoStart:
         if lost := self._describe_lost(old, remote, findings):
             return lost
         if not answers:
-            return f"no member of cluster {remote.cluster_id:x} answers"
+            return f"no member of cluster {remote.cluster_id:x} is responding"
         reasons = [it.removeprefix(LATER) for it in answers if it.startswith(LATER)]
         if len(reasons) == len(answers):
             # Followers only say that another member leads.
@@ -303,9 +305,9 @@ class AutoStart:
         rest = [it.name for it in remote.members if it not in lost]
         return (
             f"{len(lost)} of {len(voters)} members have lost their data, so the others have no"
-            f" majority: {' '.join(it.name for it in lost)}. Mount their old disks and start them"
-            f" again, restore a backup, or start {' or '.join(rest)} with -force-new-cluster, which"
-            " loses the writes that it has not received"
+            f" quorum: {' '.join(it.name for it in lost)}. Mount their old disks and start them"
+            f" again, restore a backup, or start {' or '.join(rest)} with --force-new-cluster,"
+            " which loses the writes that it has not received"
         )
 
     def _join(self, remote: RemoteCluster, own_id: int) -> Identity:

@@ -93,16 +93,16 @@ def find_other_log(config: Config) -> str:
     if (below / "member").is_dir() and not config.member_dir.exists():
         # Release 1.0.0 has restored members into such a subdirectory.
         raise BootstrapError(
-            f"{config.data_dir} has no data of a member, but {below} has; write -data-dir {below}"
+            f"{config.data_dir} contains no member data, but {below} does; set --data-dir {below}"
         )
     if config.dedicated_wal_dir is not None and DiskStorage.exists(StorageConfig(config.data_dir)):
         raise BootstrapError(
-            f"the log of this member is in {config.member_dir / 'wal'}, and not in -wal-dir"
-            f" {config.dedicated_wal_dir}; move its files there, or start without -wal-dir"
+            f"the log of this member is in {config.member_dir / 'wal'}, and not in --wal-dir"
+            f" {config.dedicated_wal_dir}; move its files there, or start without --wal-dir"
         )
     if config.member_dir.exists():
         return (
             f"{config.member_dir} exists, but there is no log in {config.wal_dir}; if this member"
-            " has run before, stop it, and start it with its old -wal-dir"
+            " has run before, stop it, and start it with its old --wal-dir"
         )
     return ""

@@ -145,8 +145,8 @@ class Discovery:
         first = [registration.member for registration in registrations[:size]]
         if own and len(first) == size and own not in first:
             raise ClusterFull(
-                f"discovery: cluster is full: {self._shown} has its {size} members; write a new"
-                " token, or -proxy on"
+                f"discovery: cluster is full: {self._shown} has its {size} members; use a new"
+                " token, or --proxy on"
             )
         seen = max((registration.created_index for registration in registrations), default=0)
         return Listing(size, registrations, reply.index or seen)
@@ -158,7 +158,7 @@ class Discovery:
             if self._error_code(reply) == _KEY_NOT_FOUND:
                 raise BootstrapError(
                     f"discovery: size key not found, token not found: nothing is at {self._shown};"
-                    " write the URL of a token that exists"
+                    " use the URL of a token that exists"
                 )
             raise BootstrapError(
                 f"discovery: size key not found in {self._shown}; set it: curl -XPUT"
@@ -185,8 +185,8 @@ class Discovery:
         if registered != value:
             raise BootstrapError(
                 f'discovery: found duplicate id: member "{name}" has previously registered with'
-                f" discovery service token ({self._shown}), as {own} {registered!r:.200}; write"
-                " other -initial-advertise-peer-urls or a new token"
+                f" discovery service token ({self._shown}), as {own} {registered!r:.200}; use"
+                " different --initial-advertise-peer-urls or a new token"
             )
         log.info("member %s is already registered at %s", own, self._shown)
 
@@ -228,13 +228,13 @@ class Discovery:
             urls_map = parse_urls_map(text)
         except UrlError as error:
             raise BootstrapError(
-                f"discovery: invalid URL: {error}, registered at {self._shown}; write a new token"
+                f"discovery: invalid URL: {error}, registered at {self._shown}; use a new token"
             ) from None
         if len(urls_map) != size:
             raise BootstrapError(
                 "discovery: found duplicate name: member with duplicated name has registered with"
-                f" discovery service token({self._shown}): {text:.500}; write another -name, and a"
-                " new token"
+                f" discovery service token({self._shown}): {text:.500}; use a different --name and"
+                " a new token"
             )
         return urls_map
 
@@ -248,7 +248,7 @@ class Discovery:
             except Unreachable as error:
                 reason = str(error)
             except TimeoutError:
-                reason = f"no answer in {REQUEST_SECONDS:g} s"
+                reason = f"no response in {REQUEST_SECONDS:g} s"
             else:
                 if not _is_temporary(reply):
                     self._retry_seconds = FIRST_RETRY_SECONDS
@@ -285,12 +285,12 @@ class Discovery:
             cause = body.get("cause")
             detail = f"{message} ({cause})" if cause else message
             raise BootstrapError(
-                f"discovery: {self._shown} answered {reply.status}: {detail:.200}; write the URL of"
+                f"discovery: {self._shown} returned {reply.status}: {detail:.200}; use the URL of"
                 " a token that can be read and written"
             )
         raise BootstrapError(
-            f"discovery: bad discovery endpoint: {self._shown} answered {reply.status}, but not as"
-            " etcd does; write http://HOST:2379/v2/keys/discovery/TOKEN"
+            f"discovery: bad discovery endpoint: {self._shown} returned {reply.status}, but does"
+            " not look like etcd; expected http://HOST:2379/v2/keys/discovery/TOKEN"
         )
 
 
@@ -325,7 +325,7 @@ async def http_ask(
             async for chunk in response.content.iter_any():
                 body += chunk
                 if len(body) > MAX_BODY_BYTES:
-                    raise Unreachable(f"answered with more than {MAX_BODY_BYTES} bytes")
+                    raise Unreachable(f"responded with more than {MAX_BODY_BYTES} bytes")
             index = response.headers.get("X-Etcd-Index", "")
             return Reply(response.status, int(index) if index.isdecimal() else 0, bytes(body))
     except TimeoutError:

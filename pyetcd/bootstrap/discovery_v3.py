@@ -46,7 +46,7 @@ async def join(flags: DiscoveryV3, name: str, peer_urls: Urls) -> UrlsMap:
                 return await token.join(own, format_urls_map({name: peer_urls}))
             except Refused as error:
                 raise BootstrapError(
-                    f"discovery: {error}; write -discovery-user and -discovery-password of a user"
+                    f"discovery: {error}; set --discovery-user and --discovery-password for a user"
                     f" who may change the keys below {token.prefix}"
                 ) from None
             except ClientError as error:
@@ -67,7 +67,7 @@ def _client(flags: DiscoveryV3) -> AsyncClient:
                 tls.verify_mode = ssl.CERT_NONE
         return AsyncClient(flags.endpoints, username=flags.user, password=flags.password, tls=tls)
     except (BadSetting, NoEndpoints) as error:
-        raise BootstrapError(f"-discovery-endpoints: {error}") from None
+        raise BootstrapError(f"--discovery-endpoints: {error}") from None
 
 
 class _Token:
@@ -107,8 +107,8 @@ class _Token:
         found = sorted(listing.kvs, key=lambda member: member.create_revision)[:size]
         if len(found) == size and own not in [member.key for member in found]:
             raise ClusterFull(
-                f"discovery: cluster is full: {self.prefix} has its {size} members; write a new"
-                " -discovery-token"
+                f"discovery: cluster is full: {self.prefix} has its {size} members; use a new"
+                " --discovery-token"
             )
         return _Members(size, found, listing.revision)
 
@@ -130,12 +130,11 @@ class _Token:
             urls_map = parse_urls_map(text)
         except UrlError as error:
             raise BootstrapError(
-                f"discovery: invalid URL: {error}, below {self.prefix}; write a new"
-                " -discovery-token"
+                f"discovery: invalid URL: {error}, below {self.prefix}; use a new --discovery-token"
             ) from None
         if len(urls_map) != members.size:
             raise BootstrapError(
-                f"discovery: two members have the same name below {self.prefix}: {text:.500}; write"
-                " another -name, and a new -discovery-token"
+                f"discovery: two members have the same name below {self.prefix}: {text:.500}; use"
+                " a different --name and a new --discovery-token"
             )
         return urls_map

@@ -27,13 +27,13 @@ def stand_alone(recovered: raft.Recovered, member_id: int) -> raft.Write | None:
         others, write = raft.remove_others(recovered, member_id, _context_of)
     except raft.InvalidRequest:
         raise BootstrapError(
-            f"-force-new-cluster: member {member_id:x} is not in its own log, because it was"
+            f"--force-new-cluster: member {member_id:x} is not in its own log, because it was"
             " removed or has just joined; use the data directory of another member, or a backup"
         ) from None
     if write is not None:
         log.warning(
             "forcing restart of member %x at commit index %d, and removing members %s; writes that"
-            " only these members had are lost, also acknowledged ones",
+            " only these members had are lost, including acknowledged ones",
             member_id,
             write.entries[-1].index,
             " ".join(f"{other:x}" for other in others),
@@ -76,7 +76,7 @@ async def require_stopped(
         async for cluster in clusters:
             if any(it.id == member_id and it.client_urls for it in cluster.members):
                 raise BootstrapError(
-                    "-force-new-cluster: another member of the cluster is running at one of these"
+                    "--force-new-cluster: another member of the cluster is running at one of these"
                     f" URLs: {' '.join(others)}; stop it first, or start this member without the"
                     " flag"
                 )

@@ -141,8 +141,8 @@ class Founding:
                 if not own.dialers and self._loop.time() - self._began >= QUIET_SECONDS:
                     self._hooks.on_first_start()
                 return (
-                    "no cluster answers, and a new one needs all members of --initial-cluster;"
-                    f" start {_describe(member)}, which may have the data"
+                    "no cluster is responding, and a new one needs all members of"
+                    f" --initial-cluster; start {_describe(member)}, which may have the data"
                 )
             if page.flags_id != self._flags.id:
                 return (
@@ -153,12 +153,12 @@ class Founding:
         if len({it.member.id for it in pages}) < len(pages):
             return "two members have the same ID; each needs its own --data-dir, not a copy"
         if silent := sorted({url for it in empty.values() for url in it.dialers} - empty.keys()):
-            return f"a member with data runs at {' '.join(silent)}, but does not answer"
+            return f"a member with data runs at {' '.join(silent)}, but is not responding"
         for page in pages:
             if page.has_unusable_data:
                 return (
-                    f"no cluster answers, and {page.member.name} has data that it cannot use;"
-                    " repair it (see pyetcdctl doctor), or restore a backup"
+                    f"no cluster is responding, and {page.member.name} has data that it cannot"
+                    " use; repair it (see pyetcdctl doctor), or restore a backup"
                 )
             if page.obstacle:
                 return f"{page.member.name} {page.obstacle}"

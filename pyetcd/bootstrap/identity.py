@@ -128,13 +128,14 @@ def ignored_flags(identity: Identity, config: Config) -> list[str]:
     has_token = "initial-cluster-token" in config.explicit and not identity.joined
     if has_token and config.initial_cluster_token != identity.token:
         warnings.append(
-            f"-initial-cluster-token is ignored: {owner}; to start a new cluster, use another"
-            " -data-dir"
+            f"--initial-cluster-token is ignored: {owner}; to start a new cluster, use another"
+            " --data-dir"
         )
     if "initial-cluster" in config.explicit:
         stored = {url for member in identity.members for url in member.peer_urls}
         if stored != {url for urls in config.initial_cluster.values() for url in urls}:
             warnings.append(
-                f"-initial-cluster is ignored: {owner}; to change its members, use pyetcdctl member"
+                f"--initial-cluster is ignored: {owner}; to change its members, use pyetcdctl"
+                " member"
             )
     return warnings

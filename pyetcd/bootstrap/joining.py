@@ -31,11 +31,11 @@ async def joining_identity(
     urls = sorted(url for other in others for url in other.peer_urls)
     remote = await first_cluster(urls, network, timeout_seconds=ASK_SECONDS)
     if remote is None:
-        asked = f"none of {','.join(urls)} answers" if urls else "it names no other member"
+        asked = f"no response from {','.join(urls)}" if urls else "it names no other member"
         raise BootstrapError(
             "cannot fetch cluster info from peer urls: could not retrieve cluster information from"
-            f" the given urls ({asked}); write -initial-cluster with the members that run, or"
-            " -initial-cluster-state new if this is the first start of the whole cluster"
+            f" the given urls ({asked}); list the running members in --initial-cluster, or set"
+            " --initial-cluster-state new if this is the first start of the whole cluster"
         )
     own = await _find_own_entry(config, cluster, member, remote, network)
     if own.client_urls:
@@ -44,7 +44,8 @@ async def joining_identity(
         if is_given and not await same_urls(advertised, own.peer_urls, network):
             raise BootstrapError(
                 f"{config.name} is the name of a member that runs at {','.join(own.peer_urls)};"
-                f" write another -name, and -initial-cluster with it and {','.join(advertised)}"
+                " choose a different --name, and list it in --initial-cluster with"
+                f" {','.join(advertised)}"
             )
         # A member publishes its client URLs when it runs, so this one has run before. etcd accepts
         # it, although it has lost its votes and log entries.
@@ -73,8 +74,8 @@ async def _find_own_entry(
     local = cluster.in_order()
     if len(local) != len(remote.members):
         raise BootstrapError(
-            f"error validating peerURLs: member count is unequal, {len(local)} in -initial-cluster"
-            f" and {len(remote.members)} in cluster {remote.cluster_id:x};"
+            f"error validating peerURLs: member count is unequal, {len(local)} in"
+            f" --initial-cluster and {len(remote.members)} in cluster {remote.cluster_id:x};"
             f" {how_to_join(config, member.peer_urls, remote)}"
         )
     own: Member | None = None

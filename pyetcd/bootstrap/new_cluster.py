@@ -66,13 +66,13 @@ async def check_advertised(
     missing = format_urls_map({config.name: advertised})
     members = {each.name: each.peer_urls for each in cluster.in_order()}
     corrected = format_urls_map({**members, config.name: advertised})
-    advice = f"write -initial-cluster {corrected}"
+    advice = f"set --initial-cluster {corrected}"
     if set(advertised) < set(member.peer_urls):
-        advice = f"if {config.name} stands for several members there, write a -name for each"
+        advice = f"if {config.name} stands for several members there, give each its own --name"
     raise BootstrapError(
         f"--initial-cluster must include {missing} given"
         f" --initial-advertise-peer-urls={','.join(advertised)}; {advice}, or"
-        f" -initial-advertise-peer-urls {','.join(member.peer_urls)}"
+        f" --initial-advertise-peer-urls {','.join(member.peer_urls)}"
     )
 
 
@@ -81,7 +81,7 @@ def _check_is_founder(config: Config, member: Member, remote: RemoteCluster) -> 
     entry = next((it for it in remote.members if it.id == member.id), None)
     if entry is None:
         raise BootstrapError(
-            f"member {member.id:x} was removed from cluster {remote.cluster_id:x}; to return,"
+            f"member {member.id:x} was removed from cluster {remote.cluster_id:x}; to rejoin,"
             f" {how_to_join(config, member.peer_urls, remote)}"
         )
     if entry.client_urls:
@@ -103,8 +103,8 @@ def _check_is_other(
     running = [it for it in voters if not answered.isdisjoint(it.peer_urls)]
     if is_expected or 2 * len(running) > len(voters):
         raise BootstrapError(
-            f"cluster ID mismatch: cluster {remote.cluster_id:x} runs at URLs of -initial-cluster,"
-            f" and the flags describe the new cluster {cluster.id:x}; write the -initial-cluster"
-            " and -initial-cluster-token of the running members, or stop them to begin again; to"
-            f" join them, {how_to_join(config, member.peer_urls, remote)}"
+            f"cluster ID mismatch: cluster {remote.cluster_id:x} runs at URLs of"
+            f" --initial-cluster, and the flags describe the new cluster {cluster.id:x}; use the"
+            " --initial-cluster and --initial-cluster-token of the running members, or stop them"
+            f" to start over; to join them, {how_to_join(config, member.peer_urls, remote)}"
         )

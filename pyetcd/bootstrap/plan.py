@@ -122,8 +122,8 @@ def _decode(config: Config, stored_identity: bytes) -> Identity:
         return Identity.decode(stored_identity)
     except BadIdentity as error:
         raise BootstrapError(
-            f"the log in {config.wal_dir} has no valid identity of a member ({error}); start the"
-            " release of pyetcd that wrote it, restore a backup, or use another -data-dir"
+            f"the log in {config.wal_dir} has no valid member identity ({error}); start the"
+            " release of pyetcd that wrote it, restore a backup, or use another --data-dir"
         ) from None
 
 
@@ -133,28 +133,28 @@ def _initial_cluster(config: Config) -> tuple[Membership, Member]:
     is_alone = len(config.initial_cluster) == 1
     if contradiction and not is_alone and "initial-advertise-peer-urls" in config.explicit:
         raise BootstrapError(
-            "-listen-peer-urls {} and -initial-advertise-peer-urls {} are one address with two"
-            " schemes; write the same URL in both".format(*contradiction)
+            "--listen-peer-urls {} and --initial-advertise-peer-urls {} have the same address but"
+            " different schemes; use the same URL for both".format(*contradiction)
         )
     members = format_urls_map(config.initial_cluster)
     if config.name not in config.initial_cluster:
         example = format_urls_map({config.name: config.initial_advertise_peer_urls})
         raise BootstrapError(
             f'couldn\'t find local name "{config.name}" in the initial cluster configuration'
-            f" -initial-cluster {members}; write -name with one of its names, or add {example}"
+            f" --initial-cluster {members}; set --name to one of its names, or add {example}"
         )
     duplicate = duplicate_url(config.initial_cluster)
     if duplicate is not None:
         raise BootstrapError(
-            f"initial cluster {members} has duplicate url {duplicate}; write -initial-cluster with"
-            " each URL once"
+            f"initial cluster {members} has duplicate url {duplicate}; list each URL only once in"
+            " --initial-cluster"
         )
     try:
         cluster = Membership.initial(config.initial_cluster, config.initial_cluster_token)
     except MembershipError as error:
         raise BootstrapError(
-            f"member exists with identical ID {error.member_id:x} in -initial-cluster {members};"
-            " write another -initial-cluster"
+            f"member exists with identical ID {error.member_id:x} in --initial-cluster {members};"
+            " change --initial-cluster"
         ) from None
     member = cluster.by_name(config.name)
     assert member is not None, f"{config.name} is not in the cluster of {members}"

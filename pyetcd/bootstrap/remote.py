@@ -39,7 +39,7 @@ RESOLVE_SECONDS: Final = 10.0
 # The limit on each step of asking a member a question.
 ASK_SECONDS: Final = 10.0
 
-_TIMED_OUT: Final = "no answer in"
+_TIMED_OUT: Final = "no response in"
 _STATUS: Final = rb"HTTP/1\.[01] ([0-9]{3})(?= |\r|\Z)"
 _CLUSTER_ID: Final = rb"(?i)\nX-Etcd-Cluster-ID: *([0-9a-f]+)"
 
@@ -206,7 +206,7 @@ def parse_answer(answer: bytes) -> Answer:
     head, end, body = answer.partition(b"\r\n\r\n")
     status = re.match(_STATUS, head)
     if status is None or not end:
-        raise Unreachable("did not answer in HTTP")
+        raise Unreachable("did not send a valid HTTP response")
     cluster_id = re.search(_CLUSTER_ID, head)
     return Answer(int(status[1]), cluster_id[1].decode() if cluster_id else "", body)
 
@@ -235,7 +235,7 @@ async def _exchange(url: str, tls: Callable[[], SSLContext]) -> bytes:
         while data := await reader.read(MAX_ANSWER_BYTES):
             answer += data
             if len(answer) > MAX_ANSWER_BYTES:
-                raise OSError(f"answered with more than {MAX_ANSWER_BYTES} bytes")
+                raise OSError(f"responded with more than {MAX_ANSWER_BYTES} bytes")
         return bytes(answer)
     finally:
         writer.transport.abort()
@@ -295,7 +295,7 @@ async def _ask(url: str, network: Network, timeout_seconds: float) -> Finding:
     if answer.status == 503:
         return _read_without_data(url, answer.body)
     if answer.status != 200:
-        return Failure(url, f"answered with status {answer.status}")
+        return Failure(url, f"responded with status {answer.status}")
     try:
         cluster_id = int(answer.cluster_id, 16)
         members = members_from_peer_json(answer.body)
@@ -304,7 +304,7 @@ async def _ask(url: str, network: Network, timeout_seconds: float) -> Finding:
     except ValueError:
         cluster_id, members = 0, []
     if not 0 < cluster_id <= MAX_ID or not members:
-        return Failure(url, "the answer does not name a cluster and its members")
+        return Failure(url, "the response does not describe a cluster and its members")
     return RemoteCluster(cluster_id, tuple(members), url)
 
 
@@ -328,7 +328,7 @@ def _read_without_data(url: str, body: bytes) -> Finding:
                 pass
     except (ValueError, RecursionError):  # BadMembers is a ValueError
         pass
-    return Failure(url, "answered with status 503")
+    return Failure(url, "responded with status 503")
 
 
 def _read_backup(value: object) -> NewestBackup:

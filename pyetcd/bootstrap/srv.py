@@ -103,7 +103,7 @@ async def srv_cluster(
     if must_be_member and name not in found:
         raise BootstrapError(
             f'error setting up initial cluster: cannot find local etcd member "{name}" in SRV'
-            f" records of {domain}; write -initial-advertise-peer-urls with one of"
+            f" records of {domain}; set --initial-advertise-peer-urls to one of"
             f" {','.join(url for urls in found.values() for url in urls)}"
         )
     return found
@@ -117,8 +117,8 @@ async def _resolved(peer_urls: Urls, network: Network) -> set[tuple[str, int]]:
         ip = await network.resolve(host)
         if ip is None:
             raise BootstrapError(
-                f"couldn't resolve host {host}:{port} during SRV discovery; write"
-                " -initial-advertise-peer-urls with a host that DNS knows"
+                f"couldn't resolve host {host}:{port} during SRV discovery; use a resolvable host"
+                " in --initial-advertise-peer-urls"
             )
         own.add((ip, port))
     return own
@@ -131,11 +131,11 @@ def _parse(pairs: list[str], domain: str, failure: str) -> UrlsMap:
     except UrlError as error:
         raise BootstrapError(
             f"error setting up initial cluster: {error} in the SRV records of {domain}; correct"
-            " them, or write -initial-cluster"
+            " them, or set --initial-cluster"
         ) from None
     if not found:
         raise BootstrapError(
             f"error setting up initial cluster: {failure}; add _etcd-server._tcp.{domain} to DNS,"
-            " or write -initial-cluster"
+            " or set --initial-cluster"
         )
     return found

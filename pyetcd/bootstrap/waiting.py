@@ -202,7 +202,7 @@ class WaitingPorts:
 
     def _answer_client(self, request: Request) -> None:
         reason = self._waiting.reason
-        text = f"{self._waiting.member.name} has no data, and waits: {reason}"
+        text = f"{self._waiting.member.name} has no data and is waiting: {reason}"
         # The fields of /health, and those of an error of the v3 API
         answer = {"health": "false", "reason": reason, "code": _UNAVAILABLE, "message": text}
         request.respond(503, JSON_HEAD, json.dumps(answer).encode())

@@ -51,7 +51,7 @@ class Checks(NamedTuple):
         if self.common_names and name not in self.common_names:
             return f'its common name "{name}" is not allowed'
         if self.hosts and not any(is_valid_for(certificate, host) for host in self.hosts):
-            return "it is for none of the allowed host names"
+            return "it matches none of the allowed host names"
         return ""
 
 
@@ -204,4 +204,6 @@ def _refusing_side(error: ssl.SSLError, reason: str, other: str) -> str:
         return f"{other} refuses {'the certificate of ' if is_certificate else ''}this member"
     if isinstance(error, ssl.SSLCertVerificationError) or "certificate" in reason:
         return f"this member refuses {other}"
-    return f"{other} has sent this"
+    if reason in ("http request", "wrong version number"):
+        return f"{other} connected without TLS"
+    return f"caused by {other}"

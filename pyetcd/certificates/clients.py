@@ -107,7 +107,7 @@ class RenewingContext(ssl.SSLContext):
             except (OSError, EncryptedKey) as error:
                 # Perhaps only some of the files are new. The next connection tries again.
                 if str(error) != self._logged_error:
-                    log.warning("cannot use the new certificates, the old ones stay: %s", error)
+                    log.warning("cannot use the new certificates, keeping the old ones: %s", error)
                 self._logged_error = str(error)
             else:
                 self.renewed, self.state, self._logged_error = renewed, state, ""

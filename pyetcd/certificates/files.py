@@ -120,7 +120,7 @@ class TlsFiles(NamedTuple):
             ("client-key-file", self.client_key_file),
             (self.crl_flag, self.crl_file),
         )
-        return [(f"-{self.prefix}{name}", path) for name, path in pairs if path]
+        return [(f"--{self.prefix}{name}", path) for name, path in pairs if path]
 
     def with_certificates(self) -> list[tuple[str, str]]:
         """Return the flag and the path of every file for certificates."""

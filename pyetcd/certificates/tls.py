@@ -33,7 +33,7 @@ _ALTERNATIVE_NAMES: Final = bytes.fromhex("0603551d11")
 # OpenSSL's reasons for refusing a weak certificate.
 _WEAKNESSES: Final = {
     "EE_KEY_TOO_SMALL": "its key is too short",
-    "CA_KEY_TOO_SMALL": "the key of its authority is too short",
+    "CA_KEY_TOO_SMALL": "its CA's key is too short",
     "CA_MD_TOO_WEAK": "it is signed with an outdated hash, such as SHA-1",
 }
 
@@ -139,7 +139,7 @@ class Certificates:
             # incomplete only for a moment.
             if str(error) != self._logged_error:
                 self._logged_error = str(error)
-                log.warning("cannot use the new certificates, the old ones stay in use: %s", error)
+                log.warning("cannot use the new certificates, keeping the old ones: %s", error)
             return
         self._state = state
         self._logged_error = ""
@@ -158,8 +158,8 @@ class Certificates:
                 log.warning("%s %s: the certificate is weak: %s; replace it", flag, path, weakness)
         if self.server is not None and not has_alternative_names(self._files.cert_file):
             log.warning(
-                "-%scert-file %s: clients refuse this certificate, because it names no host; create"
-                " one with subjectAltName=DNS:HOST or IP:ADDRESS",
+                "--%scert-file %s: clients refuse this certificate, because it names no host;"
+                " create one with subjectAltName=DNS:HOST or IP:ADDRESS",
                 self._files.prefix,
                 self._files.cert_file,
             )
@@ -256,13 +256,13 @@ def _read_checks(files: TlsFiles) -> Checks:
     """Return the conditions for the other side's certificate. Raises TlsError."""
     revoked: frozenset[int] = frozenset()
     if files.crl_file:
-        flag = f"-{files.prefix}{files.crl_flag}"
+        flag = f"--{files.prefix}{files.crl_flag}"
         _read(flag, files.crl_file)
         try:
             revoked = read_revoked(Path(files.crl_file).read_bytes())
         except ValueError:
             raise TlsError(
-                f"{flag} {files.crl_file}: no list of revoked certificates (CRL) in PEM or DER"
+                f"{flag} {files.crl_file}: not a certificate revocation list (CRL) in PEM or DER"
                 " format; create one with openssl ca -gencrl"
             ) from None
     return Checks(files.allowed_names, files.allowed_hosts, revoked)
@@ -321,15 +321,15 @@ def _load(context: ssl.SSLContext, files: TlsFiles, purpose: ssl.Purpose) -> Non
 
 
 def _load_pair(context: ssl.SSLContext, prefix: str, cert_file: str, key_file: str) -> None:
-    cert_flag, key_flag = f"-{prefix}cert-file", f"-{prefix}key-file"
+    cert_flag, key_flag = f"--{prefix}cert-file", f"--{prefix}key-file"
     _read(cert_flag, cert_file)
     _read(key_flag, key_file)
     try:
         load_cert_chain(context, cert_file, key_file, refuse_passphrase)
     except EncryptedKey:
         raise TlsError(
-            f"{key_flag} {key_file}: the key has a passphrase, which nobody can type here;"
-            " use a key without one that only this user can read"
+            f"{key_flag} {key_file}: the key has a passphrase, which is not supported; use a key"
+            " without one that only this user can read"
         ) from None
     except ssl.SSLError as error:
         if error.reason == "KEY_VALUES_MISMATCH":

@@ -172,14 +172,12 @@ class Endpoints:
         if plain and needs_tls and self.credentials is not None:
             if is_found and secure:
                 return secure
-            raise BadSetting(
-                f"endpoint {plain} would get the password in plain text; write https://"
-            )
+            raise BadSetting(f"endpoint {plain} would get the password in plain text; use https://")
         if self._tls is not None and not secure:
             # As in etcd's own clients, the scheme is stronger than the settings.
             warn(
-                f"endpoint {urls[0]} does not use TLS, but there are settings for TLS;"
-                " write https://, or remove these settings"
+                f"endpoint {urls[0]} does not use TLS, but TLS settings were given; use https://,"
+                " or remove those settings"
             )
         return urls
 
@@ -310,7 +308,9 @@ class Endpoints:
     def _parse(self, text: object) -> str:
         """Return the URL of an endpoint; a user and password in it become the credentials."""
         if not isinstance(text, str):
-            raise BadSetting(f'endpoint {text!r} is not a text such as "127.0.0.1:{DEFAULT_PORT}"')
+            raise BadSetting(
+                f'endpoint {text!r} is not a string such as "127.0.0.1:{DEFAULT_PORT}"'
+            )
         url = text.strip()
         if len(url.split()) > 1 and "," not in url:
             raise BadSetting(f"endpoint {url} has spaces: separate endpoints with commas")
@@ -402,7 +402,7 @@ def _parse_socket(url: str) -> str:
     if url.startswith("unixs:"):
         raise BadSetting(f"endpoint {url}: clients use unix sockets without TLS, as unix://PATH")
     if not path:
-        raise BadSetting(f"endpoint {url} has no path; write unix://PATH")
+        raise BadSetting(f"endpoint {url} has no path; expected unix://PATH")
     return UNIX + path
 
 

@@ -26,14 +26,14 @@ def not_connected(error: Exception, address: tuple[str, int] | str, endpoint: st
     if isinstance(error, ConnectionRefusedError):
         return f"dial {place}: connect: connection refused"
     if getattr(error, "reason", "") == "WRONG_VERSION_NUMBER":
-        return f"{endpoint} does not speak TLS; write http://"
+        return f"{endpoint} does not speak TLS; use http://"
     return f"dial {place}: {untrusted(error) or getattr(error, 'strerror', '') or error}"
 
 
 def untrusted(error: Exception) -> str:
     """Return why the certificate of the server is refused; "" for another error."""
     if getattr(error, "verify_code", 0) in _UNKNOWN_AUTHORITY:
-        advice = "name the authority with --cacert, or in Python with tls_context(ca_file=...)"
+        advice = "specify the CA with --cacert, or in Python with tls_context(ca_file=...)"
         return f"x509: certificate signed by unknown authority; {advice}"
     return getattr(error, "verify_message", "")
 
@@ -41,10 +41,10 @@ def untrusted(error: Exception) -> str:
 def closed(endpoint: str) -> str:
     """Return why a connection may have ended before the answer."""
     if endpoint.startswith("https:"):
-        advice = "it has stopped, or demands a client certificate"
+        advice = "it has stopped, or requires a client certificate"
     else:
         advice = "it has stopped, or speaks TLS and needs https://"
-    return f"{endpoint} closed the connection without an answer; {advice}"
+    return f"{endpoint} closed the connection without a response; {advice}"
 
 
 def refuses_certificate(error: Exception) -> bool:
@@ -60,9 +60,9 @@ def broken(error: Exception, endpoint: str) -> str:
     """Return why the connection to an endpoint broke before the answer."""
     text = str(error)
     if "ALERT_CERTIFICATE_REQUIRED" in text:
-        advice = "write --cert and --key, or in Python tls_context(cert_file=..., key_file=...)"
-        return f"{endpoint} demands a client certificate; {advice}"
+        advice = "pass --cert and --key, or in Python tls_context(cert_file=..., key_file=...)"
+        return f"{endpoint} requires a client certificate; {advice}"
     if refuses_certificate(error):
-        advice = "use one that is valid and signed by its -trusted-ca-file"
+        advice = "use one that is valid and signed by its --trusted-ca-file"
         return f"{endpoint} refuses the certificate of this client; {advice}: {text}"
     return text or type(error).__name__

@@ -115,31 +115,31 @@ class Settings:
     def text(self, name: str) -> str:
         """Return the value of a flag of kind TEXT, CHOICE or ADDRESS."""
         value = self.values[name]
-        assert isinstance(value, str), f"-{name} is {value!r}, not a text"
+        assert isinstance(value, str), f"--{name} is {value!r}, not a string"
         return value
 
     def number(self, name: str) -> int:
         """Return the value of a flag of kind NUMBER or LIMIT."""
         value = self.values[name]
-        assert isinstance(value, int), f"-{name} is {value!r}, not a number"
+        assert isinstance(value, int), f"--{name} is {value!r}, not a number"
         return value
 
     def seconds(self, name: str) -> float:
         """Return the value of a flag of kind DURATION."""
         value = self.values[name]
-        assert isinstance(value, float), f"-{name} is {value!r}, not a duration"
+        assert isinstance(value, float), f"--{name} is {value!r}, not a duration"
         return value
 
     def switch(self, name: str) -> bool:
         """Return the value of a flag of kind SWITCH."""
         value = self.values[name]
-        assert isinstance(value, bool), f"-{name} is {value!r}, not a switch"
+        assert isinstance(value, bool), f"--{name} is {value!r}, not a switch"
         return value
 
     def urls(self, name: str) -> Urls:
         """Return the value of a flag of kind URLS."""
         value = self.values[name]
-        assert isinstance(value, tuple), f"-{name} is {value!r}, not URLs"
+        assert isinstance(value, tuple), f"--{name} is {value!r}, not URLs"
         return value
 
     def words(self, name: str) -> frozenset[str]:
@@ -150,7 +150,7 @@ class Settings:
     def newer(self, name: str, old: str) -> str:
         """Return the name of a flag, or its old name if only that is set."""
         if old in self.explicit and name in self.explicit:
-            self.note(logging.WARNING, f"-{old} has no effect beside -{name}")
+            self.note(logging.WARNING, f"--{old} has no effect together with --{name}")
         return old if old in self.explicit and name not in self.explicit else name
 
     def set(self, row: Flag, text: str) -> None:
@@ -192,12 +192,12 @@ class Settings:
             elif row.support is Support.WORKS:
                 needed = next((it for it, names in _DEPENDENT.items() if name in names.split()), ())
                 if needed and not any(map(self._is_changed, needed)):
-                    others = " or -".join(needed)
-                    self.note(logging.WARNING, f"-{name} has no effect without -{others}")
+                    others = " or --".join(needed)
+                    self.note(logging.WARNING, f"--{name} has no effect without --{others}")
             elif row.support is Support.NO_EFFECT:
-                self.note(logging.WARNING, f"-{name} has no effect: {row.about}")
+                self.note(logging.WARNING, f"--{name} has no effect: {row.about}")
             else:
-                raise ConfigError(f"-{name} {row.support.value}: {row.about}")
+                raise ConfigError(f"--{name} {row.support.value}: {row.about}")
 
 
 def read(argv: Sequence[str], environ: Mapping[str, str]) -> Settings:
@@ -233,7 +233,7 @@ def read_command(argv: Sequence[str], section: Section, verb: str = "start") -> 
     if verb and verb in words:
         words.remove(verb)
     elif verb and not {"-h", "-help", "--help"} & set(words):
-        raise ConfigError(f"write pyetcd {section.title} {verb}", exit_status=SYNTAX_STATUS)
+        raise ConfigError(f"use pyetcd {section.title} {verb}", exit_status=SYNTAX_STATUS)
     usage = " ".join(filter(None, ("usage: pyetcd", section.title, verb, "[flags]")))
     settings = _defaults({row.name: row for row in section.flags})
     _read_arguments(words, settings, lambda: "\n".join([usage, *_help_lines(section), ""]))
@@ -317,7 +317,9 @@ def _read_arguments(
             return
         name, equals, text = word.removeprefix("-").removeprefix("-").partition("=")
         if not name or name.startswith("-"):
-            raise ConfigError(f"bad flag syntax: {word}; write -name", exit_status=SYNTAX_STATUS)
+            raise ConfigError(
+                f"bad flag syntax: {word}; expected --name", exit_status=SYNTAX_STATUS
+            )
         row = flag_named(name, settings.flags)
         if row is None:
             if name in ("h", "help"):
@@ -326,7 +328,7 @@ def _read_arguments(
         if not equals:
             given = "true" if row.is_switch else next(words, None)
             if given is None:
-                line = f"flag needs an argument: -{name}; write -{name} VALUE"
+                line = f"flag needs an argument: -{name}; use --{name}=VALUE"
                 raise ConfigError(line, exit_status=SYNTAX_STATUS)
             text = given
         try:
@@ -349,9 +351,9 @@ def _read_file(path: str, flags: set[str], environ: Mapping[str, str]) -> Settin
             found = list(parse_file(file.read(MAX_FILE_BYTES + 1)))
     except OSError as error:
         reason = (error.strerror or str(error)).lower()
-        raise ConfigError(f"-config-file {path}: {reason}; check the path") from None
+        raise ConfigError(f"--config-file {path}: {reason}; check the path") from None
     except FileError as error:
-        raise ConfigError(f"-config-file {path}: {error}") from None
+        raise ConfigError(f"--config-file {path}: {error}") from None
     for where, row, text in found:
         if row is None:
             settings.note(logging.WARNING, f"{path}: ignored {where}; {text}")
@@ -359,16 +361,16 @@ def _read_file(path: str, flags: set[str], environ: Mapping[str, str]) -> Settin
             try:
                 settings.set(row, text)
             except ValueError as error:
-                line = f'-config-file {path}: invalid value "{text}" for {where}: {error}'
+                line = f'--config-file {path}: invalid value "{text}" for {where}: {error}'
                 raise ConfigError(line) from None
-    ignored = [f"-{name}" for name in sorted(flags - {"config-file"})]
+    ignored = [f"--{name}" for name in sorted(flags - {"config-file"})]
     variables = {row.environment for row in FLAGS.values()} - {"ETCD_CONFIG_FILE", ""}
     ignored += [name for name in sorted(variables) if environ.get(name)]
     if ignored:
         settings.note(
             logging.WARNING,
-            f"ignored {', '.join(ignored)}: -config-file replaces all flags and variables; write"
-            f" them into {path}",
+            f"ignored {', '.join(ignored)}: --config-file replaces all flags and variables; move"
+            f" them to {path}",
         )
     return settings
 
@@ -427,7 +429,7 @@ def _value(row: Flag, text: str) -> Value:
         case Kind.SWITCH:
             if text.lower() in _TRUE or text.lower() in _FALSE:
                 return text.lower() in _TRUE
-            raise ValueError("write true or false")
+            raise ValueError("expected true or false")
         case Kind.URLS:
             if not text and not row.default:
                 return ()
@@ -435,11 +437,11 @@ def _value(row: Flag, text: str) -> Value:
                 return parse_url_list(text)
             except UrlError as error:
                 example = (row.default or DEFAULT_CLIENT_URLS).split(",")[0]
-                raise ValueError(f"{error}; write a URL such as {example}") from None
+                raise ValueError(f"{error}; expected a URL such as {example}") from None
         case Kind.CHOICE:
             if text.lower() in map(str.lower, row.choices):
                 return next(choice for choice in row.choices if choice.lower() == text.lower())
-            raise ValueError(f"write {' or '.join(filter(None, row.choices))}")
+            raise ValueError(f"expected {' or '.join(filter(None, row.choices))}")
         case Kind.ADDRESS:
             return _address(text) if text else ""
         case Kind.IGNORED:
@@ -452,7 +454,7 @@ def parse_seconds(text: str) -> float:
     """Return the seconds of a duration in Go's notation, such as 1h30m. Raises ValueError."""
     seconds = to_seconds(text.lower())
     if seconds < 0:
-        raise ValueError("write a duration that is not negative, such as 10m")
+        raise ValueError("expected a non-negative duration, such as 10m")
     return seconds
 
 
@@ -466,9 +468,9 @@ def parse_number(text: str) -> int:
     except ValueError:
         number = -1
     if number < 0:
-        raise ValueError("write a whole number, such as 100")
+        raise ValueError("expected an integer, such as 100")
     if number > _MAX_NUMBER:
-        raise ValueError(f"the largest number is {_MAX_NUMBER}")
+        raise ValueError(f"the maximum is {_MAX_NUMBER}")
     return number
 
 
@@ -478,14 +480,14 @@ def _address(text: str) -> str:
         host, port = address(parse_urls([f"http://{text.strip()}"])[0])
         parsed = ipaddress.ip_address(host)
     except ValueError:  # UrlError is one
-        raise ValueError("write IP:PORT, such as 127.0.0.1:2379") from None
+        raise ValueError("expected IP:PORT, such as 127.0.0.1:2379") from None
     return f"[{parsed}]:{port}" if parsed.version == 6 else f"{parsed}:{port}"
 
 
 def _unknown(name: str, flags: Iterable[str]) -> str:
     line = f"flag provided but not defined: -{name}"
     close = _closest(name, flags)
-    return f"{line}; did you mean -{close}?" if close else f"{line}; see pyetcd -help"
+    return f"{line}; did you mean --{close}?" if close else f"{line}; see pyetcd --help"
 
 
 def _closest(word: str, known: Iterable[str], *, similarity: float = 0.6) -> str:
@@ -500,9 +502,9 @@ def _stray(word: str) -> str:
     """Return the error for a word that is neither a flag nor a value, with the likely reason."""
     line = f"'{word}' is not a valid flag"
     if word.lower() in _TRUE or word.lower() in _FALSE:
-        return f"{line}; write a switch with its value as -debug={word}"
+        return f"{line}; set a boolean flag with an equals sign, as in --debug={word}"
     if "://" in word:
-        return f"{line}; write a list of URLs without blanks"
+        return f"{line}; separate URLs with commas and no spaces"
     if _closest(word, ["discovery"]):
         return f"{line}; did you mean: pyetcd discovery?"
-    return f"{line}; see pyetcd -help"
+    return f"{line}; see pyetcd --help"

@@ -246,7 +246,7 @@ def parse(argv: Sequence[str], environ: Mapping[str, str]) -> Config:
     _check_times(settings)
     name = settings.text("name") or DEFAULT_NAME
     if _NOT_IN_NAME.search(name):
-        raise ConfigError(f'-name "{name}" must be a word without commas and equals signs')
+        raise ConfigError(f'--name "{name}" must be a word without commas and equals signs')
     listen_peer_urls = _urls(settings, "listen-peer-urls", "peer-bind-addr", "peer-addr")
     listen_client_urls = _urls(settings, "listen-client-urls", "bind-addr", "addr")
     http_urls = settings.urls("listen-client-http-urls")
@@ -350,14 +350,14 @@ def _history(settings: Settings) -> tuple[int, int, float]:
             # etcd counts the nanoseconds of the duration.
             revisions = int(parse_seconds(text) * 1e9)
             settings.warn(
-                f"-auto-compaction-retention {text} keeps {revisions} revisions, because"
-                " -auto-compaction-mode is revision; write periodic to keep that time"
+                f"--auto-compaction-retention {text} keeps {revisions} revisions, because"
+                " --auto-compaction-mode is revision; set it to periodic to retain that much time"
             )
             return 0, revisions, 0
         # As in etcd, a number without a unit counts hours.
         return 0, 0, parse_seconds(f"{text}h" if text.isdecimal() else text)
     except ValueError as error:
-        raise ConfigError(f"-auto-compaction-retention {text}: {error}") from None
+        raise ConfigError(f"--auto-compaction-retention {text}: {error}") from None
 
 
 def _bcrypt_cost(settings: Settings) -> int:
@@ -365,7 +365,7 @@ def _bcrypt_cost(settings: Settings) -> int:
     if 4 <= cost <= 31:  # the limits of bcrypt
         return cost
     default = FLAGS["bcrypt-cost"].default
-    settings.warn(f"-bcrypt-cost {cost}: {default} is used; write a number from 4 to 31")
+    settings.warn(f"--bcrypt-cost {cost}: using {default} instead; expected a number from 4 to 31")
     return int(default)
 
 
@@ -374,8 +374,8 @@ def _max_request_bytes(settings: Settings) -> int:
     size = min(given, MAX_REQUEST_BYTES) or int(FLAGS["max-request-bytes"].default)
     if size != given:
         settings.warn(
-            f"-max-request-bytes {given}: writes above {size} bytes are refused; write a number"
-            f" from 1 to {MAX_REQUEST_BYTES}"
+            f"--max-request-bytes {given}: writes above {size} bytes are rejected; expected a"
+            f" number from 1 to {MAX_REQUEST_BYTES}"
         )
     return size
 
@@ -402,16 +402,16 @@ def _check_times(settings: Settings) -> None:
     heartbeat = settings.number("heartbeat-interval")
     election = settings.number("election-timeout")
     if heartbeat == 0:
-        raise ConfigError("-heartbeat-interval[0ms] must be at least 1ms; the default is 100")
+        raise ConfigError("--heartbeat-interval[0ms] must be at least 1ms; the default is 100")
     least = MIN_HEARTBEATS_PER_ELECTION * heartbeat
     if least > election:
         raise ConfigError(
-            f"-election-timeout[{election}ms] should be at least as 5 times as"
-            f" -heartbeat-interval[{heartbeat}ms]; {_time_advice(heartbeat, election)}"
+            f"--election-timeout[{election}ms] should be at least as 5 times as"
+            f" --heartbeat-interval[{heartbeat}ms]; {_time_advice(heartbeat, election)}"
         )
     if election > MAX_ELECTION_MILLISECONDS:
         raise ConfigError(
-            f"-election-timeout[{election}ms] is too long, and should be set less than"
+            f"--election-timeout[{election}ms] is too long, and should be set less than"
             f" {MAX_ELECTION_MILLISECONDS}ms"
         )
 
@@ -420,9 +420,9 @@ def _time_advice(heartbeat: int, election: int) -> str:
     """Suggest a longer election timeout, or a shorter heartbeat if that would be too long."""
     least = MIN_HEARTBEATS_PER_ELECTION * heartbeat
     if least <= MAX_ELECTION_MILLISECONDS:
-        return f"write -election-timeout {least} or more"
+        return f"set --election-timeout {least} or more"
     most = max(1, min(election, MAX_ELECTION_MILLISECONDS) // MIN_HEARTBEATS_PER_ELECTION)
-    return f"write -heartbeat-interval {most} or less"
+    return f"set --heartbeat-interval {most} or less"
 
 
 def _urls(settings: Settings, name: str, old: str, bind_default: str = "") -> Urls:
@@ -434,7 +434,7 @@ def _urls(settings: Settings, name: str, old: str, bind_default: str = "") -> Ur
     urls = settings.urls(name)
     if settings.text(old):
         if name in settings.explicit:
-            raise ConfigError(f"Set only one of flags -{name} and -{old}")
+            raise ConfigError(f"Set only one of flags --{name} and --{old}")
         urls = parse_urls([f"http://{settings.text(old)}"])
     elif name not in settings.explicit and bind_default and settings.text(bind_default):
         port = settings.text(bind_default).rpartition(":")[2]
@@ -450,8 +450,8 @@ def _advertise_client_urls(settings: Settings) -> Urls:
     may_be_proxy = falls_back or settings.text("proxy") != "off"
     if settings.is_file and not is_given:
         settings.warn(
-            f"the member list tells clients to use {','.join(urls)}; write advertise-client-urls"
-            " into the file"
+            f"the member list tells clients to use {','.join(urls)}; set advertise-client-urls in"
+            " the file"
         )
     elif "listen-client-urls" in settings.explicit and not is_given and not may_be_proxy:
         example = parse_url_list(DEFAULT_CLIENT_URLS)[0]
@@ -459,16 +459,15 @@ def _advertise_client_urls(settings: Settings) -> Urls:
         if address(listening)[0] not in _WILDCARDS:
             example = listening
         raise ConfigError(
-            "-advertise-client-urls is required when -listen-client-urls is set explicitly;"
-            f" write -advertise-client-urls with the URL that clients use, such as {example}"
+            "--advertise-client-urls is required when --listen-client-urls is set explicitly; set"
+            f" --advertise-client-urls to the URL that clients use, such as {example}"
         )
     contradiction = two_schemes(settings.urls("listen-client-urls"), urls)
     if contradiction is not None:
         settings.warn(
-            "-listen-client-urls {} and -advertise-client-urls {} are one address with two schemes."
-            " Clients that use the member list cannot connect; write the same URL in both".format(
-                *contradiction
-            )
+            "--listen-client-urls {} and --advertise-client-urls {} have the same address but"
+            " different schemes. Clients that use the member list cannot connect; use the same URL"
+            " for both".format(*contradiction)
         )
     return urls
 
@@ -488,9 +487,7 @@ def _check_listeners(peer_urls: Urls, client_urls: Urls, metrics_urls: Urls) -> 
             is_second_scheme = seen.get(host_port) == (name, False) and is_secure(url)
             if host_port in seen and (port != 0 or is_unix(url)):  # port 0 is any free one
                 if not is_second_scheme or name == "listen-peer-urls":
-                    raise ConfigError(
-                        f"-{name} {url}: the address is given twice; write another port"
-                    )
+                    raise ConfigError(f"--{name} {url}: duplicate address; use a different port")
             seen[host_port] = name, is_secure(url)
 
 
@@ -515,7 +512,7 @@ def _initial_cluster(settings: Settings, name: str) -> UrlsMap:
         urls_map = parse_urls_map(without_slashes(text))
     except UrlError as error:
         raise ConfigError(
-            f"error setting up initial cluster: {error}; write -initial-cluster"
+            f"error setting up initial cluster: {error}; set --initial-cluster"
             f" {name}={settings.urls('initial-advertise-peer-urls')[0]}"
         ) from None
     return urls_map
@@ -527,10 +524,10 @@ def _data_dir(settings: Settings, name: str) -> Path:
         for other, off in (("wal-dir", ""), ("proxy", "off")):
             if settings.text(other) != off:
                 raise ConfigError(
-                    f"-data-dir {IN_MEMORY} keeps no files, but -{other} needs them; remove one of"
-                    " these flags"
+                    f"--data-dir {IN_MEMORY} keeps no files, but --{other} needs them; remove one"
+                    " of these flags"
                 )
-        settings.warn(f"-data-dir {IN_MEMORY} loses all data when this member stops")
+        settings.warn(f"--data-dir {IN_MEMORY} loses all data when this member stops")
     if text:
         return _path(text)
     settings.warn(f"no data-dir provided, using default data-dir ./{name}.etcd")
@@ -558,7 +555,7 @@ def _origin(text: str) -> str:
         parts = urlsplit(text.lower())
     except ValueError as error:
         raise ConfigError(
-            f"-cors {text}: {error}; write an origin, such as https://a.example"
+            f"--cors {text}: {error}; expected an origin such as https://a.example"
         ) from None
     if not parts.netloc:
         return text

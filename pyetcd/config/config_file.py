@@ -80,13 +80,13 @@ def parse_file(content: bytes) -> Iterator[Setting]:
     except yaml.YAMLError as error:
         raise FileError(_syntax_error(error, content)) from None
     except RecursionError:
-        raise FileError("it has too many levels") from None
+        raise FileError("it is nested too deeply") from None
     if root is None or root.value == "":
         return
     if not isinstance(root, yaml.MappingNode):
-        raise FileError("it has no settings; write lines such as name: infra0")
+        raise FileError("it has no settings; expected lines such as name: infra0")
     if size > _MAX_VALUES:
-        raise FileError("its aliases have too many values; write the settings themselves")
+        raise FileError("its aliases expand to too many values; list the settings directly")
     unknown = 0
     for setting in _settings(root, "", ""):
         if setting.flag is not None:
@@ -97,9 +97,9 @@ def parse_file(content: bytes) -> Iterator[Setting]:
             yield setting._replace(text=advice_for(setting.text))
     if unknown > _MAX_UNKNOWN:
         more = f"{unknown - _MAX_UNKNOWN} more unknown settings"
-        yield Setting(more, None, "see pyetcd -help for the names")
+        yield Setting(more, None, "see pyetcd --help for the names")
     if has_more:
-        yield Setting("everything after the second ---", None, "write one document")
+        yield Setting("everything after the second ---", None, "use a single document")
 
 
 def _size(node: yaml.Node, sizes: dict[int, int]) -> int:
@@ -144,7 +144,9 @@ def _check_repeated(mapping: yaml.MappingNode, section: str) -> None:
         name = _name_of(key.value)
         if name in seen and name != "<<" and not {_name_of(section), name}.isdisjoint(_SECURITY):
             line = key.start_mark.line + 1
-            raise FileError(f"line {line}: {key.value} is given twice; join both, or remove one")
+            raise FileError(
+                f"line {line}: {key.value} is given twice; merge the two, or remove one"
+            )
         seen.add(name)
 
 
@@ -196,12 +198,12 @@ def _syntax_error(error: yaml.YAMLError, content: bytes) -> str:
         lines = content.splitlines()
         # An error at the end can be on the line after the last one.
         line = min(error.problem_mark.line + 1, len(lines))
-        advice = "; write blanks instead of tabs" if b"\t" in lines[line - 1] else ""
-        return f"line {line} is no YAML: {error.problem}{advice}"
-    return f"it is no YAML: {error}; write lines such as name: infra0"
+        advice = "; use spaces instead of tabs" if b"\t" in lines[line - 1] else ""
+        return f"line {line} is not valid YAML: {error.problem}{advice}"
+    return f"it is not valid YAML: {error}; expected lines such as name: infra0"
 
 
 def advice_for(key: str) -> str:
     """Return what to write instead of an unknown setting."""
     close = get_close_matches(key.lower(), [*FLAGS, *_SECTIONS], n=1)
-    return f"did you mean {close[0]}?" if close else "see pyetcd -help for the names"
+    return f"did you mean {close[0]}?" if close else "see pyetcd --help for the names"

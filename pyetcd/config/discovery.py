@@ -7,7 +7,7 @@ from pyetcd.config.command_line import ConfigError, Settings
 from pyetcd.config.flags import AUTO
 from pyetcd.parsers.urls import parse_urls, without_credentials
 
-_TOKEN_EXAMPLE: Final = "write -discovery-endpoints http://HOST:2379 -discovery-token TOKEN"
+_TOKEN_EXAMPLE: Final = "set --discovery-endpoints http://HOST:2379 --discovery-token TOKEN"
 
 
 class DiscoveryV3(NamedTuple):
@@ -37,13 +37,13 @@ def read_discovery_v3(settings: Settings) -> DiscoveryV3 | None:
     _refuse_auto(settings, "discovery-endpoints")
     if settings.text("initial-cluster-state") == "existing":
         raise ConfigError(
-            "-discovery-endpoints creates a new cluster; write -initial-cluster with the members to"
-            " join an existing one"
+            "--discovery-endpoints creates a new cluster; to join an existing one, list its"
+            " members in --initial-cluster"
         )
     user, colon, password = settings.text("discovery-user").partition(":")
     password = settings.text("discovery-password") or password
     if user and not colon and not password:
-        raise ConfigError(f"-discovery-user {user} has no password; write -discovery-password")
+        raise ConfigError(f"--discovery-user {user} has no password; set --discovery-password")
     ca_file, cert_file, key_file = (
         settings.text(f"discovery-{name}") for name in ("cacert", "cert", "key")
     )
@@ -69,7 +69,7 @@ def read_discovery_v3(settings: Settings) -> DiscoveryV3 | None:
 def check_one_way_to_bootstrap(settings: Settings) -> None:
     """Refuse several flags that name the members."""
     given = [
-        f"-{name}"
+        f"--{name}"
         for name in ("initial-cluster", "discovery", "discovery-srv", "discovery-endpoints")
         if name in settings.explicit and settings.text(name)
     ]
@@ -89,13 +89,13 @@ def check_discovery(settings: Settings) -> None:
     _refuse_auto(settings, "discovery")
     if settings.text("initial-cluster-state") == "existing":
         raise ConfigError(
-            "discovery URL should not be set when joining existing initial cluster; write"
-            " -initial-cluster with the members instead of -discovery"
+            "discovery URL should not be set when joining existing initial cluster; list the"
+            " members in --initial-cluster instead of using --discovery"
         )
     _check_http_url("discovery", text, example="http://HOST:2379/v2/keys/discovery/TOKEN")
     if not urlsplit(text).path.strip("/"):
         raise ConfigError(
-            f"-discovery {without_credentials(text)}: the URL has no token; write"
+            f"--discovery {without_credentials(text)}: the URL has no token; expected"
             " http://HOST:2379/v2/keys/discovery/TOKEN"
         )
 
@@ -104,8 +104,8 @@ def _refuse_auto(settings: Settings, name: str) -> None:
     """Refuse a token, which is used up when a member has to find its cluster again."""
     if settings.text("initial-cluster-state") == AUTO:
         raise ConfigError(
-            f"-initial-cluster-state auto needs the members at each start, and -{name} finds them"
-            " only once; write -initial-cluster or -discovery-srv instead"
+            f"--initial-cluster-state auto needs the member list at every start, but --{name}"
+            " provides it only once; use --initial-cluster or --discovery-srv instead"
         )
 
 
@@ -118,7 +118,7 @@ def _check_http_url(name: str, text: str, *, example: str) -> None:
     except ValueError:
         is_valid = False
     if not is_valid or not text.isprintable() or " " in text:
-        raise ConfigError(f"-{name} {without_credentials(text)}: not a URL; write {example}")
+        raise ConfigError(f"--{name} {without_credentials(text)}: invalid URL; expected {example}")
 
 
 def read_discovery_proxy(settings: Settings) -> str:

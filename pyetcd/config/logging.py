@@ -26,9 +26,9 @@ def read_log_rotation(settings: Settings) -> Rotation | None:
             raise ValueError("a limit has the wrong type")
     except (TypeError, ValueError):
         example = json.dumps(Rotation()._asdict(), separators=(",", ":"))
-        raise ConfigError(f"-log-rotation-config-json {text}: write {example}") from None
+        raise ConfigError(f"--log-rotation-config-json {text}: expected {example}") from None
     if not [output for output in read_log_outputs(settings) if output not in (*STREAMS, JOURNAL)]:
-        raise ConfigError("-enable-log-rotation needs a file; write -log-outputs FILE")
+        raise ConfigError("--enable-log-rotation requires a log file; set --log-outputs=FILE")
     return rotation
 
 
@@ -37,13 +37,15 @@ def read_package_levels(settings: Settings) -> dict[str, int]:
     try:
         level = parse_level(settings.text("log-level") or "info")
     except LevelsError as error:
-        raise ConfigError(f"-log-level: {error}; write debug, info, warn, error or fatal") from None
+        raise ConfigError(
+            f"--log-level: {error}; expected debug, info, warn, error or fatal"
+        ) from None
     if settings.switch("debug"):
         if level == logging.INFO:
             level = logging.DEBUG
         elif level != logging.DEBUG:
             settings.warn(
-                f"-debug has no effect, because -log-level is {settings.text('log-level')}"
+                f"--debug has no effect, because --log-level is {settings.text('log-level')}"
             )
     levels = {"*": level}
     try:

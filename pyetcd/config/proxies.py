@@ -172,7 +172,7 @@ def parse_grpc_proxy(argv: Sequence[str]) -> GrpcProxyConfig:
     )
     cert, key = settings.text("cert"), settings.text("key")
     if bool(cert) != bool(key):
-        raise ConfigError("-cert and -key belong together; write both")
+        raise ConfigError("--cert and --key must be set together")
     skips_verification = settings.switch("insecure-skip-tls-verify")
     uses_tls = bool(cert or settings.text("cacert") or skips_verification)
     metrics = settings.text("metrics-addr")
@@ -184,8 +184,8 @@ def parse_grpc_proxy(argv: Sequence[str]) -> GrpcProxyConfig:
     if uses_tls and discovery is None and not any(map(is_secure, endpoints)):
         settings.note(
             logging.WARNING,
-            "-cacert, -cert and -insecure-skip-tls-verify have no effect, because no URL of"
-            " -endpoints begins with https",
+            "--cacert, --cert and --insecure-skip-tls-verify have no effect, because no URL of"
+            " --endpoints begins with https",
         )
     return GrpcProxyConfig(
         listen=listen,
@@ -210,7 +210,7 @@ def _discovery(settings: Settings) -> Discovery | None:
     if not domain:
         return None
     if "endpoints" in settings.explicit:
-        settings.note(logging.WARNING, "-endpoints has no effect beside -discovery-srv")
+        settings.note(logging.WARNING, "--endpoints has no effect together with --discovery-srv")
     name, allows_http = settings.text("discovery-srv-name"), settings.switch("insecure-discovery")
     return Discovery(domain, name, allows_http)
 
@@ -219,11 +219,12 @@ def _endpoints(settings: Settings, listen: str, scheme: str) -> Urls:
     words = settings.words("endpoints")
     urls = tuple(sorted(_url(settings, "endpoints", word, scheme) for word in words))
     if not urls and not settings.text("discovery-srv"):
-        raise ConfigError("-endpoints is empty; write HOST:PORT of a member")
+        raise ConfigError("--endpoints is empty; specify the HOST:PORT of a member")
     for url in urls:
         if address(url) == address(listen):
             raise ConfigError(
-                f"-endpoints {url} is the address of this command itself; write the URL of a member"
+                f"--endpoints {url} is the address of this command itself; specify the URL of a"
+                " member"
             )
     return urls
 
@@ -237,4 +238,4 @@ def _url(settings: Settings, name: str, text: str, scheme: str) -> str:
     try:
         return parse_urls([url])[0]
     except UrlError as error:
-        raise ConfigError(f"-{name} {text}: {error}; write HOST:PORT") from None
+        raise ConfigError(f"--{name} {text}: {error}; expected HOST:PORT") from None

@@ -65,19 +65,19 @@ def read_jwt(settings: Settings) -> JwtConfig | None:
     jwt = JwtConfig(algorithm, private, ttl_seconds, public)
     if kind != "jwt" or len(options) > 4 or ttl_seconds < 1 or (private or public) is None:
         raise ConfigError(
-            f"-auth-token {text}: write simple, or jwt,sign-method=HS256,priv-key=FILE,ttl=5m with"
-            " a file that contains the same secret on all members"
+            f"--auth-token {text}: expected simple, or jwt,sign-method=HS256,priv-key=FILE,ttl=5m"
+            " with a file that contains the same secret on all members"
         )
     if not algorithm:
         methods = ", ".join(_SIGN_METHODS.values())
-        raise ConfigError(f"-auth-token {text}: write sign-method= with one of {methods}")
+        raise ConfigError(f"--auth-token {text}: set sign-method to one of {methods}")
     if jwt.has_secret and (private is None or public is not None):
         raise ConfigError(
-            f"-auth-token {text}: {algorithm} has no public key; write priv-key=FILE with a secret,"
+            f"--auth-token {text}: {algorithm} has no public key; use priv-key=FILE with a secret,"
             " or sign-method=RS256"
         )
     if "auth-token-ttl" in settings.explicit:
-        text = "-auth-token-ttl has no effect on signed tokens; write ttl= into -auth-token"
+        text = "--auth-token-ttl has no effect on signed tokens; set ttl= in --auth-token"
         settings.warn(text)
     return jwt
 
@@ -104,8 +104,8 @@ def read_tls_files(
     if not files.cert_file or not files.key_file:
         missing = "cert-file" if files.key_file else "key-file"
         raise ConfigError(
-            f"KeyFile and CertFile must both be present[key: {files.key_file},"
-            f" cert: {files.cert_file}]; write -{prefix}{missing}, too"
+            f"KeyFile and CertFile must both be present[key: {files.key_file}, cert:"
+            f" {files.cert_file}]; set --{prefix}{missing}, too"
         )
     if has_tls:
         _check_authorities(settings, files)
@@ -144,17 +144,18 @@ def _check_no_certificate(
         )
     for url in filter(is_secure, listen_urls):
         raise ConfigError(
-            f"cannot listen on TLS for {url}: KeyFile and CertFile are not presented;"
-            f" write -{files.prefix}cert-file and -{files.prefix}key-file"
+            f"cannot listen on TLS for {url}: KeyFile and CertFile are not presented; set"
+            f" --{files.prefix}cert-file and --{files.prefix}key-file"
         )
     if files.client_cert_auth:
         # etcd accepts every client in this case, although the flag should prevent that.
         raise ConfigError(
-            f"-{files.prefix}client-cert-auth without https: write https URLs in"
-            f" -listen-{files.port}-urls, -{files.prefix}cert-file and -{files.prefix}key-file"
+            f"--{files.prefix}client-cert-auth without https: use https URLs in"
+            f" --listen-{files.port}-urls, and set --{files.prefix}cert-file and"
+            f" --{files.prefix}key-file"
         )
     if not files.prefix and files.trusted_ca_file:
-        settings.warn("-trusted-ca-file has no effect, because no client URL begins with https")
+        settings.warn("--trusted-ca-file has no effect, because no client URL begins with https")
 
 
 def _check_authorities(settings: Settings, files: TlsFiles) -> None:
@@ -162,8 +163,8 @@ def _check_authorities(settings: Settings, files: TlsFiles) -> None:
     prefix = files.prefix
     if files.client_cert_auth and not files.trusted_ca_file and not files.ca_file:
         line = (
-            f"-{prefix}client-cert-auth without -{prefix}trusted-ca-file accepts every certificate"
-            f" of a public authority; write -{prefix}trusted-ca-file"
+            f"--{prefix}client-cert-auth without --{prefix}trusted-ca-file accepts any certificate"
+            f" from a public CA; set --{prefix}trusted-ca-file"
         )
         if prefix:
             raise ConfigError(line)
@@ -173,9 +174,9 @@ def _check_authorities(settings: Settings, files: TlsFiles) -> None:
         sender = "member" if prefix else "client"
         settings.note(
             logs.NOTICE,
-            f"-{prefix}trusted-ca-file refuses every {sender} without a certificate, as in etcd;"
-            f" pyetcd 1.0 accepted them. Give each {sender} a certificate of this authority, or"
-            f" remove the flag; with -{prefix}client-cert-auth, this line disappears",
+            f"--{prefix}trusted-ca-file refuses every {sender} without a certificate, as in etcd;"
+            f" pyetcd 1.0 accepted them. Give each {sender} a certificate from this CA, or remove"
+            f" the flag; set --{prefix}client-cert-auth to silence this warning",
             logger="pyetcd.cli",
         )
 
@@ -190,7 +191,7 @@ def _note_plain_urls(settings: Settings, files: TlsFiles, urls: Urls) -> None:
                 f" presented. Ignored {port} key/cert files."
             )
             if files.demands_client_certificates:
-                line += " Everybody who reaches this url needs no certificate."
+                line += " Anyone who can reach this url can connect without a certificate."
             settings.warn(line)
 
 
@@ -202,25 +203,25 @@ def _with_auto_tls(settings: Settings, files: TlsFiles, urls: Urls, data_dir: Pa
     secure = list(filter(is_secure, urls))
     if not files.is_empty or not secure:
         reason = "there is a certificate" if secure else "no URL of this port begins with https"
-        settings.warn(f"ignored -{flag}: {reason}")
+        settings.warn(f"ignored --{flag}: {reason}")
         return files
     years = settings.number("self-signed-cert-validity")
     if not 1 <= years <= MAX_CERTIFICATE_YEARS:
         raise ConfigError(
-            f"-self-signed-cert-validity {years}: write a number of years from 1 to"
+            f"--self-signed-cert-validity {years}: expected a number of years from 1 to"
             f" {MAX_CERTIFICATE_YEARS}"
         )
     if str(data_dir) == IN_MEMORY:
-        raise ConfigError(f"-{flag} needs a directory for its files; write -data-dir DIRECTORY")
+        raise ConfigError(f"--{flag} needs a directory for its files; set --data-dir DIRECTORY")
     settings.warn(
-        f"-{flag} encrypts connections, but proves nothing about the other side; use"
-        f" -{files.prefix}cert-file, -{files.prefix}key-file and -{files.prefix}trusted-ca-file in"
-        " production"
+        f"--{flag} encrypts connections, but does not authenticate the other side; use"
+        f" --{files.prefix}cert-file, --{files.prefix}key-file and --{files.prefix}trusted-ca-file"
+        " in production"
     )
     if files.prefix and files.demands_client_certificates:
         settings.warn(
-            "-peer-trusted-ca-file refuses all other members that have -peer-auto-tls, because no"
-            " authority has signed their certificates; write -peer-cert-file and -peer-key-file"
+            "--peer-trusted-ca-file refuses all other members that have --peer-auto-tls, because"
+            " their certificates are self-signed; set --peer-cert-file and --peer-key-file"
         )
     directory = data_dir / "fixtures" / files.port
     hosts = dict.fromkeys(
@@ -237,21 +238,21 @@ def _check_client_certificates(files: TlsFiles) -> None:
     """Refuse conditions for certificates that would protect nothing."""
     if bool(files.client_cert_file) != bool(files.client_key_file):
         raise ConfigError(
-            f"-{files.prefix}client-cert-file and -{files.prefix}client-key-file belong together;"
-            " write both"
+            f"--{files.prefix}client-cert-file and --{files.prefix}client-key-file must be set"
+            " together"
         )
     flags = {
-        f"-{files.port}-cert-allowed-cn": files.allowed_names,
-        f"-{files.port}-cert-allowed-hostname": files.allowed_hosts,
-        f"-{files.port}-crl-file": files.crl_file,
+        f"--{files.port}-cert-allowed-cn": files.allowed_names,
+        f"--{files.port}-cert-allowed-hostname": files.allowed_hosts,
+        f"--{files.port}-crl-file": files.crl_file,
     }
     given = [flag for flag, value in flags.items() if value]
     if files.allowed_names and files.allowed_hosts:
-        raise ConfigError(f"{given[0]} and {given[1]} are mutually exclusive; write one of them")
+        raise ConfigError(f"{given[0]} and {given[1]} are mutually exclusive; set only one of them")
     if given and (files.is_empty or not files.demands_client_certificates):
         raise ConfigError(
-            f"{given[0]} has no effect without certificates; write -{files.prefix}cert-file,"
-            f" -{files.prefix}key-file and -{files.prefix}trusted-ca-file, too"
+            f"{given[0]} has no effect without certificates; set --{files.prefix}cert-file,"
+            f" --{files.prefix}key-file and --{files.prefix}trusted-ca-file, too"
         )
 
 
@@ -264,20 +265,22 @@ def _tls_protocol(settings: Settings) -> TlsProtocol:
     for suite in suites:
         if suite not in CIPHERS and suite not in TLS_1_3_SUITES:
             raise ConfigError(
-                f"-cipher-suites: unexpected TLS cipher suite {suite}; write names such as"
+                f"--cipher-suites: unexpected TLS cipher suite {suite}; expected names such as"
                 f" {next(iter(CIPHERS))}"
             )
         if CIPHERS.get(suite) == "":
             settings.warn(
-                f"-cipher-suites: left out {suite}, which is broken and missing in OpenSSL"
+                f"--cipher-suites: ignoring {suite}, which is insecure and not supported by OpenSSL"
             )
     if suites and not any(ciphers):
         lowest = ssl.TLSVersion.TLSv1_3  # older versions have no cipher left
     if any(ciphers) and lowest == ssl.TLSVersion.TLSv1_3:
-        settings.warn("-cipher-suites has no effect, because TLS 1.3 always uses all of its own")
+        settings.warn(
+            "--cipher-suites has no effect, because TLS 1.3 cipher suites are not configurable"
+        )
     if lowest > highest:
         raise ConfigError(
-            "-tls-max-version allows no version of TLS that -tls-min-version and -cipher-suites"
+            "--tls-max-version allows no version of TLS that --tls-min-version and --cipher-suites"
             " allow; remove it"
         )
     return TlsProtocol(lowest, highest, ":".join(filter(None, ciphers)))

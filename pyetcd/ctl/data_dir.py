@@ -74,7 +74,7 @@ def doctor(args: tuple[str, ...], wal_dir: str, repair: bool) -> None:
         click.echo(f"{path}:\n{reports[path]}\n" if len(args) > 1 else reports[path])
     if len(args) > 1:
         click.echo(
-            "-force-new-cluster loses writes that its directory lacks, also acknowledged ones"
+            "--force-new-cluster loses any writes that its directory lacks, even acknowledged ones"
         )
         click.echo(compare(reports))
     if not all(report.is_healthy for report in reports.values()):

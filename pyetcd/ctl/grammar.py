@@ -331,7 +331,7 @@ def _not_empty(context: click.Context, param: click.Parameter, text: str) -> str
     """Refuse `--at "$TIME"` without this variable, which would silently mean now."""
     is_typed = context.get_parameter_source(param.name or "") is ParameterSource.COMMANDLINE
     if is_typed and not text.strip():
-        raise Misuse(f"Error: {param.opts[0]} is empty", "write a time, or leave out the flag")
+        raise Misuse(f"Error: {param.opts[0]} is empty", "specify a time, or omit the flag")
     return text
 
 
@@ -340,7 +340,7 @@ def _to_number(_ctx: click.Context, param: click.Parameter, text: str) -> int:
         return int(text, 0)
     except ValueError:
         reason = f'strconv.ParseInt: parsing "{text}": invalid syntax'
-        raise _not_parsed(param, text, reason, "write a whole number, such as 60") from None
+        raise _not_parsed(param, text, reason, "expected an integer, such as 60") from None
 
 
 def _to_seconds(_ctx: click.Context, param: click.Parameter, text: str) -> float:
@@ -348,7 +348,7 @@ def _to_seconds(_ctx: click.Context, param: click.Parameter, text: str) -> float
     if seconds is None or seconds < 0:
         problem = "missing unit in" if re.fullmatch(r"[-+]?[\d.]+", text) else "invalid"
         reason = f'time: {problem} duration "{text}"'
-        raise _not_parsed(param, text, reason, "write a number with its unit, such as 500ms or 5s")
+        raise _not_parsed(param, text, reason, "expected a number with a unit, such as 500ms or 5s")
     return seconds
 
 
@@ -375,11 +375,11 @@ def _unknown_flag(
         meant = ""
     if not meant and (similar := _similar(name, known)):
         meant = _dashed(similar[0])
-    hint = "" if in_command else "write the flags of a command after its name"
+    hint = "" if in_command else "put a command's flags after its name"
     if meant:
         hint = f"did you mean {meant}?"
     if name[:1].isdigit():
-        hint = "write -- before the arguments if a value begins with a dash"
+        hint = "put -- before the arguments if a value begins with a dash"
     kind = "unknown flag" if typed.startswith("--") else "unknown shorthand flag"
     return wrong_flag(
         f"flag provided but not defined: -{name}", f"{kind}: {_as_typed(typed)}", hint

@@ -45,7 +45,7 @@ async def note_on_v2(cluster: ClusterClient, key: bytes, command: str) -> str:
     if node.get("dir"):
         command = {"get": "ls", "rm": "rm --recursive"}[command]
     typed = f"ETCDCTL_API=2 pyetcdctl {command} {shell.quote(path)}"
-    return f"Note: the v2 API, which has separate keys, has {path}; type: {typed}"
+    return f"Note: the v2 API, which has separate keys, has {path}; run: {typed}"
 
 
 def v3_command(command: str, key: str) -> str:
@@ -69,7 +69,7 @@ async def note_on_v3(settings: Settings, endpoints: Sequence[str], command: str,
                 if (await cluster.call(request, RangeResponse)).kvs:
                     typed = v3_command(command, key)
                     what = f"keys below {path}" if command == "ls" else key
-                    return f"Note: the v3 API, which has separate keys, has {what}; type: {typed}"
+                    return f"Note: the v3 API, which has separate keys, has {what}; run: {typed}"
     except ClientError:
         pass
     return ""

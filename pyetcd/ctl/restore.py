@@ -125,7 +125,7 @@ def _read(
             flag = "--at" if at else "--from"
             raise bad_arguments(
                 f"{flag} chooses a backup in a directory, and {source} is a file",
-                f"leave out {flag}",
+                f"omit {flag}",
             )
     elif at or start or isinstance(source, S3Url) or full_backups(source):
         with progress("reading") as reading:
@@ -266,5 +266,5 @@ def _link_former_place(target: "Target") -> None:
 
 def _natural(flag: str, text: str) -> int:
     if not re.fullmatch("[0-9]+", text):
-        raise bad_arguments(f'invalid argument "{text}" for {flag}: write a whole number')
+        raise bad_arguments(f'invalid argument "{text}" for {flag}: expected an integer')
     return int(text)

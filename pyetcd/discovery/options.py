@@ -61,17 +61,17 @@ def read_options(argv: Sequence[str]) -> Options:
     try:
         (listen,) = parse_urls([text("listen")])
     except UrlError as error:
-        raise ConfigError(f"-listen: {error}") from None
+        raise ConfigError(f"--listen: {error}") from None
     tls = TlsFiles(text("cert-file"), text("key-file"))
     if bool(tls.cert_file) != bool(tls.key_file) or is_secure(listen) != bool(tls.cert_file):
-        raise ConfigError("https, -cert-file and -key-file belong together")
+        raise ConfigError("https, --cert-file and --key-file must be used together")
     for name in ("etcd", "url"):
         parts = urlsplit(text(name))
         if text(name) and (parts.scheme not in ("http", "https") or not parts.hostname):
-            raise ConfigError(f"-{name} {text(name)}: write a URL such as http://HOST:2379")
+            raise ConfigError(f"--{name} {text(name)}: expected a URL such as http://HOST:2379")
     for name, least in (("ttl", 60), ("max-size", 1), ("rate", 1)):
         if number(name) < least:
-            raise ConfigError(f"-{name} {number(name)}: write a number from {least} on")
+            raise ConfigError(f"--{name} {number(name)}: expected a number of at least {least}")
     sizes = number("ttl"), number("max-size"), number("rate")
     return Options(listen, text("etcd"), Path(text("data-dir")), text("url"), *sizes, tls)
 

@@ -128,7 +128,7 @@ class Registry:
         except Refusal as refusal:
             answer_message(request, refusal.status, str(refusal), refusal.head)
         except RelayError as error:
-            log.warning("the store at %s does not answer: %s", self._base, error)
+            log.warning("the store at %s is not responding: %s", self._base, error)
             answer_message(request, 503, "discovery: the store does not answer")
         finally:
             self._waiting[client] -= 1

@@ -158,7 +158,7 @@ class Listener:
         if dropped:
             log.warning(
                 "refused %d connections, because this port allows %d at a time; to allow more"
-                " clients, raise the limit for open files (ulimit -n)",
+                " clients, raise the open file limit (ulimit -n)",
                 dropped,
                 self._shared.limits.connections,
             )

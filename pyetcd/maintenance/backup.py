@@ -115,7 +115,7 @@ async def save(
             if response.status != 200:
                 text = (await response.text(errors="replace")).strip()
                 kind = NotServed if response.status == 404 else BackupError
-                raise kind(f"{url} answered with status {response.status}: {text:.500}")
+                raise kind(f"{url} responded with status {response.status}: {text:.500}")
             async with _unfinished(path, response.content.iter_any(), progress) as unfinished:
                 content = check(unfinished)
                 _publish(unfinished, path)
@@ -178,7 +178,7 @@ async def _unfinished(
 def _unfinished_name(path: Path) -> Path:
     if path.exists() and not path.is_file():
         # The finished file would replace a device or a pipe, such as /dev/stdout.
-        raise BackupError(f"{str(path)!r} is not a regular file; write the name of a new file")
+        raise BackupError(f"{str(path)!r} is not a regular file; specify a new file name")
     # Two at once, because `save_database` can call `save`.
     return path.with_name(f"{path.name}{UNFINISHED}{secrets.token_hex(2)}")
 

@@ -109,7 +109,8 @@ def require_empty(target: Target) -> None:
         if directory is not None and directory.exists():
             if not directory.is_dir() or any(_files_in(directory)):
                 raise BackupError(
-                    f"{directory} exists and is not empty; name another, or move it away"
+                    f"{directory} exists and is not empty; choose another directory, or move it"
+                    " aside"
                 )
 
 

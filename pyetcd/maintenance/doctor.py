@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from enum import Enum
 from pathlib import Path
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 # Their import makes the commands known to `decode`.
 import pyetcd.v2.commands
@@ -20,6 +20,8 @@ from pyetcd.bootstrap import BadIdentity, Identity
 from pyetcd.bootstrap.succession import CONFLICT
 from pyetcd.maintenance import release_0_1
 from pyetcd.server.commands import BadCommand, decode
+
+_RESTORE: Final = "If there are no other members, restore a backup: pyetcdctl snapshot restore FILE"
 
 
 class Level(Enum):
@@ -42,7 +44,7 @@ class Finding:
     advice: str = ""
 
     def __str__(self) -> str:
-        advice = f"\n       {self.advice}" if self.advice else ""
+        advice = "".join(f"\n       {line}" for line in self.advice.splitlines())
         return f"{self.level.value:5}  {self.text}{advice}"
 
 
@@ -85,7 +87,7 @@ def examine(data_dir: Path, wal_dir: Path | None = None) -> Report:
     storage = raft.StorageConfig(data_dir, wal_dir)
     try:
         if old := release_0_1.read_member(storage):
-            text = "pyetcd 0.1 has written these files; the member converts them when it starts"
+            text = "these files were written by pyetcd 0.1; the member converts them when it starts"
             findings = [Finding(Level.NOTICE, text), *_state_findings(old.recovered)]
             return _report(findings, old.recovered)
         found = raft.inspect_storage(storage)
@@ -148,7 +150,8 @@ def _cut(storage: raft.StorageConfig, damage: raft.CorruptRecord) -> list[Findin
         kept = raft.truncate_log(storage, damage, aside)
     except raft.CorruptRecord as error:
         raise CannotRepair(
-            f"{error}: the log has no undamaged beginning; {_replace_member(storage)}"
+            f"{error}: the log is damaged from its first record and cannot be repaired\n"
+            + _options(*_replace_member(storage), _RESTORE)
         ) from None
     names = ", ".join(path.name for path in kept)
     return [
@@ -156,8 +159,8 @@ def _cut(storage: raft.StorageConfig, damage: raft.CorruptRecord) -> list[Findin
             Level.NOTICE,
             f"the log now ends before {damage.path} offset {damage.offset}; the original files are"
             f" in {aside}: {names}",
-            "this member has lost entries and perhaps a vote: if the cluster has other members,"
-            f" {_replace_member(storage)}",
+            "this member has lost entries and possibly a vote, so replace it unless it is the only"
+            f" member\n{_options(*_replace_member(storage))}",
         )
     ]
 
@@ -168,13 +171,15 @@ def _findings(storage: raft.StorageConfig, found: raft.Inspection) -> Iterator[F
         return
     if found.in_use:
         yield Finding(
-            Level.NOTICE, f"a running member uses {storage.directory}, so this report may be old"
+            Level.NOTICE,
+            f"a running member uses {storage.directory}, so this report may be out of date",
         )
-    first, last = found.segments[0], found.segments[-1]
-    yield Finding(
-        Level.FINE,
-        f"log: {len(found.segments)} files, {first.path.name} to {last.path.name}",
-    )
+    if found.damage is None:
+        first, last = found.segments[0], found.segments[-1]
+        yield Finding(
+            Level.FINE,
+            f"log: {len(found.segments)} files, {first.path.name} to {last.path.name}",
+        )
     for meta in found.snapshots:
         yield Finding(Level.FINE, f"snapshot: {meta.id}, members {meta.configuration}")
     # Without this snapshot, the log can lack entries. Then a finding below says what to do.
@@ -198,16 +203,18 @@ def _log_findings(storage: raft.StorageConfig, found: raft.Inspection) -> Iterat
         yield Finding(
             Level.WRONG,
             f"log: {found.damage}",
-            f"if the cluster has other members, {_replace_member(storage)}; if not, restore a"
-            f" backup, or run pyetcdctl doctor --repair {storage.directory}, which removes the log"
-            " from there on",
+            _options(
+                *_replace_member(storage),
+                _RESTORE,
+                f"As a last resort, run pyetcdctl doctor --repair {storage.directory}, which"
+                " discards the log from the damaged record onwards.",
+            ),
         )
     if found.contradiction is not None:
         yield Finding(
             Level.WRONG,
             f"log and snapshots: {found.contradiction}",
-            f"if the cluster has other members, {_replace_member(storage)}; if not, restore a"
-            " backup: pyetcdctl snapshot restore FILE",
+            _options(*_replace_member(storage), _RESTORE),
         )
     if (conflict := storage.directory / "member" / CONFLICT).exists():
         yield Finding(
@@ -219,8 +226,11 @@ def _log_findings(storage: raft.StorageConfig, found: raft.Inspection) -> Iterat
         yield Finding(
             Level.WRONG,
             "old copy: the cluster has seen later entries of this member or its successor",
-            f"if the cluster has other members, {_replace_member(storage)}; if not, restore a"
-            " newer backup, or start it with --force-new-cluster",
+            _options(
+                *_replace_member(storage),
+                "If there are no other members, restore a newer backup, or start this member with"
+                " --force-new-cluster.",
+            ),
         )
     if found.recovered is not None:
         yield from _state_findings(found.recovered)
@@ -231,7 +241,7 @@ def _state_findings(recovered: raft.Recovered) -> Iterator[Finding]:
         identity = Identity.decode(recovered.metadata)
     except BadIdentity as error:
         yield Finding(
-            Level.WRONG, f"the log has no valid identity of a member: {error}", "restore a backup"
+            Level.WRONG, f"the log has no valid member identity: {error}", "restore a backup"
         )
         return
     yield Finding(
@@ -258,7 +268,7 @@ def _state_findings(recovered: raft.Recovered) -> Iterator[Finding]:
                 yield Finding(
                     Level.WRONG,
                     f"entry {entry.index} has an unknown command: {error}",
-                    "if a newer version of pyetcd has written it, install that version",
+                    "if it was written by a newer version of pyetcd, install that version",
                 )
                 return
 
@@ -271,9 +281,13 @@ def _no_log(storage: raft.StorageConfig, found: raft.Inspection) -> Finding:
         return Finding(
             Level.WRONG,
             f"{text}, but there are snapshots in {storage.snapshot_path}",
-            "if the log is in another directory, use --wal-dir; if the cluster has other members,"
-            f" {_replace_member(storage)}; otherwise, restore a backup, or the newest snapshot with"
-            f" pyetcdctl snapshot restore {storage.directory} --data-dir NEW",
+            _options(
+                "If the log is in another directory, use --wal-dir.",
+                *_replace_member(storage),
+                _RESTORE,
+                "Without a backup, restore the newest snapshot: pyetcdctl snapshot restore"
+                f" {storage.directory} --data-dir NEW",
+            ),
         )
     return Finding(
         Level.WRONG,
@@ -282,12 +296,19 @@ def _no_log(storage: raft.StorageConfig, found: raft.Inspection) -> Finding:
     )
 
 
-def _replace_member(storage: raft.StorageConfig) -> str:
+def _replace_member(storage: raft.StorageConfig) -> tuple[str, str]:
     return (
-        f"move {storage.directory} away, and start the member with -initial-cluster-state auto; or"
-        f" remove this one (pyetcdctl member remove ID), move {storage.directory} away, add it"
-        " again (pyetcdctl member add) and start it with -initial-cluster-state existing"
+        f"If the cluster has other members, move {storage.directory} aside and start this member"
+        " with --initial-cluster-state=auto.",
+        f"Or replace it manually: run pyetcdctl member remove ID, move {storage.directory} aside,"
+        " run pyetcdctl member add, and start it with --initial-cluster-state=existing.",
     )
+
+
+def _options(*remedies: str) -> str:
+    """Return alternative remedies as a numbered list, in order of preference."""
+    lines = (f"{number}. {remedy}" for number, remedy in enumerate(remedies, 1))
+    return "\n".join(("Use the first option that applies:", *lines))
 
 
 def _new_directory(wanted: Path) -> Path:

@@ -75,10 +75,10 @@ def read(path: Path, *, skip_hash_check: bool = False, progress: Progress = igno
         if beginning.startswith(magic):
             unpacked = f"{path}.unpacked"
             typed = command.format(shlex.quote(str(path)), shlex.quote(unpacked))
-            raise BackupError(f"{path} is compressed; type: {typed}; then restore {unpacked}")
+            raise BackupError(f"{path} is compressed; run: {typed}; then restore {unpacked}")
     if beginning[_TAR] == b"ustar":
         typed = f"tar -xf {shlex.quote(str(path))}"
-        raise BackupError(f"{path} is an archive; type: {typed}; then restore what it contains")
+        raise BackupError(f"{path} is an archive; run: {typed}; then restore what it contains")
     if not beginning:
         raise BackupError(f"{path} is empty; copy it again, or restore another backup")
     try:
@@ -143,11 +143,11 @@ def _find_member(path: Path) -> Path:
     below = sorted(it.parent for it in path.glob("*/member") if it.is_dir())
     if below:
         raise BackupError(
-            f"{path} has no data of a member, but directories in it have; name one of them:"
+            f"{path} contains no member data, but its subdirectories do; specify one of them:"
             f" {' '.join(map(str, below))}"
         )
     raise BackupError(
-        f"{path} has no directory member, so it is not the data directory of a member"
+        f'{path} has no "member" subdirectory, so it is not a member\'s data directory'
     )
 
 
@@ -207,9 +207,7 @@ def _replay(
     try:
         identity = Identity.decode(recovered.metadata)
     except BadIdentity as error:
-        raise BackupError(
-            f"{storage.wal_path} has no valid identity of a member: {error}"
-        ) from None
+        raise BackupError(f"{storage.wal_path} has no valid member identity: {error}") from None
     last = recovered.entries[-1] if recovered.entries else recovered.snapshot
     if last is None:
         raise BackupError(f"{storage.directory} has an empty log, so there is nothing to back up")

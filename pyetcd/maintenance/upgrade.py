@@ -65,8 +65,8 @@ def _replace_old_files(storage: StorageConfig) -> None:
             converted.rmdir()
             flush(directory)
     log.warning(
-        "converted %s from pyetcd 0.1; the old files are in %s and %s, remove them when you are"
-        " sure that you do not return to that release",
+        "converted %s from pyetcd 0.1; the old files are in %s and %s, remove them once you are"
+        " sure that you will not roll back",
         storage.directory,
         *places,
     )

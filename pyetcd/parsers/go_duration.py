@@ -23,7 +23,7 @@ def to_seconds(text: str) -> float:
     digits = text[1:] if text.startswith(("-", "+")) else text
     parts = _PART.findall(digits)
     if digits != "0" and (not parts or "".join(map("".join, parts)) != digits):
-        raise ValueError("write a number with its unit, such as 10m or 1.5s")
+        raise ValueError("expected a number with a unit, such as 10m or 1.5s")
     seconds = float(sum(float(number) * _UNIT_SECONDS[unit] for number, unit in parts))
     return -seconds if text.startswith("-") else seconds
 

@@ -207,7 +207,7 @@ def _canonical_host(host: str, zone: str, text: str, *, is_bracketed: bool) -> s
             return str(address.ipv4_mapped)
         return f"[{address}%25{zone}]" if zone else f"[{address}]"
     if host and _HOST_NAME.fullmatch(host) is None:
-        raise UrlError(f'"{host}" is no host name and no IP address: {text}')
+        raise UrlError(f'"{host}" is not a valid host name or IP address: {text}')
     return host.lower()
 
 

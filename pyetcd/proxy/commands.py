@@ -96,11 +96,11 @@ async def _client_urls(listed: Urls, discovery: Discovery | None) -> Sequence[st
     try:
         found = await discover(discovery.domain, suffix=discovery.service_name)
     except BadSetting as error:
-        raise ListenError(f"-discovery-srv {discovery.domain}: {error}") from error
+        raise ListenError(f"--discovery-srv {discovery.domain}: {error}") from error
     usable = [url for url in found if discovery.allows_http or is_secure(url)]
     if not usable:
         raise ListenError(
-            f"-discovery-srv {discovery.domain}: all members use http; write -insecure-discovery"
+            f"--discovery-srv {discovery.domain}: all members use http; set --insecure-discovery"
         )
     return usable
 

@@ -273,7 +273,7 @@ class Applier:
         try:
             self._change_members(request.command)
         except MembershipError as refusal:
-            log.info("configuration entry %d is void: %s", entry.index, refusal)
+            log.info("membership change in entry %d rejected: %s", entry.index, refusal)
             result = refusal.with_traceback(None)
         waiter = self.waiters.pop(request.request_id, None)
         if waiter is not None:

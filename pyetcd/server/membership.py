@@ -376,7 +376,7 @@ class Membership:
         assert 0 not in self.members, "0 is a member"
         assert 0 not in self.removed, "0 is removed"
         urls = [url for member in self.in_order() for url in member.peer_urls]
-        assert len(urls) == len(set(urls)), f"a peer URL is twice in {urls}"
+        assert len(urls) == len(set(urls)), f"duplicate peer URL in {urls}"
 
     def _raise_command_version(self) -> None:
         lowest = min((member.command_version for member in self.members.values()), default=0)

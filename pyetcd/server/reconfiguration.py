@@ -62,7 +62,7 @@ def _require_connected(connected: int, voters: int, member_id: int) -> None:
 
 def _log_refusal(state: str, number: int, voters: int, member_id: int) -> None:
     log.warning(
-        "refused to change member %x: only %d of %d voting members %s, which is no majority;"
+        "refused to change member %x: only %d of %d voting members %s, which is not a quorum;"
         " start the others first, or remove those that are lost",
         member_id,
         number,

@@ -7,15 +7,18 @@ CLUSTER_MISMATCH: Final = "cluster ID mismatch"
 
 # The beginnings of the refusals in `raft.transport`.
 _FLAGS: Final = {
-    CLUSTER_MISMATCH: "-initial-cluster and -initial-cluster-token must be the same on all members,"
-    " and -data-dir must not be one of another cluster",
-    "cannot be its own peer": "each member needs its own -name, -initial-advertise-peer-urls and"
-    " -data-dir",
+    CLUSTER_MISMATCH: (
+        "--initial-cluster and --initial-cluster-token must be the same on all members, and"
+        " --data-dir must not belong to another cluster"
+    ),
+    "cannot be its own peer": (
+        "each member needs its own --name, --initial-advertise-peer-urls and --data-dir"
+    ),
 }
 _ID_MISMATCH: Final = "member ID mismatch"
 _PEER_URLS: Final = (
-    "correct the peer URLs in -initial-cluster; a member that joins a cluster needs"
-    " -initial-cluster-state existing or auto"
+    "correct the peer URLs in --initial-cluster; a member that joins a cluster needs"
+    " --initial-cluster-state existing or auto"
 )
 
 

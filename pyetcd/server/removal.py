@@ -44,8 +44,8 @@ class Removal:
         log.error(_REMOVED)
         log.error("the data-dir used by this member must be removed.")
         log.error(
-            "if pyetcdctl member add has added this machine again, start it with an empty -data-dir"
-            " and -initial-cluster-state existing"
+            "if pyetcdctl member add has added this machine again, start it with an empty"
+            " --data-dir and --initial-cluster-state existing"
         )
         log.error(
             "if another member has taken its place, for example while this disk was not mounted,"

@@ -116,8 +116,8 @@ class Replacements:
             return f"{LATER}{IdNotFound.message}"
         if old.id == server.member_id or server.transport.hears(old.id):
             return (
-                f"{REFUSED}member {old.id:x} ({old.name}) runs at {' '.join(old.peer_urls)}; write"
-                " another -name and other URLs for this one, or stop that member first"
+                f"{REFUSED}member {old.id:x} ({old.name}) runs at {' '.join(old.peer_urls)}; use a"
+                " different --name and different URLs for this one, or stop that member first"
             )
         config = server.config
         if (
@@ -125,14 +125,14 @@ class Replacements:
             and hash_token(config.initial_cluster_token) != request.token_hash
         ):
             return (
-                f"{REFUSED}-initial-cluster-token differs from that of cluster"
-                f" {server.cluster_id:x}, which runs at URLs of -initial-cluster; write the same"
-                " token on all members, or stop that cluster to begin again"
+                f"{REFUSED}--initial-cluster-token differs from that of cluster"
+                f" {server.cluster_id:x}, which runs at URLs of --initial-cluster; use the same"
+                " token on all members, or stop that cluster to start over"
             )
         if not request.is_reached:
             return (
                 f"{LATER}no other member reaches this one at {' '.join(old.peer_urls)}; check"
-                " -listen-peer-urls, DNS and the firewall"
+                " --listen-peer-urls, DNS and the firewall"
             )
         if self._problem:
             return f"{LATER}{self._problem}"

@@ -40,7 +40,7 @@ def main(arguments: Sequence[str]) -> int:
         print(USAGE, end="")  # noqa: T201
         return 0
     if not command:
-        return _refuse("write a command after --, such as: pyetcd run -- npm test", 2)
+        return _refuse("specify a command after --, such as: pyetcd run -- npm test", 2)
     try:
         with Server(*flags) as etcd:
             return _run(command, os.environ | _variables(etcd))

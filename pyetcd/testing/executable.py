@@ -99,7 +99,7 @@ class Executable(OtherProcess):
 
     @property
     def _running(self) -> subprocess.Popen[bytes]:
-        assert self._process is not None, f"{self.name} does not run"
+        assert self._process is not None, f"{self.name} is not running"
         return self._process
 
     def _end(self, signum: signal.Signals) -> None:

@@ -97,7 +97,7 @@ class InProcess:
 
     @property
     def _running(self) -> LoopThread:
-        assert self._thread is not None, f"{self.name} does not run"
+        assert self._thread is not None, f"{self.name} is not running"
         return self._thread
 
     def _end(self, end: Callable[[RunningMember], Coroutine[Any, Any, None]]) -> None:

@@ -27,7 +27,7 @@ class Remote(OtherProcess):
             users = gateway.call(self.url, "auth/user/list").get("users", [])
             self.member_id, _ = gateway.member_and_leader(self.url)
         except (OSError, ValueError) as error:
-            raise RuntimeError(f"{self.url} does not answer like etcd 3: {error}") from None
+            raise RuntimeError(f"{self.url} does not respond like etcd 3: {error}") from None
         if keys or users:
             found = f"{keys} keys" if keys else f"the users {', '.join(users)}"
             raise RuntimeError(
@@ -51,7 +51,7 @@ class Remote(OtherProcess):
 
     def catch_up(self) -> None:
         if not gateway.has_published(self.url, self._password):
-            raise RuntimeError(f"{self.url} does not answer, or some of its members do not run")
+            raise RuntimeError(f"{self.url} is not responding, or some of its members are down")
 
     def reset(self) -> None:
         """Delete all keys, leases, users and added members. Revisions go on, and watches stay.

@@ -96,7 +96,7 @@ class Server(Startable):
     def start(self) -> None:
         """Start the server. After `stop` or `kill`, it restarts with its previous data."""
         if self.is_running:
-            raise RuntimeError(f"the etcd server {self.name} runs already")
+            raise RuntimeError(f"the etcd server {self.name} is already running")
         self._backend.start()
         self.is_running = True
 
@@ -255,7 +255,7 @@ class Server(Startable):
     def _check_runs(self) -> None:
         """Raise RuntimeError if the server does not run."""
         if not self.is_running:
-            raise RuntimeError(f"the etcd server {self.name} does not run; call start() first")
+            raise RuntimeError(f"the etcd server {self.name} is not running; call start() first")
 
     def _check_answers(self) -> None:
         """Raise RuntimeError if the server does not run, or is paused."""

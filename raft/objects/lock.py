@@ -183,8 +183,8 @@ class Lock(Handle[S_co]):
         await self._unlock(self._give_up(), timeout)
         if not was_held and not quietly:
             raise TimedOut(
-                f"the lock {self._name!r} has ended before its owner has released it, because it "
-                f"could not be renewed for {self._seconds:g} s. Others may have had it since then"
+                f"the lock {self._name!r} expired before its owner released it, because it could"
+                f" not be renewed for {self._seconds:g} s. Others may have had it since then"
             )
 
     def _give_up(self) -> str:

@@ -119,8 +119,8 @@ class Runner(Generic[R_co]):
                 continue
             if isinstance(application, type) or not callable(method):
                 raise InvalidRequest(
-                    f"{application!r} is no application: pass an object with the methods apply, "
-                    "capture and restore"
+                    f"{application!r} is not an application: pass an object with the methods"
+                    " apply, capture and restore"
                 )
             if inspect.iscoroutinefunction(method) or inspect.isasyncgenfunction(method):
                 raise InvalidRequest(f"{name} of the application must not be `async`")
@@ -289,7 +289,7 @@ def join_chunks(chunks: Iterator[bytes]) -> Iterator[bytes]:
     for chunk in chunks:
         if chunk.startswith(_PARTS):
             count = unpack(chunk[len(_PARTS) :])
-            assert isinstance(count, int), f"{count} is no number of chunks"
+            assert isinstance(count, int), f"{count} is not a valid number of chunks"
             yield b"".join(islice(chunks, count))
         else:
             yield chunk

@@ -56,7 +56,7 @@ def find_checksum(backup: Path) -> str:
         first = next(chunks, b"")
         decode_urls(cast("tuple[Any, ...]", unpack(first))[0])
     except (DecodeError, ValueError, TypeError, IndexError, AttributeError):
-        raise InvalidRequest(f"{backup} is no snapshot of a raft.Server") from None
+        raise InvalidRequest(f"{backup} is not a raft.Server snapshot") from None
     checksum = crc32(first)
     for chunk in chunks:
         checksum = crc32(chunk, checksum)

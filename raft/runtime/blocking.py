@@ -94,7 +94,7 @@ class BlockingServer(Generic[R]):
         """
         if not isinstance(call, Coroutine):
             raise InvalidRequest(
-                f"{call!r} is no coroutine: only `async` methods of raft.Server need `run`"
+                f"{call!r} is not a coroutine: only `async` methods of raft.Server need `run`"
             )
         try:
             future = self._begin(call)
@@ -112,7 +112,7 @@ class BlockingServer(Generic[R]):
         self._check()
         with self._lock:
             if self._thread is None or self._loop is None:
-                raise Stopped("the server does not run: call `start`, or use `with`")
+                raise Stopped("the server is not running: call `start`, or use `with`")
             return asyncio.run_coroutine_threadsafe(call, self._loop)
 
     def _is_forked(self) -> bool:

@@ -49,5 +49,5 @@ class KnownDirectories:
             self._files.close(self._files.create(path))
             self._files.flush_directory(self._directory)
         except OSError as error:
-            log.warning("the directory of server %d is not remembered: %s", server_id, error)
+            log.warning("could not record the data directory of server %d: %s", server_id, error)
         return ""

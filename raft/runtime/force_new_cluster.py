@@ -62,8 +62,8 @@ def remove_others(
         configuration = apply_change(configuration, changes[0])
     if server_id not in configuration.servers:
         raise InvalidRequest(
-            f"server {server_id} is no member of its own cluster, because it was removed or "
-            "has just joined: use the directory of another server"
+            f"server {server_id} is not a member of its own cluster, because it was removed or has"
+            " just joined: use the directory of another server"
         )
     others = [it for it in configuration.servers if it != server_id]
     singles = [Change(REMOVE, other) for other in others]

@@ -182,8 +182,8 @@ class Members:
                 await self._wait_for_state(server_id, url, votes, on_progress)
         except TimeoutError:
             raise TimedOut(
-                f"server {server_id} does not have the state after {timeout:g} s. It goes on to "
-                "copy it. Call add_server again to wait for it"
+                f"server {server_id} does not have the state after {timeout:g} s. It is still"
+                " copying it. Call add_server again to wait for it"
             ) from None
         log.info("server %d has the state%s", server_id, " and votes" if votes else "")
 
@@ -224,8 +224,8 @@ class Members:
         silent = [it for it in left if it != own and not self._transport.is_connected(it)]
         if server_id in configuration.voters and 2 * len(silent) >= len(left):
             raise InvalidRequest(
-                f"without server {server_id}, there would be no majority, because "
-                f"{', '.join(map(str, silent))} does not answer: remove or start that one first"
+                f"without server {server_id}, there would be no quorum, because"
+                f" {', '.join(map(str, silent))} is not responding: remove or start that one first"
             )
         await self._change(change, {}, timeout)
 
@@ -244,8 +244,8 @@ class Members:
             except OSError as error:
                 if loop.time() + _RETRY_SECONDS > deadline:
                     raise TimedOut(
-                        f"server {server_id} does not answer, so nothing was changed: {error}. "
-                        "Start it first, and check the URL"
+                        f"server {server_id} is not responding, so nothing was changed: {error}."
+                        " Start it first, and check the URL"
                     ) from error
             await asyncio.sleep(_RETRY_SECONDS)
 
@@ -282,8 +282,9 @@ class Members:
                     heard_at = loop.time()
             if loop.time() - heard_at > self._timeout_seconds:
                 raise ProposalDropped(
-                    f"server {server_id} at {url} stopped answering before it had the state. It "
-                    "does not count in a majority. Start it and call add_server again, or remove it"
+                    f"server {server_id} at {url} stopped responding before it had the state. It"
+                    " does not count towards the quorum. Start it and call add_server again, or"
+                    " remove it"
                 )
 
     async def _find_last_index(self, server_id: int, url: str) -> int:

@@ -133,9 +133,10 @@ class Outcomes:
         self.report(command_index, has_raised=False)
         if self.have_raised(command_index):
             return (
-                f"command {command_index} raised an exception on most servers, but not on this one,"
-                " perhaps because it runs another program. Start this server again: then the "
-                "command has no effect here either, although its caller may have received an answer"
+                f"command {command_index} raised an exception on most servers, but not on this"
+                " one, perhaps because it runs another program. Start this server again: then the"
+                " command has no effect here either, although its caller may have received a"
+                " result"
             )
         return ""
 

@@ -147,8 +147,8 @@ class Run:
         """Raise Stopped if the event loop of this run is closed."""
         if self._loop.is_closed():
             raise Stopped(
-                "the event loop of this server has ended: start, use and stop a server within one "
-                "`asyncio.run`"
+                "the event loop of this server has stopped: start, use and stop a server within"
+                " one `asyncio.run`"
             )
 
     def end(self) -> None:
@@ -184,7 +184,9 @@ class Run:
     def hint(self) -> str:
         """Return why this server reaches no majority, for error messages."""
         if not self.node.core.configuration.voters:
-            return "; this server is no founder, so another one must add it with `add_server`"
+            return (
+                "; this server is not in `founders`, so another one must add it with `add_server`"
+            )
         return f"; {self._events.refusal}" if self._events.refusal else ""
 
     def status(self) -> ServerStatus:

@@ -110,7 +110,7 @@ class Server(Generic[R]):
             raise InvalidRequest("heartbeat_seconds and timeout_seconds must be at least 0.001")
         check_id(cluster_id, "cluster")
         if type(version) is not int or not 1 <= version <= _LAST_VERSION:
-            raise InvalidRequest(f"version must be a whole number from 1, not {version!r}")
+            raise InvalidRequest(f"version must be a positive integer, not {version!r}")
         if iscoroutinefunction(on_leader):
             raise InvalidRequest("on_leader must be an ordinary function, not `async`")
         self.server_id = check_id(server_id)
@@ -119,10 +119,12 @@ class Server(Generic[R]):
         checked_url = check_url(url, is_secure=tls is not None)
         known = check_founders(server_id, checked_url, founders or {}, is_secure=tls is not None)
         if known and server_id not in known:
-            log.info("server %d is no founder, so it waits until it is added", server_id)
+            log.info("server %d is not in `founders`, so it is waiting to be added", server_id)
             known = {}
         if backup is not None and not founders:
-            raise InvalidRequest("a backup is for the founders of a new cluster: pass `founders`")
+            raise InvalidRequest(
+                "a backup is only for the initial members of a new cluster: pass `founders`"
+            )
         self._settings = Settings(
             server_id=server_id,
             url=checked_url,
@@ -283,7 +285,7 @@ class Server(Generic[R]):
                 while run.state.is_behind:
                     await run.state.has_advanced.wait()
         except TimeoutError:
-            raise TimedOut(f"no majority has answered in {seconds:g} s{run.hint()}") from None
+            raise TimedOut(f"no response from a quorum within {seconds:g} s{run.hint()}") from None
         finally:
             run.barriers.discard(confirmed)
         run.check()

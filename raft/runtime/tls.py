@@ -92,10 +92,10 @@ def _make_context(files: TLS, protocol: int) -> ssl.SSLContext:
         context.load_cert_chain(files.certificate, files.key, password=_refuse_passphrase)
     except (OSError, ValueError) as error:
         raise InvalidRequest(
-            f"tls: {files.certificate} and {files.key} are no certificate and its key: {error}"
+            f"tls: {files.certificate} and {files.key} do not match or are invalid: {error}"
         ) from error
     return context
 
 
 def _refuse_passphrase() -> str:
-    raise ValueError("the key has a passphrase, which nobody can type here")
+    raise ValueError("the key has a passphrase, which is not supported")

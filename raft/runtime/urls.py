@@ -18,7 +18,7 @@ def check_id(value: int, owner: str = "server") -> int:
     """Return the ID. Raises InvalidRequest if no server or cluster can have it."""
     # `isinstance` would accept True.
     if type(value) is not int or not 1 <= value <= _MAX_ID:
-        raise InvalidRequest(f"{value!r} is no ID of a {owner}: use whole numbers from 1")
+        raise InvalidRequest(f"{value!r} is not a valid {owner} ID: use a positive integer")
     return value
 
 
@@ -29,13 +29,13 @@ def check_url(url: str, *, is_secure: bool) -> str:
     try:
         _, port, has_tls = parse_url(url)
     except ValueError:
-        raise InvalidRequest(f"{url!r} is no URL of a server: write {example}") from None
+        raise InvalidRequest(f"{url!r} is not a valid server URL: use {example}") from None
     if port == 0 or len(url) > _MAX_URL:
-        raise InvalidRequest(f"{url:.80} has no usable port or is too long: write {example}")
+        raise InvalidRequest(f"{url:.80} has no usable port or is too long: use {example}")
     if has_tls and not is_secure:
-        raise InvalidRequest(f"{url} needs certificates: pass tls=raft.TLS(...), or write http")
+        raise InvalidRequest(f"{url} needs certificates: pass tls=raft.TLS(...), or use http")
     if is_secure and not has_tls:
-        raise InvalidRequest(f"{url} has no encryption, but `tls` is set: write https")
+        raise InvalidRequest(f"{url} has no encryption, but `tls` is set: use https")
     return url
 
 
@@ -44,7 +44,9 @@ def check_listen(listen: str) -> tuple[str, int]:
     try:
         host, port, _ = parse_url(f"http://{listen.strip()}".replace("//:", "//0.0.0.0:"))
     except ValueError:
-        raise InvalidRequest(f"{listen!r} is no address to listen on: write 0.0.0.0:7001") from None
+        raise InvalidRequest(
+            f"{listen!r} is not a valid listen address: use 0.0.0.0:7001"
+        ) from None
     return host, port
 
 
@@ -58,16 +60,16 @@ def check_founders(
         check_id(it): check_url(found, is_secure=is_secure) for it, found in founders.items()
     }
     if len(set(checked.values())) < len(checked):
-        raise InvalidRequest(f"two founders have the same URL: {checked}")
+        raise InvalidRequest(f"two servers in `founders` have the same URL: {checked}")
     advertised = checked.get(server_id, url)
     if len(checked) > 1 and parse_url(advertised)[0] in _EVERYWHERE:
         log.warning(
-            "server %d has the URL %s, which other computers cannot reach: write the address of "
-            "this computer, and pass listen=%r",
+            "server %d has the URL %s, which other machines cannot reach: use the address of this"
+            " machine, and pass listen=%r",
             server_id,
             advertised,
             f"0.0.0.0:{parse_url(advertised)[1]}",
         )
     if parse_url(advertised)[1] != parse_url(url)[1]:
-        log.warning("server %d listens at %s, but the founders say %s", server_id, url, advertised)
+        log.warning("server %d listens at %s, but `founders` lists %s", server_id, url, advertised)
     return checked

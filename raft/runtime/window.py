@@ -116,7 +116,7 @@ class Window:
         if not self._state.is_capturing:
             self.now += min(self._loop.time() - self._ticked_at, _LONGEST_TICK_SECONDS)
         if self._waiting and self.now - self._moved_at > self._patience_seconds:
-            reason = f"no majority answers for {self._patience_seconds:g} s{self._explain()}"
+            reason = f"no response from a quorum for {self._patience_seconds:g} s{self._explain()}"
             self.refuse_all(ProposalDropped(reason))
         self._state.expire(self.now)
         if self._count or self._waiting:

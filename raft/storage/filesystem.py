@@ -261,7 +261,7 @@ def _open_locked(path: Path, flags: int) -> int:
     has ended, also when the process was killed during this write.
     """
     if sys.platform == "win32":
-        reason = "Windows is not supported for data on a disk; -data-dir memory: needs none"
+        reason = "Windows is not supported for data on a disk; --data-dir memory: needs none"
         raise OSError(errno.EOPNOTSUPP, reason, str(path))
     descriptor = _open(path, os.O_RDWR | flags)
     try:

@@ -217,9 +217,9 @@ async def greet(connection: Connection, url: str, hello: Hello) -> None:
         if magic != MAGIC:
             hint = "is it the URL of a raft.Server?"
             if noun == "member":
-                hint = "is it the URL of a peer port? check -initial-cluster"
+                hint = "is it the URL of a peer port? check --initial-cluster"
             name = name_server(hello.recipient)
-            raise PeerRejected(f"{url} does not answer like {name}: {hint}")
+            raise PeerRejected(f"{url} does not respond like {name}: {hint}")
         await connection.read_answer(peer_id=hello.recipient, url=url)
     except BaseException:
         connection.close()

@@ -290,8 +290,8 @@ class Transport:
             return ""
         noun = noun_for(hello.sender)
         return (
-            f"{name_server(hello.sender)} runs already at {' '.join(peer.own_urls)}, so this one"
-            f" has a copy of its directory. Stop it at once, because two such {noun}s can lose"
+            f"{name_server(hello.sender)} is already running at {' '.join(peer.own_urls)}, so this"
+            f" one has a copy of its directory. Stop it at once, because two such {noun}s can lose"
             f" writes; to get another {noun}, add it and start it with an empty directory"
         )
 

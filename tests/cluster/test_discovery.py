@@ -142,7 +142,7 @@ def test_discovery_url_with_password_and_proxy_works(make: Make, store: Member) 
     wait_formed(members)
     refused = joiner(make, "refused", url.replace("pass", "wrong"), *through)
     assert refused.wait_exit() == 1
-    assert "answered 401" in refused.log.splitlines()[-1]
+    assert "returned 401" in refused.log.splitlines()[-1]
     secret = "(pass|wrong)(:|%3A)word"
     assert [it.name for it in (*members, refused) if re.search(secret, it.log)] == []
 

@@ -101,4 +101,4 @@ def test_restart_during_last_write_loses_no_acknowledged_write(disk: Disk) -> No
             member.wait_serving()
             assert member.value("key") == f"acknowledged {number}"
         # On a busy machine, a write can end before the new process looks for it.
-        assert "waiting for its end" in member.log
+        assert "waiting for it to exit" in member.log

@@ -130,7 +130,7 @@ def cannot_listen(text: str, code: int) -> ListenError:
         ),
         (
             RaftError("a.etcd is in use by another process"),
-            "a.etcd is in use by another process; stop that process, or use another -data-dir",
+            "a.etcd is in use by another process; stop that process, or use another --data-dir",
         ),
         (
             RaftError("a.etcd holds the log of etcd: use another directory"),
@@ -140,7 +140,7 @@ def cannot_listen(text: str, code: int) -> ListenError:
         (RaftError("the log ends too early"), "the log ends too early"),
         (
             CorruptRecord("a.wal", 7, "a wrong checksum"),
-            "a.wal: a wrong checksum at offset 7; pyetcdctl doctor DATA-DIR says what to do",
+            "a.wal: a wrong checksum at offset 7; run pyetcdctl doctor DATA-DIR for advice",
         ),
         (
             PermissionError(13, "Permission denied", "/data"),

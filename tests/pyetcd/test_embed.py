@@ -71,9 +71,9 @@ async def test_flags_without_a_meaning_for_programs_are_named(
 ) -> None:
     Server("-data-dir=memory:", "-log-level=warn", "-max-request-bytes=0", "-metrics=extensive")
     warnings = [record.getMessage() for record in caplog.records]
-    assert "-log-level has no effect, because this program configures its loggers" in warnings
-    assert "-metrics has no effect: /metrics always has all metrics" in warnings
-    with pytest.raises(ConfigError, match="Server runs a member"):
+    assert "--log-level has no effect, because this program configures its loggers" in warnings
+    assert "--metrics has no effect: /metrics always has all metrics" in warnings
+    with pytest.raises(ConfigError, match="does not support --proxy"):
         Server("-proxy=on")
 
 

@@ -66,5 +66,5 @@ def test_data_on_a_disk_of_windows_is_refused(tmp_path: Path) -> None:
     assert result.returncode == 1
     last_line = result.stderr.splitlines()[-1]
     assert last_line.endswith(
-        "Windows is not supported for data on a disk; -data-dir memory: needs none"
+        "Windows is not supported for data on a disk; --data-dir memory: needs none"
     )

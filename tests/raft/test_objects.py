@@ -232,7 +232,7 @@ async def test_lock_ends_with_its_owner() -> None:
             await waiting.acquire(timeout=1)
         assert await waiting.acquire() > first
         assert 9 < loop.time() - began_at < 13
-        with pytest.raises(raft.TimedOut, match="has ended before its owner has released it"):
+        with pytest.raises(raft.TimedOut, match="expired before its owner released it"):
             await lock.release()
         cluster.heal()
         await asyncio.sleep(20)

@@ -57,8 +57,9 @@ class Block(_Explained, AbstractContextManager[T]):
         kinds = (iscoroutinefunction, isgeneratorfunction, isasyncgenfunction)
         if any(is_kind(function) for is_kind in kinds):
             raise TypeError(
-                f"{function.__name__} is a coroutine or a generator, so this decorator would end"
-                " before it runs; write the block into it, for a coroutine with AsyncClient"
+                f"{function.__name__} is a coroutine or a generator, so this decorator would exit"
+                " before it runs; use a `with` block inside it instead (with AsyncClient in a"
+                " coroutine)"
             )
         return super().__call__(function)
 

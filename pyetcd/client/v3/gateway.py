@@ -193,7 +193,7 @@ async def until_answered(attempt: Callable[[], Awaitable[T]]) -> T:
             return await attempt()
         except Unavailable as error:
             if not is_reported:
-                log.warning("waiting for a member that answers: %s", error)
+                log.warning("waiting for a member to respond: %s", error)
             is_reported = True
         await asyncio.sleep(RETRY_SECONDS)
 

@@ -124,7 +124,7 @@ class EventStream:
                         error, self._error = self._error, None
                         raise error
                     if self._has_ended:
-                        raise Closed("the watch has ended with its `with` block")
+                        raise Closed("the watch was closed when its `with` block exited")
                     if self._lines is None:
                         await self._reconnect()
                     else:

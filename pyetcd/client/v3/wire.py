@@ -263,7 +263,7 @@ def txn_request(
 def _messages(items: Iterable[Any], *kinds: type) -> list[Json]:
     """Raise TypeError for an item of another kind, which the server would take for an empty one."""
     if isinstance(items, kinds):
-        raise TypeError(f"this part of a transaction is a list; write [{items!r}]")
+        raise TypeError(f"this part of a transaction must be a list; use [{items!r}]")
     items = [*items]  # A generator can be read only once.
     for item in items:
         if not isinstance(item, kinds):

@@ -235,7 +235,10 @@ def _on_key(settings: Settings, command: str, key: str, action: Action) -> None:
             raise
         except NotEtcd as error:
             typed = v3_command(command, key)
-            hint = f"The server may have no v2 API, as etcd since 3.6. Then type: {typed}\n"
+            hint = (
+                "The server may have no v2 API, like etcd 3.6 and later. In that case, run:"
+                f" {typed}\n"
+            )
             raise Failed(Exit.SERVER_ERROR, error_text(error) + hint) from error
 
     with_client(settings, act)

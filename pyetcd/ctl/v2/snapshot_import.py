@@ -132,9 +132,9 @@ def parse_object(data: bytes) -> dict[str, Any]:
     try:
         value = json.loads(data)
     except (ValueError, RecursionError):
-        raise BadSnapshot("the file is no snapshot of etcd 0.4") from None
+        raise BadSnapshot("the file is not an etcd 0.4 snapshot") from None
     if not isinstance(value, dict):
-        raise BadSnapshot("the file is no snapshot of etcd 0.4")
+        raise BadSnapshot("the file is not an etcd 0.4 snapshot")
     return value
 
 
@@ -145,11 +145,11 @@ def keys_of(node: Any, path: str, now: datetime) -> Iterator[Copy]:
     children, value = node.get("Children"), node.get("Value")
     if children is None and path != "/":
         if not isinstance(value, str):
-            raise BadSnapshot(f"the value of {path} is no text")
+            raise BadSnapshot(f"the value of {path} is not a string")
         yield Copy(path, value, ttl_of(node, path, now))
         return
     if not isinstance(children or {}, dict):
-        raise BadSnapshot(f"the children of {path} are no object")
+        raise BadSnapshot(f"the children of {path} are not an object")
     click.echo(f"entering dir: {path}", err=True)
     for name, child in sorted((children or {}).items()):
         if not name.startswith("_"):
@@ -164,5 +164,5 @@ def ttl_of(node: dict[str, Any], path: str, now: datetime) -> int:
     try:
         left = (datetime.fromisoformat(text) - now).total_seconds()
     except (TypeError, ValueError):
-        raise BadSnapshot(f"{path} expires at {text}, which is no time") from None
+        raise BadSnapshot(f"{path} expires at {text}, which is not a valid time") from None
     return math.ceil(left) or -1

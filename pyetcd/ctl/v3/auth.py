@@ -271,7 +271,7 @@ def grant_permission(
         )
     name, kind, *keys = args
     if kind.upper() not in Type.__members__:
-        raise bad_arguments(f"invalid permission type: {kind}", "write read, write or readwrite")
+        raise bad_arguments(f"invalid permission type: {kind}", "expected read, write or readwrite")
     permission = Permission(Type[kind.upper()], *_permitted(keys, prefix, from_key))
     request = auth_service.AuthRoleGrantPermissionRequest(name, permission)
     with_cluster(settings, lambda it: _change(it, request, f"Role {name} updated"))

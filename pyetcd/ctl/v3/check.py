@@ -88,7 +88,7 @@ def _add_command(name: str, measure: Measure) -> None:
     ) -> None:
         chosen = LOADS.get(_LONG_NAMES.get(load, load))
         if chosen is None:
-            hint = "write s, m, l or xl"
+            hint = "expected s, m, l or xl"
             raise failure(f"unknown load option {load}", Exit.BAD_FEATURE, hint)
         run(_check(settings, measure, chosen, prefix, auto_compact, auto_defrag))
 

@@ -169,7 +169,7 @@ def with_cluster(
     """
     if settings.output not in FORMATS:
         # Not after the request, because it may change the cluster.
-        hint = f"{settings.output} is none of: {', '.join(FORMATS)}"
+        hint = f"{settings.output} is not one of: {', '.join(FORMATS)}"
         raise failure("unsupported output format", Exit.BAD_FEATURE, hint)
     if needs_loop:
         return run(_with_loop(settings, action, settings.command_timeout if limited else 0))

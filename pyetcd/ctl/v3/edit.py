@@ -41,7 +41,7 @@ class Version:
         except UnicodeDecodeError:
             value = "\0"
         if "\0" in value:
-            raise failure(f"the value of {name} is no text", hint="write it with: put KEY < FILE")
+            raise failure(f"the value of {name} is binary", hint="write it with: put KEY < FILE")
         return Version(value, found[0].mod_revision)
 
 
@@ -147,14 +147,14 @@ def _edited(path: Path, before: str, form: str) -> str:
         try:
             click.edit(filename=str(path))
         except click.ClickException as error:
-            raise failure(error.message, hint="name an editor in the variable EDITOR") from error
+            raise failure(error.message, hint="set the EDITOR environment variable") from error
         edited = text(path.read_bytes())
         if not before.endswith("\n"):
             edited = edited.removesuffix("\n").removesuffix("\r")
         if has_marks(edited):
             mistake = f"the marks {MARKS[0]} and {MARKS[2]} are still there"
         elif wrong := problem(edited, form):
-            mistake = f"this is no valid {form.upper()}: {wrong}"
+            mistake = f"this is not valid {form.upper()}: {wrong}"
         else:
             return on_one_line(edited, before) if with_line_breaks(before) else edited
         click.echo(f"Error: {mistake}", err=True)

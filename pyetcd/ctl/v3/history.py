@@ -129,7 +129,7 @@ async def undelete(cluster: ClusterClient, name: str, without_lease: bool) -> No
         left = await cluster.call(LeaseTimeToLiveRequest(lease), LeaseTimeToLiveResponse)
         if left.TTL < 0:
             hint = "if it belongs to no lock or election, add --without-lease: the key then stays"
-            raise failure(f"the lease of {name} has ended", hint=hint)
+            raise failure(f"the lease of {name} has expired or was revoked", hint=hint)
     is_missing = rpc.Compare(key=key, version=0)
     put = rpc.RequestOp(request_put=rpc.PutRequest(key, puts[-1].value, lease))
     answer = await cluster.call(rpc.TxnRequest([is_missing], [put]), rpc.TxnResponse)
@@ -203,4 +203,4 @@ async def _collect(
                 return 0
     finally:
         lines.close()
-    raise failure("the connection ended before the last change")
+    raise failure("the connection was closed before the last change")

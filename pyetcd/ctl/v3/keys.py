@@ -257,7 +257,7 @@ def put_request(
     if len(args) > 2:
         # etcdctl ignores the other words, and stores a part of the value.
         raise bad_arguments(
-            f"put takes a key and a value; write quotes: {in_quotes(' '.join(args[1:]))}"
+            f"put takes a key and a value; quote the value: {in_quotes(' '.join(args[1:]))}"
         )
     try:
         lease_id = integer(lease, 16)
@@ -326,8 +326,10 @@ async def note_missing(
     from pyetcd.ctl.other_api import note_on_v2
 
     if len(args) == 2:
-        note = "Note: two words select the keys from the first one up to the second one."
-        click.echo(f"{note} For one key with a space, write: {in_quotes(' '.join(args))}", err=True)
+        note = "Note: two arguments select the range of keys from the first up to the second."
+        click.echo(
+            f"{note} For a single key with a space, use: {in_quotes(' '.join(args))}", err=True
+        )
     if note := await note_on_v2(cluster, key, command):
         click.echo(note, err=True)
 

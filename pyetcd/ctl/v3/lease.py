@@ -56,7 +56,7 @@ async def grant(cluster: ClusterClient, ttl_text: str) -> None:
         ttl = integer(ttl_text)
     except ValueError as error:
         seconds = parse_duration(ttl_text)
-        hint = f"write {seconds:.0f}" if seconds else ""
+        hint = f"specify the TTL in seconds: {seconds:.0f}" if seconds else ""
         raise bad_arguments(f"bad TTL ({error})", hint) from error
     try:
         answer = await cluster.call(LeaseGrantRequest(ttl), LeaseGrantResponse)

@@ -108,7 +108,7 @@ async def _own(
                 else:
                     code = await run(lock)
         if lease.is_left and not code:
-            raise failure(f"{name} was not released; it ends by itself within {ttl} s")
+            raise failure(f"{name} was not released; it expires within {ttl} s")
     except asyncio.CancelledError:
         raise failure("context canceled") from None
     except LeaseLost as error:

@@ -14,7 +14,7 @@ from pyetcd.v3.messages.history import Change, MomentRequest, MomentResponse
 
 EXAMPLES: Final = '14:30, "yesterday 14:30", 2026-05-01T12:00, "10 minutes ago" or a revision'
 # The arguments of `not_offered` for diff and revert
-NO_PAST: Final = ("cannot do this", "it needs a cluster of pyetcd whose members all know it")
+NO_PAST: Final = ("cannot do this", "it requires a pyetcd cluster whose members all support it")
 _TOLERATED_SKEW_SECONDS: Final = 5
 _REVISION: Final = re.compile(r"(?:rev(?:ision)?\s+)?([1-9]\d{,17})")
 
@@ -55,19 +55,19 @@ async def find_revision(cluster: ClusterClient, typed: str, *, is_reported: bool
     try:
         found = await cluster.call(MomentRequest(moment.time, moment.seconds_ago), MomentResponse)
     except (Refused, NotEtcd) as error:
-        raise not_offered(error, "knows no times", "pass a revision instead") from error
+        raise not_offered(error, "does not record timestamps", "pass a revision instead") from error
     skew = found.now - min(max(found.now, sent_at), time.time())
     if moment.time and abs(skew) > _TOLERATED_SKEW_SECONDS:
         direction = "ahead of" if skew > 0 else "behind"
         warning = f"the cluster's clock is {abs(skew):.0f} seconds {direction} this machine's"
         click.echo(f"Warning: {warning}; times refer to the cluster's clock", err=True)
     if not found.first_time:
-        hint = "they are known for changes since all members run this version"
-        raise failure("the cluster knows no times yet", hint=hint)
+        hint = "changes are timestamped once all members run this version"
+        raise failure("the cluster has no timestamps yet", hint=hint)
     if not found.revision:
         since = f"{show_time(found.first_time)}, revision {found.first_revision}"
-        hint = "to keep more, start all members with a higher -auto-compaction-retention"
-        raise failure(f"the cluster knows its history since {since}", hint=hint)
+        hint = "to keep more, start all members with a higher --auto-compaction-retention"
+        raise failure(f"the cluster's history starts at {since}", hint=hint)
     if is_reported:
         resolved = show_with_offset(moment.time or found.now - moment.seconds_ago)
         click.echo(f'"{typed}" is {resolved}, revision {found.revision}', err=True)

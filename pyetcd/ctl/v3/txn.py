@@ -84,8 +84,8 @@ def read_part() -> Iterator[str]:
             return
         yield line.strip()
     hint = (
-        "write conditions, then commands, then commands for the other case; an empty line ends each"
-        " part, as in the example of: pyetcdctl txn --help"
+        "enter the conditions, then the success requests, then the failure requests; an empty line"
+        " ends each part, as in the example of: pyetcdctl txn --help"
     )
     raise failure("EOF", Exit.INVALID_INPUT, hint)
 
@@ -94,7 +94,7 @@ def comparison(line: str) -> rpc.Compare:
     """Parse a condition. Raises Failed."""
     found = _COMPARISON.fullmatch(line)
     if found is None:
-        hint = 'write the key and the value in quotes, as in: value("a") = "1"'
+        hint = 'quote the key and the value, as in: value("a") = "1"'
         raise failure(f"malformed comparison: {line}", Exit.INVALID_INPUT, hint)
     name, key, operator, value = found.groups()
     if name not in _TARGETS:
@@ -123,7 +123,7 @@ def operation(line: str) -> rpc.RequestOp:
         raise _invalid(f"invalid txn request: {line}") from None
     if command is get:
         if flags.pop("at"):
-            raise _invalid(f"write --rev=REVISION instead of --at in a transaction: {line}")
+            raise _invalid(f"use --rev=REVISION instead of --at in a transaction: {line}")
         del flags["print_value_only"], flags["stream"]
         if flags.pop("ttl"):
             raise _invalid("get has no --ttl in a transaction")

@@ -156,7 +156,7 @@ def _node(path: str, fields: object) -> KeyNode:
                 path, value if children is None else None, created, modified, _expiration(expires)
             )
         case _:
-            raise ValueError(f"{path} has not the fields of a key")
+            raise ValueError(f"{path} does not have the fields of a key")
 
 
 def _expiration(text: str) -> Expiration | None:
@@ -174,7 +174,7 @@ def _parse(text: str | bytes) -> object:
     try:
         return json.loads(text)
     except RecursionError:
-        raise ValueError("JSON with too many levels") from None
+        raise ValueError("JSON is nested too deeply") from None
 
 
 def _text(data: bytes) -> str:

@@ -284,7 +284,7 @@ def read_extra(database: Database) -> tuple[Extra, Iterator[bytes]] | None:
             return Extra(found, time, raft_index, expirations if is_current else {}), pieces
         case _:
             raise UnknownFormat(
-                "a newer release of pyetcd has saved it: restore it with that release"
+                "it was saved by a newer release of pyetcd: restore it with that release"
             )
 
 

@@ -42,8 +42,8 @@ class Signatures:
             public = self._read("pub-key", config)
             if self._private is not None and self._public != public:
                 raise TlsError(
-                    f"-auth-token: pub-key={config.public_key_file} does not belong to"
-                    f" priv-key={config.key_file}; leave pub-key out"
+                    f"--auth-token: pub-key={config.public_key_file} does not belong to"
+                    f" priv-key={config.key_file}; omit pub-key"
                 )
             self._public = public
 
@@ -57,8 +57,9 @@ class Signatures:
         secret = self._private
         if isinstance(secret, bytes) and len(secret.strip(_BLANK)) < MIN_SECRET_BYTES:
             log.warning(
-                "the secret of -auth-token has %d characters; who guesses it can sign tokens for"
-                " every user; give all members a longer one, such as that of openssl rand -hex 32",
+                "the secret of --auth-token has %d characters; anyone who guesses it can forge"
+                " tokens for any user; give all members a longer one, for example from openssl"
+                " rand -hex 32",
                 len(secret.strip(_BLANK)),
             )
 
@@ -74,19 +75,19 @@ class Signatures:
         """Return the key in the file of an option."""
         path = config.key_file if option == "priv-key" else config.public_key_file
         assert path is not None, f"{option} is not set"
-        flag = f"-auth-token: {option}={path}"
+        flag = f"--auth-token: {option}={path}"
         content: Any = path.read_bytes()
         if not content.strip(_BLANK):
             raise TlsError(
-                f"{flag}: the file is blank, so everybody could sign tokens; write a secret to it:"
+                f"{flag}: the file is blank, so anyone could forge tokens; write a secret to it:"
                 f" openssl rand -hex 32 >{path}"
             )
         if config.has_secret:
             if any(kind in content for kind in _PUBLIC) and b"PRIVATE KEY-----" not in content:
                 raise TlsError(
-                    f"{flag}: the file is not secret, so everybody who has it could sign tokens;"
-                    " write sign-method= of its pair of keys, or name a file with a secret:"
-                    " openssl rand -hex 32 >jwt.secret"
+                    f"{flag}: the file is not secret, so anyone who has it could forge tokens; set"
+                    " sign-method to match its key pair, or use a file with a secret: openssl rand"
+                    " -hex 32 >jwt.secret"
                 )
             return content  # with its line end, as in etcd
         content = b"".join(read_blocks(content)) or content
@@ -101,7 +102,7 @@ class Signatures:
             ) from None
         if hasattr(key, "private_bytes") != (option == "priv-key"):
             other = "pub-key" if option == "priv-key" else "priv-key"
-            raise TlsError(f"{flag}: the file has the other key of the pair; write {other}={path}")
+            raise TlsError(f"{flag}: the file has the other key of the pair; use {other}={path}")
         return key
 
 

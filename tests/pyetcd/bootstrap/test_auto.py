@@ -171,7 +171,7 @@ async def test_no_cluster_is_created_while_an_unknown_member_dials(tmp_path: Pat
     world = World()
     world.add_empty(B, 2)
     world.add_empty(C, 3, dialer="http://1.0.0.4:1")
-    expected = "a member with data runs at http://1.0.0.4:1, but does not answer"
+    expected = "a member with data runs at http://1.0.0.4:1, but is not responding"
     assert await reason(world, tmp_path) == expected
 
 
@@ -190,8 +190,8 @@ async def test_two_of_three_lost_members_wait_and_say_what_to_do(tmp_path: Path)
     world.add_empty(B, 20)
     world.replies = {C: ["later: there is no leader"]}
     text = await reason(world, tmp_path)
-    assert text.startswith("2 of 3 members have lost their data, so the others have no majority")
-    assert "start c with -force-new-cluster" in text
+    assert text.startswith("2 of 3 members have lost their data, so the others have no quorum")
+    assert "start c with --force-new-cluster" in text
 
 
 @virtual_time
@@ -241,7 +241,7 @@ async def test_removed_member_waits_until_it_is_added(tmp_path: Path) -> None:
     world.serve(removed, B, C)
     text = await reason(world, tmp_path)
     assert f"cluster feed has no member at {A}; add this member first: pyetcdctl" in text
-    assert text.endswith("; then it joins by itself")
+    assert text.endswith("; then it joins automatically")
 
 
 @virtual_time
@@ -268,7 +268,7 @@ async def test_unreachable_cluster_is_no_reason_to_create_another(tmp_path: Path
     world = World()
     with pytest.raises(Unreachable):
         await world.network().get(f"{B}/members")
-    assert "no cluster answers" in await reason(world, tmp_path)
+    assert "no cluster is responding" in await reason(world, tmp_path)
 
 
 @virtual_time
@@ -289,7 +289,7 @@ async def test_copied_directory_is_refused(tmp_path: Path) -> None:
     world.add_empty(C, 3)
     assert (await reason(world, tmp_path)).startswith("two members have the same ID")
     world.serve(RUNNING, B, C)
-    with pytest.raises(BootstrapError, match="has the ID 2, too"):
+    with pytest.raises(BootstrapError, match="also has the ID 2"):
         await start(world, tmp_path)
 
 
@@ -328,7 +328,7 @@ async def test_earlier_release_lets_a_member_join_with_the_id_of_member_add(tmp_
 async def test_silence_is_not_taken_for_an_earlier_release(tmp_path: Path) -> None:
     world = World()
     world.serve(Membership(RUNNING.id, {**RUNNING.members, 1: UNNAMED}), B, C)
-    assert await reason(world, tmp_path) == "no member of cluster feed answers"
+    assert await reason(world, tmp_path) == "no member of cluster feed is responding"
 
 
 @pytest.mark.parametrize("name", ["", "a"])
@@ -372,7 +372,7 @@ async def test_member_joins_neither_of_two_clusters(tmp_path: Path) -> None:
     world = World()
     world.serve(RUNNING, B)
     world.serve(Membership(0xBAD, dict(RUNNING.members)), C)
-    assert (await reason(world, tmp_path)).startswith("members of several clusters answer")
+    assert (await reason(world, tmp_path)).startswith("members of several clusters responded")
     assert not world.questions
 
 
@@ -427,7 +427,7 @@ async def test_saved_id_is_used_only_after_all_members_have_responded(tmp_path: 
     save_id(tmp_path, 1)
     world = World()
     world.serve(UNPUBLISHED, B)
-    assert (await reason(world, tmp_path)).startswith("c does not answer, and may know")
+    assert (await reason(world, tmp_path)).startswith("c is not responding, and may know")
     world.add_empty(C, 3)
     identity = (await start(world, tmp_path)).identity
     assert (identity.member_id, identity.joined, identity.token) == (1, False, "etcd-cluster")

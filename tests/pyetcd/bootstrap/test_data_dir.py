@@ -31,7 +31,7 @@ def test_log_in_the_data_dir_refuses_another_wal_dir(tmp_path: Path) -> None:
     """The member would start without its data."""
     DiskStorage.create(StorageConfig(tmp_path), b"").close()
     config = parse(["-data-dir", str(tmp_path), "-wal-dir", str(tmp_path / "wal")], {})
-    with pytest.raises(BootstrapError, match=r"member/wal, and not in -wal-dir"):
+    with pytest.raises(BootstrapError, match=r"member/wal, and not in --wal-dir"):
         find_other_log(config)
 
 
@@ -40,14 +40,14 @@ def test_data_dir_without_its_log_is_a_warning(tmp_path: Path) -> None:
     config = parse(["-data-dir", str(tmp_path)], {})
     assert find_other_log(config) == ""
     DiskStorage.create(StorageConfig(tmp_path, tmp_path / "wal"), b"").close()
-    assert "start it with its old -wal-dir" in find_other_log(config)
+    assert "start it with its old --wal-dir" in find_other_log(config)
 
 
 def test_member_in_a_subdirectory_is_named(tmp_path: Path) -> None:
     """Release 1.0.0 has restored `--data-dir DIR` into DIR/default.etcd."""
     DiskStorage.create(StorageConfig(tmp_path / "default.etcd"), b"").close()
     config = parse(["-data-dir", str(tmp_path)], {})
-    with pytest.raises(BootstrapError, match=r"write -data-dir .*default.etcd"):
+    with pytest.raises(BootstrapError, match=r"set --data-dir .*default.etcd"):
         find_other_log(config)
 
 

@@ -215,13 +215,13 @@ async def test_proxy_waits_without_registering() -> None:
         (FakeStore(troubles=[Reply(404, 0, b"404 page not found")]), "discovery: bad discovery"),
         (
             FakeStore(troubles=[Reply(401, 0, b'{"message":"Insufficient credentials"}')]),
-            "discovery: http://d:1/prefix/token answered 401: Insufficient credentials",
+            "discovery: http://d:1/prefix/token returned 401: Insufficient credentials",
         ),
         (
             FakeStore(
                 troubles=[Reply(400, 0, b'{"errorCode":102,"message":"Not a file","cause":"/x"}')]
             ),
-            "discovery: http://d:1/prefix/token answered 400: Not a file (/x)",
+            "discovery: http://d:1/prefix/token returned 400: Not a file (/x)",
         ),
     ],
 )
@@ -243,7 +243,7 @@ async def test_outage_is_retried_with_growing_pauses(caplog: pytest.LogCaptureFi
     lines = [record.getMessage() for record in caplog.records]
     step = f"cluster status check: error connecting to {TOKEN}"
     assert lines[0] == f"{step} (refused), retrying in 1s"
-    assert lines[1] == f"{step} (no answer in 10 s), retrying in 2s"
+    assert lines[1] == f"{step} (no response in 10 s), retrying in 2s"
     assert lines[2] == f"{step} (status 503), retrying in 4s"
 
 

@@ -43,7 +43,7 @@ def test_members_find_each_other(server: Server) -> None:
         assert found == [URLS] * 3
         # After a crash.
         assert await join(flags(server), "a", URLS["a"]) == URLS
-        with pytest.raises(ClusterFull, match="write a new -discovery-token"):
+        with pytest.raises(ClusterFull, match="use a new --discovery-token"):
             await join(flags(server), "d", ("http://d:1",))
 
     asyncio.run(scenario())

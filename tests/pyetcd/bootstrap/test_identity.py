@@ -102,11 +102,12 @@ def test_token_of_a_joined_member_has_no_warning() -> None:
         ("-name infra0", "{}, which was named infra1 and is now infra0"),
         (
             "-initial-cluster-token other",
-            "-initial-cluster-token is ignored: {}; to start a new cluster, use another -data-dir",
+            "--initial-cluster-token is ignored: {}; to start a new cluster, use another"
+            " --data-dir",
         ),
         (
             "-name infra1 -initial-cluster infra1=http://127.0.0.1:9380",
-            "-initial-cluster is ignored: {}; to change its members, use pyetcdctl member",
+            "--initial-cluster is ignored: {}; to change its members, use pyetcdctl member",
         ),
     ],
 )

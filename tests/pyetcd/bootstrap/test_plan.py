@@ -13,7 +13,7 @@ pytestmark = pytest.mark.asyncio
 PEERS = "a=http://1.0.0.1:1,b=http://1.0.0.2:1,c=http://1.0.0.3:1"
 A, B, C = (f"http://1.0.0.{number}:1" for number in (1, 2, 3))
 FLAGS = f"-name a -initial-advertise-peer-urls {A} -initial-cluster {PEERS} -data-dir d"
-JOINING = f"-initial-cluster-state existing -initial-cluster {PEERS}"
+JOINING = f"--initial-cluster-state existing --initial-cluster {PEERS}"
 RUNNING = Membership(
     0xFEED,
     {
@@ -86,8 +86,8 @@ async def test_founder_that_finds_another_cluster_is_refused() -> None:
     fake = FakeNetwork()
     fake.serve(RUNNING, C)
     line = await error_of(f"{FLAGS} -initial-cluster-token other", fake)
-    assert line.startswith("cluster ID mismatch: cluster feed runs at URLs of -initial-cluster")
-    assert line.endswith(f"to join them, write {JOINING}")
+    assert line.startswith("cluster ID mismatch: cluster feed runs at URLs of --initial-cluster")
+    assert line.endswith(f"to join them, set {JOINING}")
 
 
 async def test_rest_of_a_lost_cluster_does_not_prevent_a_new_one() -> None:
@@ -109,10 +109,10 @@ async def test_removed_founder_does_not_take_its_old_id_again() -> None:
     fake = FakeNetwork()
     fake.serve(known, C)
     line = await error_of(FLAGS, fake)
-    assert line.startswith(f"member {mine.id:x} was removed from cluster {known.id:x}; to return")
+    assert line.startswith(f"member {mine.id:x} was removed from cluster {known.id:x}; to rejoin")
     known.add(Member(7, "", (A,)))
     fake.serve(known, C)
-    assert (await error_of(FLAGS, fake)).endswith(f"to return, write {JOINING}")
+    assert (await error_of(FLAGS, fake)).endswith(f"to rejoin, set {JOINING}")
 
 
 @pytest.mark.parametrize("state", ["new", "existing"])
@@ -123,7 +123,7 @@ async def test_name_of_another_member_is_refused(state: str) -> None:
     flags = f"-name b -initial-advertise-peer-urls {A} -initial-cluster-state {state}"
     line = await error_of(f"{flags} -initial-cluster b={B},c={C},b={A}", fake)
     assert "several members" in line
-    assert "write another -name" in line or "write a -name for each" in line
+    assert "choose a different --name" in line or "give each its own --name" in line
 
 
 async def test_joining_member_with_the_name_of_a_running_one_is_refused() -> None:
@@ -131,7 +131,7 @@ async def test_joining_member_with_the_name_of_a_running_one_is_refused() -> Non
     fake.serve(RUNNING, C)
     flags = f"-name b -initial-advertise-peer-urls {A} -initial-cluster-state existing"
     line = await error_of(f"{flags} -initial-cluster {PEERS}", fake)
-    assert line.startswith(f"b is the name of a member that runs at {B}; write another -name")
+    assert line.startswith(f"b is the name of a member that runs at {B}; choose a different --name")
 
 
 async def test_joining_member_with_another_url_than_added_gets_both_corrections() -> None:
@@ -140,7 +140,7 @@ async def test_joining_member_with_another_url_than_added_gets_both_corrections(
     other = "http://1.0.0.7:1"
     flags = f"-name a -initial-advertise-peer-urls {other} -initial-cluster-state existing"
     line = await error_of(f"{flags} -initial-cluster a={other},b={B},c={C}", fake)
-    assert f"write -initial-advertise-peer-urls {A} {JOINING}, or correct them" in line
+    assert f"set --initial-advertise-peer-urls {A} {JOINING}, or correct them" in line
     assert line.endswith(f"member update 1 --peer-urls={other}")
 
 
@@ -151,8 +151,8 @@ async def test_name_missing_in_initial_cluster_is_refused(state: str) -> None:
         f" -initial-cluster-state {state}"
     )
     assert line == (
-        'couldn\'t find local name "d" in the initial cluster configuration -initial-cluster'
-        f" {PEERS}; write -name with one of its names, or add d=http://1.0.0.4:1"
+        'couldn\'t find local name "d" in the initial cluster configuration --initial-cluster'
+        f" {PEERS}; set --name to one of its names, or add d=http://1.0.0.4:1"
     )
 
 
@@ -160,8 +160,8 @@ async def test_name_missing_in_initial_cluster_is_refused(state: str) -> None:
 async def test_duplicate_url_in_initial_cluster_is_refused(state: str) -> None:
     line = await error_of(f"-name a -initial-cluster a={A},b={A} -initial-cluster-state {state}")
     assert line == (
-        f"initial cluster a={A},b={A} has duplicate url {A};"
-        " write -initial-cluster with each URL once"
+        f"initial cluster a={A},b={A} has duplicate url {A}; list each URL only once in"
+        " --initial-cluster"
     )
 
 
@@ -170,7 +170,7 @@ async def test_duplicate_id_in_initial_cluster_is_refused() -> None:
     members = "a=http://a:1?x,a=http://b:1,b=http://a:1?xhttp://b:1"
     line = await error_of(f"-name a -initial-cluster {members}")
     assert line.startswith("member exists with identical ID ")
-    assert line.endswith("; write another -initial-cluster")
+    assert line.endswith("; change --initial-cluster")
 
 
 async def test_peer_urls_missing_in_initial_cluster_are_refused() -> None:
@@ -178,15 +178,15 @@ async def test_peer_urls_missing_in_initial_cluster_are_refused() -> None:
     corrected = PEERS.replace(f"a={A}", "a=http://localhost:2380,a=http://localhost:7001")
     assert line == (
         "--initial-cluster must include a=http://localhost:2380,a=http://localhost:7001 given"
-        " --initial-advertise-peer-urls=http://localhost:2380,http://localhost:7001; write"
-        f" -initial-cluster {corrected}, or -initial-advertise-peer-urls {A}"
+        " --initial-advertise-peer-urls=http://localhost:2380,http://localhost:7001; set"
+        f" --initial-cluster {corrected}, or --initial-advertise-peer-urls {A}"
     )
 
 
 async def test_peer_urls_with_two_schemes_for_one_address_are_refused() -> None:
     tls = A.replace("http:", "https:")
     line = await error_of(f"{FLAGS} -listen-peer-urls {A} -initial-advertise-peer-urls {tls}")
-    assert line.startswith(f"-listen-peer-urls {A} and -initial-advertise-peer-urls {tls} are one")
+    assert line.startswith(f"--listen-peer-urls {A} and --initial-advertise-peer-urls {tls} have")
 
 
 async def test_peer_urls_that_match_through_dns_are_accepted() -> None:
@@ -240,14 +240,14 @@ async def test_joining_member_that_has_run_before_is_refused() -> None:
 
 @pytest.mark.parametrize(
     ("members", "reason"),
-    [(PEERS, f"none of {B},{C} answers"), (f"a={A}", "it names no other member")],
+    [(PEERS, f"no response from {B},{C}"), (f"a={A}", "it names no other member")],
 )
 async def test_joining_member_without_an_answer_is_refused(members: str, reason: str) -> None:
     line = await error_of(f"-name a -initial-cluster {members} -initial-cluster-state existing")
     assert line == (
-        "cannot fetch cluster info from peer urls: could not retrieve cluster information from"
-        f" the given urls ({reason}); write -initial-cluster with the members that run, or"
-        " -initial-cluster-state new if this is the first start of the whole cluster"
+        "cannot fetch cluster info from peer urls: could not retrieve cluster information from the"
+        f" given urls ({reason}); list the running members in --initial-cluster, or set"
+        " --initial-cluster-state new if this is the first start of the whole cluster"
     )
 
 
@@ -256,7 +256,7 @@ async def test_joining_member_not_in_the_cluster_gets_the_add_command() -> None:
     fake.serve(Membership(1, {2: RUNNING.members[2], 3: RUNNING.members[3]}), B)
     line = await error_of(f"{FLAGS} -initial-cluster-state existing", fake)
     assert line == (
-        "error validating peerURLs: member count is unequal, 3 in -initial-cluster and 2 in"
+        "error validating peerURLs: member count is unequal, 3 in --initial-cluster and 2 in"
         " cluster 1; add this member first: pyetcdctl --endpoints=http://1.0.0.2:2 member add a"
         f" --peer-urls={A}; then start it with the flags that this prints"
     )
@@ -269,8 +269,8 @@ async def test_joining_member_with_missing_members_gets_the_right_flag() -> None
         f"-name a -initial-cluster a={A},b={B} -initial-cluster-state existing", fake
     )
     assert line == (
-        "error validating peerURLs: member count is unequal, 2 in -initial-cluster and 3 in"
-        f" cluster feed; write {JOINING}"
+        "error validating peerURLs: member count is unequal, 2 in --initial-cluster and 3 in"
+        f" cluster feed; set {JOINING}"
     )
 
 
@@ -299,7 +299,7 @@ async def test_joining_member_with_a_wrong_url_gets_the_right_flag() -> None:
     )
     assert line == (
         "error validating peerURLs: unmatched member while checking PeerURLs,"
-        f" c=http://1.0.0.9:1 is not in cluster feed; write {JOINING}"
+        f" c=http://1.0.0.9:1 is not in cluster feed; set {JOINING}"
     )
 
 
@@ -318,10 +318,10 @@ async def test_restart_with_other_flags_has_warnings() -> None:
     stored = first.identity.encode()
     got = await plan_of(f"-name a -initial-cluster a={A}", stored=stored)
     (warning,) = got.warnings
-    assert warning.startswith("-initial-cluster is ignored: ")
+    assert warning.startswith("--initial-cluster is ignored: ")
 
 
 @pytest.mark.parametrize("stored", [b"", b"nonsense"])
 async def test_restart_with_an_invalid_identity_is_refused(stored: bytes) -> None:
     line = await error_of("-data-dir d", stored=stored)
-    assert line.startswith("the log in d/member/wal has no valid identity of a member (")
+    assert line.startswith("the log in d/member/wal has no valid member identity (")

@@ -35,12 +35,15 @@ RUNNING = Membership(
 @pytest.mark.parametrize(
     ("answer", "reason"),
     [
-        (Answer(404, "1", b"[]"), "answered with status 404"),
+        (Answer(404, "1", b"[]"), "responded with status 404"),
         (Answer(200, "1", b"{}"), "not a list of members: {}"),
-        (Answer(200, "", RUNNING.peer_members_json()), "the answer does not name a cluster"),
-        (Answer(200, "0", RUNNING.peer_members_json()), "the answer does not name a cluster"),
-        (Answer(200, "1" * 17, RUNNING.peer_members_json()), "the answer does not name a cluster"),
-        (Answer(200, "1", b"[]"), "the answer does not name a cluster"),
+        (Answer(200, "", RUNNING.peer_members_json()), "the response does not describe a cluster"),
+        (Answer(200, "0", RUNNING.peer_members_json()), "the response does not describe a cluster"),
+        (
+            Answer(200, "1" * 17, RUNNING.peer_members_json()),
+            "the response does not describe a cluster",
+        ),
+        (Answer(200, "1", b"[]"), "the response does not describe a cluster"),
     ],
 )
 async def test_answer_without_a_member_list_is_ignored(
@@ -61,7 +64,7 @@ async def test_member_without_an_answer_counts_as_unreachable(
 ) -> None:
     fake = FakeNetwork(silent={f"{A}/members"})
     assert await first_cluster([A], fake.network(), timeout_seconds=0) is None
-    assert caplog.messages == [f"could not get cluster response from {A}: no answer in 0 s"]
+    assert caplog.messages == [f"could not get cluster response from {A}: no response in 0 s"]
     assert not [it async for it in running_clusters([A], fake.network(), timeout_seconds=0)]
 
 

@@ -170,7 +170,7 @@ def test_members_check_each_others_host_names(ca: Authority) -> None:
     )
     assert handshake(server_of(right), right.client())
     for server, client in ((right, wrong), (wrong, right)):
-        with pytest.raises(ssl.SSLError, match="it is for none of the allowed host names"):
+        with pytest.raises(ssl.SSLError, match="it matches none of the allowed host names"):
             handshake(server_of(server), client.client())
 
 
@@ -373,7 +373,7 @@ def test_certificate_without_its_new_key_is_not_used(
     with caplog.at_level(logging.WARNING):
         certificates.renew()
         certificates.renew()
-    assert caplog.text.count("the old ones stay in use") == 1
+    assert caplog.text.count("keeping the old ones") == 1
     assert "private key does not match public key" in caplog.text
     assert serial(server, certificates.client()) == before
     Path(key).write_bytes(new_key)
@@ -412,7 +412,7 @@ def test_weak_certificate_is_accepted_with_a_warning(
     assert handshake(server_of(certificates), client)
     assert [record.getMessage() for record in caplog.records] == [
         f"{flag} {cert}: the certificate is weak: its key is too short; replace it"
-        for flag in ("-cert-file", "-trusted-ca-file")
+        for flag in ("--cert-file", "--trusted-ca-file")
     ]
 
 
@@ -474,13 +474,19 @@ def locked_key(ca: Authority, tmp_path: Path) -> TlsFiles:
 @pytest.mark.parametrize(
     ("make", "line"),
     [
-        (missing_cert, "-cert-file: open {dir}/none.pem: no such file or directory"),
-        (missing_key, "-peer-key-file: open {dir}/none.pem: no such file or directory"),
-        (missing_authority, "-trusted-ca-file: open {dir}/none.pem: no such file or directory"),
-        (empty_authority, "-ca-file {dir}/none.pem: no certificates in it (no certificate or crl"),
-        (other_key, "-key-file {dir}/b-key.pem: private key does not match public key in -cert-f"),
-        (no_certificate, "-cert-file {dir}/none.pem, -key-file {dir}/a-key.pem: not a certificat"),
-        (locked_key, "-key-file {dir}/locked.pem: the key has a passphrase, which nobody can typ"),
+        (missing_cert, "--cert-file: open {dir}/none.pem: no such file or directory"),
+        (missing_key, "--peer-key-file: open {dir}/none.pem: no such file or directory"),
+        (missing_authority, "--trusted-ca-file: open {dir}/none.pem: no such file or directory"),
+        (empty_authority, "--ca-file {dir}/none.pem: no certificates in it (no certificate or crl"),
+        (
+            other_key,
+            "--key-file {dir}/b-key.pem: private key does not match public key in --cert-f",
+        ),
+        (
+            no_certificate,
+            "--cert-file {dir}/none.pem, --key-file {dir}/a-key.pem: not a certificat",
+        ),
+        (locked_key, "--key-file {dir}/locked.pem: the key has a passphrase, which is not support"),
     ],
 )
 def test_unusable_file_is_named_with_its_flag(
@@ -528,7 +534,7 @@ def test_certificate_that_expires_soon_is_in_the_log_at_start_and_reload(
     certificates = Certificates(files)
     expected = [
         f"{flag} {pair[0]}: the certificate {text}"
-        for flag in ("-peer-cert-file", "-peer-trusted-ca-file")
+        for flag in ("--peer-cert-file", "--peer-trusted-ca-file")
         if text
     ]
     found = [record.getMessage() for record in caplog.records]

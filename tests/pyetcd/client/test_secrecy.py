@@ -25,7 +25,7 @@ def test_endpoint_without_scheme_uses_tls_if_there_is_a_context(create: Create) 
 def test_password_and_plain_endpoint_are_refused_together_with_tls(create: Create) -> None:
     with pytest.raises(BadSetting, match="http://b:1 would get the password in plain text"):
         create(["https://a:1", "http://b:1"], tls=tls_context(), **USER)
-    with pytest.raises(BadSetting, match=r"http://b:1 .* write https://"):
+    with pytest.raises(BadSetting, match=r"http://b:1 .* use https://"):
         create("http://ann:hush@b:1", tls=tls_context())
     # While members change to TLS one after the other, a client without a password uses both.
     create(["https://a:1", "http://b:1"], tls=tls_context())
@@ -34,7 +34,7 @@ def test_password_and_plain_endpoint_are_refused_together_with_tls(create: Creat
 @CLIENTS
 @pytest.mark.parametrize("url", ["http://b:1", "unix:///run/etcd"])
 def test_tls_without_effect_is_reported(create: Create, url: str) -> None:
-    text = "does not use TLS, but there are settings for TLS"
+    text = "does not use TLS, but TLS settings were given"
     with pytest.warns(RuntimeWarning, match=text) as said:
         create(url, tls=tls_context())
     assert said[0].filename == __file__
@@ -67,10 +67,10 @@ def test_discovered_endpoints_without_tls_are_ignored_if_there_is_a_password() -
 @pytest.mark.parametrize(
     ("endpoints", "reason"),
     [
-        (23010, 'endpoint 23010 is not a text such as "127.0.0.1:2379"'),
-        (("127.0.0.1", 23010), 'endpoint 23010 is not a text such as "127.0.0.1:2379"'),
-        (b"127.0.0.1:1", r"endpoint b'127.0.0.1:1' is not a text"),
-        (None, "endpoint None is not a text"),
+        (23010, 'endpoint 23010 is not a string such as "127.0.0.1:2379"'),
+        (("127.0.0.1", 23010), 'endpoint 23010 is not a string such as "127.0.0.1:2379"'),
+        (b"127.0.0.1:1", r"endpoint b'127.0.0.1:1' is not a string"),
+        (None, "endpoint None is not a string"),
         ("2379", "endpoint http://2379 is not of the form http://host:port"),
         ("http:/h:1", "is not of the form http://host:port"),
     ],

@@ -65,29 +65,30 @@ def test_address_of_an_old_flag_is_ip_and_port(text: str, value: str) -> None:
 @pytest.mark.parametrize(
     ("argv", "line"),
     [
-        (["-nme", "a"], "flag provided but not defined: -nme; did you mean -name?"),
-        (["-zzzzzz"], "flag provided but not defined: -zzzzzz; see pyetcd -help"),
-        (["-name"], "flag needs an argument: -name; write -name VALUE"),
-        (["---name"], "bad flag syntax: ---name; write -name"),
-        (["a"], "'a' is not a valid flag; see pyetcd -help"),
+        (["-nme", "a"], "flag provided but not defined: -nme; did you mean --name?"),
+        (["-zzzzzz"], "flag provided but not defined: -zzzzzz; see pyetcd --help"),
+        (["-name"], "flag needs an argument: -name; use --name=VALUE"),
+        (["---name"], "bad flag syntax: ---name; expected --name"),
+        (["a"], "'a' is not a valid flag; see pyetcd --help"),
         (["discovry"], "'discovry' is not a valid flag; did you mean: pyetcd discovery?"),
-        (["--", "-name"], "'-name' is not a valid flag; see pyetcd -help"),
+        (["--", "-name"], "'-name' is not a valid flag; see pyetcd --help"),
         (
             ["-debug", "true"],
-            "'true' is not a valid flag; write a switch with its value as -debug=true",
+            "'true' is not a valid flag; set a boolean flag with an equals sign, as in"
+            " --debug=true",
         ),
         (
             ["-listen-peer-urls", "http://a:1,", "http://b:1"],
-            "'http://b:1' is not a valid flag; write a list of URLs without blanks",
+            "'http://b:1' is not a valid flag; separate URLs with commas and no spaces",
         ),
         (
             ["-initial-cluster", "a=http://a:1,", "b=http://b:1"],
-            "'b=http://b:1' is not a valid flag; write a list of URLs without blanks",
+            "'b=http://b:1' is not a valid flag; separate URLs with commas and no spaces",
         ),
-        (["-debug=maybe"], 'invalid value "maybe" for flag -debug: write true or false'),
+        (["-debug=maybe"], 'invalid value "maybe" for flag -debug: expected true or false'),
         (
             ["-client-cert-auth="],
-            'invalid value "" for flag -client-cert-auth: write true or false',
+            'invalid value "" for flag -client-cert-auth: expected true or false',
         ),
         (
             [
@@ -100,17 +101,18 @@ def test_address_of_an_old_flag_is_ip_and_port(text: str, value: str) -> None:
         ),
         (
             ["-snapshot-count", "1\n2"],
-            'invalid value "1\\n2" for flag -snapshot-count: write a whole number, such as 100',
+            'invalid value "1\\n2" for flag -snapshot-count: expected an integer, such as 100',
         ),
         (
             ["-snapshot-count", "18446744073709551616"],
-            'invalid value "18446744073709551616" for flag -snapshot-count:'
-            " the largest number is 18446744073709551615",
+            'invalid value "18446744073709551616" for flag -snapshot-count: the maximum is'
+            " 18446744073709551615",
         ),
-        (["-proxy", "yes"], 'invalid value "yes" for flag -proxy: write off or readonly or on'),
+        (["-proxy", "yes"], 'invalid value "yes" for flag -proxy: expected off or readonly or on'),
         (
             ["-addr", "localhost:4001"],
-            'invalid value "localhost:4001" for flag -addr: write IP:PORT, such as 127.0.0.1:2379',
+            'invalid value "localhost:4001" for flag -addr: expected IP:PORT, such'
+            " as 127.0.0.1:2379",
         ),
     ],
 )
@@ -123,7 +125,7 @@ def test_mistake_on_the_command_line_is_one_line_with_advice(argv: list[str], li
 
 def test_number_of_thousands_of_digits_is_refused() -> None:
     """Python's own conversion would raise an error that no user understands."""
-    with pytest.raises(ConfigError, match="the largest number is"):
+    with pytest.raises(ConfigError, match="the maximum is"):
         read(["-snapshot-count", "9" * 5000], {})
 
 
@@ -189,7 +191,7 @@ def test_misspelt_environment_variable_names_the_right_one() -> None:
 def test_mistake_in_the_environment_names_the_variable() -> None:
     with pytest.raises(ConfigError) as caught:
         read([], {"ETCD_DEBUG": "maybe"})
-    assert str(caught.value) == 'invalid value "maybe" for ETCD_DEBUG: write true or false'
+    assert str(caught.value) == 'invalid value "maybe" for ETCD_DEBUG: expected true or false'
     assert caught.value.exit_status == 1
 
 
@@ -213,14 +215,14 @@ def test_unsupported_flag_is_accepted_only_with_its_default() -> None:
         read(["-experimental-v3demo"], {}).check_support()
     assert (
         str(caught.value)
-        == "-experimental-v3demo is not supported: members always serve the v3 API"
+        == "--experimental-v3demo is not supported: members always serve the v3 API"
     )
 
 
 @pytest.mark.parametrize(
     ("argv", "line"),
     [
-        (["-enable-pprof"], "-enable-pprof has no effect: only Go programs have these profiles"),
+        (["-enable-pprof"], "--enable-pprof has no effect: only Go programs have these profiles"),
         (["-vv"], 'flag "-vv" is no longer supported - ignoring.'),
     ],
 )

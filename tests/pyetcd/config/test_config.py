@@ -146,7 +146,7 @@ def test_each_flag_reaches_its_field() -> None:
     given = {field.name: getattr(config, field.name) for field in dataclasses.fields(config)}
     explicit = given.pop("explicit")
     assert [note.text.partition(" on ")[0] for note in given.pop("notes")] == [
-        "-auth-token-ttl has no effect"
+        "--auth-token-ttl has no effect"
     ]
     assert len(explicit) == 47
     assert given == {
@@ -256,12 +256,12 @@ def test_name_changes_the_defaults_of_other_flags() -> None:
 def test_data_in_memory_needs_no_files() -> None:
     config = parse(["-data-dir", "memory:"], {})
     assert config.is_in_memory
-    assert "-data-dir memory: loses all data when this member stops" in [
+    assert "--data-dir memory: loses all data when this member stops" in [
         note.text for note in config.notes
     ]
     for flags in (["-wal-dir", "wal"], ["-proxy", "on"]):
         line = error_of("-data-dir", "memory:", *flags)
-        assert line.startswith(f"-data-dir memory: keeps no files, but {flags[0]} needs them")
+        assert line.startswith(f"--data-dir memory: keeps no files, but -{flags[0]} needs them")
 
 
 @pytest.mark.parametrize("name", ["a,b", "a=b", "a\nb", "\udcff"])
@@ -284,7 +284,9 @@ def test_client_urls_with_two_schemes_for_one_address_are_a_warning() -> None:
     """As in etcd. Clients that know their endpoints do not need the member list."""
     ours, told = "http://a:1", "https://A:1"
     (line,) = warnings_of("-listen-client-urls", ours, "-advertise-client-urls", told)
-    assert line.startswith(f"-listen-client-urls {ours} and -advertise-client-urls {told.lower()}")
+    assert line.startswith(
+        f"--listen-client-urls {ours} and --advertise-client-urls {told.lower()}"
+    )
 
 
 @pytest.mark.parametrize(
@@ -294,28 +296,28 @@ def test_client_urls_with_two_schemes_for_one_address_are_a_warning() -> None:
             ["-bcrypt-cost", "40"],
             "bcrypt_cost",
             10,
-            "-bcrypt-cost 40: 10 is used; write a number from 4 to 31",
+            "--bcrypt-cost 40: using 10 instead; expected a number from 4 to 31",
         ),
         (
             ["-max-request-bytes", "400000000"],
             "max_request_bytes",
             60 << 20,
-            "-max-request-bytes 400000000: writes above 62914560 bytes are refused; write a number"
-            " from 1 to 62914560",
+            "--max-request-bytes 400000000: writes above 62914560 bytes are rejected; expected a"
+            " number from 1 to 62914560",
         ),
         (
             ["-max-request-bytes", "0"],
             "max_request_bytes",
             1572864,
-            "-max-request-bytes 0: writes above 1572864 bytes are refused; write a number from 1 to"
-            " 62914560",
+            "--max-request-bytes 0: writes above 1572864 bytes are rejected; expected a number"
+            " from 1 to 62914560",
         ),
         (
             ["-auto-compaction-mode", "revision", "-auto-compaction-retention", "5m"],
             "history_revisions",
             300 * 10**9,
-            "-auto-compaction-retention 5m keeps 300000000000 revisions, because"
-            " -auto-compaction-mode is revision; write periodic to keep that time",
+            "--auto-compaction-retention 5m keeps 300000000000 revisions, because"
+            " --auto-compaction-mode is revision; set it to periodic to retain that much time",
         ),
     ],
 )
@@ -329,31 +331,31 @@ def test_value_that_etcd_accepts_is_a_warning(
 @pytest.mark.parametrize(
     ("argv", "line"),
     [
-        ("-discovery-user u", "-discovery-user has no effect without -discovery-endpoints"),
+        ("-discovery-user u", "--discovery-user has no effect without --discovery-endpoints"),
         (
             "-proxy-read-timeout 1",
-            "-proxy-read-timeout has no effect without -proxy or -discovery",
+            "--proxy-read-timeout has no effect without --proxy or --discovery",
         ),
         (
             "-auto-compaction-mode revision",
-            "-auto-compaction-mode has no effect without -auto-compaction-retention",
+            "--auto-compaction-mode has no effect without --auto-compaction-retention",
         ),
         (
             "-log-output stdout -log-outputs stderr",
-            "-log-output has no effect beside -log-outputs",
+            "--log-output has no effect together with --log-outputs",
         ),
-        ("-debug -log-level warn", "-debug has no effect, because -log-level is warn"),
+        ("-debug -log-level warn", "--debug has no effect, because --log-level is warn"),
         (
             "-auth-token jwt,priv-key=f,sign-method=HS256 -auth-token-ttl 9",
-            "-auth-token-ttl has no effect on signed tokens; write ttl= into -auth-token",
+            "--auth-token-ttl has no effect on signed tokens; set ttl= in --auth-token",
         ),
         (
             "-trusted-ca-file t",
-            "-trusted-ca-file has no effect, because no client URL begins with https",
+            "--trusted-ca-file has no effect, because no client URL begins with https",
         ),
         (
             "-tls-min-version TLS1.3 -cipher-suites TLS_RSA_WITH_AES_128_CBC_SHA",
-            "-cipher-suites has no effect, because TLS 1.3 always uses all of its own",
+            "--cipher-suites has no effect, because TLS 1.3 cipher suites are not configurable",
         ),
     ],
 )
@@ -364,7 +366,7 @@ def test_flag_without_effect_is_named(argv: str, line: str) -> None:
 def test_quota_can_be_turned_off() -> None:
     assert parse(["-quota-backend-bytes", "-5"], {}).quota_bytes == -1
     assert parse(["-quota-backend-bytes=0"], {}).quota_bytes == 2 << 30
-    assert "write a whole number" in error_of("-max-wals=-1")
+    assert "expected an integer" in error_of("-max-wals=-1")
 
 
 def test_certificates_are_ignored_without_https() -> None:
@@ -374,7 +376,8 @@ def test_certificates_are_ignored_without_https() -> None:
     assert parse(argv, {}).client_tls == TlsFiles()
     assert warnings_of(*argv) == [
         "The scheme of client url http://a:1 is http while client key/cert files are presented."
-        " Ignored client key/cert files. Everybody who reaches this url needs no certificate."
+        " Ignored client key/cert files. Anyone who can reach this url can connect without a"
+        " certificate."
     ]
 
 
@@ -395,11 +398,11 @@ def test_insecure_cipher_suites_of_etcd_are_accepted(suites: str, ciphers: str, 
     assert parse(argv, {}).client_tls.protocol.ciphers == ciphers
     warnings = warnings_of(*argv)
     assert len(warnings) == count
-    assert all("which is broken and missing in OpenSSL" in line for line in warnings)
+    assert all("which is insecure and not supported by OpenSSL" in line for line in warnings)
 
 
 def test_listen_client_urls_need_advertise_client_urls() -> None:
-    begin = "-advertise-client-urls is required when -listen-client-urls is set explicitly; write"
+    begin = "--advertise-client-urls is required when --listen-client-urls is set explicitly; set"
     line = error_of("-listen-client-urls", "http://10.0.0.1:2379")
     assert line.startswith(begin)
     assert line.endswith("such as http://10.0.0.1:2379")
@@ -413,52 +416,52 @@ def test_listen_client_urls_need_advertise_client_urls() -> None:
     [
         (
             ["-heartbeat-interval", "0"],
-            "-heartbeat-interval[0ms] must be at least 1ms; the default is 100",
+            "--heartbeat-interval[0ms] must be at least 1ms; the default is 100",
         ),
         (
             ["-heartbeat-interval", "201"],
-            "-election-timeout[1000ms] should be at least as 5 times as -heartbeat-interval[201ms];"
-            " write -election-timeout 1005 or more",
+            "--election-timeout[1000ms] should be at least as 5 times as"
+            " --heartbeat-interval[201ms]; set --election-timeout 1005 or more",
         ),
         (
             ["-heartbeat-interval", "20000", "-election-timeout", "50000"],
-            "-election-timeout[50000ms] should be at least as 5 times as"
-            " -heartbeat-interval[20000ms]; write -heartbeat-interval 10000 or less",
+            "--election-timeout[50000ms] should be at least as 5 times as"
+            " --heartbeat-interval[20000ms]; set --heartbeat-interval 10000 or less",
         ),
         (
             ["-election-timeout", "50001"],
-            "-election-timeout[50001ms] is too long, and should be set less than 50000ms",
+            "--election-timeout[50001ms] is too long, and should be set less than 50000ms",
         ),
         (
             ["-discovery", "http://a:1/t", "-initial-cluster", "a=http://a:1"],
             "multiple discovery or bootstrap flags are set. Choose one of"
             ' "initial-cluster", "discovery", "discovery-endpoints" or "discovery-srv":'
-            " -initial-cluster and -discovery are given",
+            " --initial-cluster and --discovery are given",
         ),
         (
             ["-name", "a", "-initial-cluster", "http://a:1"],
-            'error setting up initial cluster: "http://a:1" is not of the form NAME=URL;'
-            " write -initial-cluster a=http://localhost:2380",
+            'error setting up initial cluster: "http://a:1" is not of the form NAME=URL; set'
+            " --initial-cluster a=http://localhost:2380",
         ),
         (
             ["-listen-peer-urls", "https://a:1"],
-            "cannot listen on TLS for https://a:1: KeyFile and CertFile are not presented;"
-            " write -peer-cert-file and -peer-key-file",
+            "cannot listen on TLS for https://a:1: KeyFile and CertFile are not presented; set"
+            " --peer-cert-file and --peer-key-file",
         ),
         (
             [f"-{port}-client-urls=https://a:1" for port in ("listen", "advertise")]
             + ["-cert-file=a.pem"],
-            "KeyFile and CertFile must both be present[key: , cert: a.pem]; write -key-file, too",
+            "KeyFile and CertFile must both be present[key: , cert: a.pem]; set --key-file, too",
         ),
         (
             ["-peer-key-file", "a.pem"],
-            "KeyFile and CertFile must both be present[key: a.pem, cert: ];"
-            " write -peer-cert-file, too",
+            "KeyFile and CertFile must both be present[key: a.pem, cert: ]; set --peer-cert-file,"
+            " too",
         ),
         (
             ["-client-cert-auth"],
-            "-client-cert-auth without https: write https URLs in -listen-client-urls,"
-            " -cert-file and -key-file",
+            "--client-cert-auth without https: use https URLs in --listen-client-urls, and set"
+            " --cert-file and --key-file",
         ),
         (
             [
@@ -470,25 +473,24 @@ def test_listen_client_urls_need_advertise_client_urls() -> None:
                 "-peer-key-file",
                 "k",
             ],
-            "-peer-client-cert-auth without -peer-trusted-ca-file accepts every certificate of a"
-            " public authority; write -peer-trusted-ca-file",
+            "--peer-client-cert-auth without --peer-trusted-ca-file accepts any certificate from a"
+            " public CA; set --peer-trusted-ca-file",
         ),
         (
             ["-listen-peer-urls", "http://a:1,http://a:1"],
-            "-listen-peer-urls http://a:1: the address is given twice; write another port",
+            "--listen-peer-urls http://a:1: duplicate address; use a different port",
         ),
         (
             ["-listen-peer-urls", "http://localhost:4001"],
-            "-listen-client-urls http://localhost:4001: the address is given twice; write another"
-            " port",
+            "--listen-client-urls http://localhost:4001: duplicate address; use a different port",
         ),
         (
             ["-cors", "http://[::1"],
-            "-cors http://[::1: Invalid IPv6 URL; write an origin, such as https://a.example",
+            "--cors http://[::1: Invalid IPv6 URL; expected an origin such as https://a.example",
         ),
         (
             ["-addr", "1.2.3.4:1", "-advertise-client-urls", "http://a:1"],
-            "Set only one of flags -advertise-client-urls and -addr",
+            "Set only one of flags --advertise-client-urls and --addr",
         ),
     ],
 )
@@ -510,14 +512,14 @@ def test_contradicting_flags_are_refused_with_advice(argv: list[str], line: str)
 )
 def test_malformed_kind_of_tokens_is_refused_with_example(text: str) -> None:
     line = error_of(f"-auth-token={text}")
-    assert line.startswith(f"-auth-token {text}: write simple, or jwt,sign-method=HS256,")
+    assert line.startswith(f"--auth-token {text}: expected simple, or jwt,sign-method=HS256,")
 
 
 def test_signature_without_its_key_is_refused() -> None:
     line = error_of("-auth-token=jwt,priv-key=f,sign-method=none")
-    assert "write sign-method= with one of HS256, HS384, HS512, RS256" in line
+    assert "set sign-method to one of HS256, HS384, HS512, RS256" in line
     line = error_of("-auth-token=jwt,pub-key=f,sign-method=HS256")
-    assert "HS256 has no public key; write priv-key=FILE with a secret" in line
+    assert "HS256 has no public key; use priv-key=FILE with a secret" in line
 
 
 def test_keys_of_signatures_reach_their_fields() -> None:
@@ -577,7 +579,7 @@ def test_addresses_of_etcd_0_4_become_urls() -> None:
 def test_empty_addresses_of_etcd_0_4_change_nothing() -> None:
     empty = parse(["-addr=", "-bind-addr=", "-peer-addr=", "-peer-bind-addr="], {})
     assert dataclasses.replace(empty, explicit=frozenset()) == parse([], {})
-    with pytest.raises(ConfigError, match="-advertise-client-urls is required"):
+    with pytest.raises(ConfigError, match="--advertise-client-urls is required"):
         parse(["-addr=", "-listen-client-urls=http://1.2.3.4:1"], {})
 
 
@@ -592,8 +594,8 @@ def test_certificate_files_reach_their_fields_and_are_logged() -> None:
     assert config.client_tls == TlsFiles("c", "k", "a", "t", True)
     assert config.peer_tls == TlsFiles("pc", "pk", "pa", "pt", True, "peer-")
     ignored = (
-        "The scheme of peer url {} is http while peer key/cert files are presented."
-        " Ignored peer key/cert files. Everybody who reaches this url needs no certificate."
+        "The scheme of peer url {} is http while peer key/cert files are presented. Ignored peer"
+        " key/cert files. Anyone who can reach this url can connect without a certificate."
     )
     assert [note.text for note in config.notes] == [
         "clientTLS: cert = c, key = k, ca = a, trusted-ca = t, client-cert-auth = true",
@@ -647,20 +649,20 @@ def test_auto_tls_creates_certificates_for_https_urls() -> None:
     assert files.self_signed == SelfSigned(("10.0.0.1", "a"), 1)
     assert config.peer_tls == TlsFiles(prefix="peer-")
     warnings = [note.text for note in config.notes if note.level == logging.WARNING]
-    assert "ignored -peer-auto-tls: no URL of this port begins with https" in warnings
+    assert "ignored --peer-auto-tls: no URL of this port begins with https" in warnings
 
 
 def test_auto_tls_beside_certificates_is_ignored() -> None:
     line = "-auto-tls -cert-file c -key-file k -listen-client-urls https://a:1"
     config = parse([*line.split(), "-advertise-client-urls", "https://a:1"], {})
     assert config.client_tls == TlsFiles("c", "k")
-    assert "ignored -auto-tls: there is a certificate" in [note.text for note in config.notes]
+    assert "ignored --auto-tls: there is a certificate" in [note.text for note in config.notes]
 
 
 def test_created_certificate_of_members_beside_an_authority_is_a_warning() -> None:
     line = "-peer-auto-tls -peer-trusted-ca-file ca -listen-peer-urls https://a:1 -data-dir /d"
     notes = parse(line.split(), {}).notes
-    assert any("refuses all other members that have -peer-auto-tls" in note.text for note in notes)
+    assert any("refuses all other members that have --peer-auto-tls" in note.text for note in notes)
 
 
 def test_origins_are_compared_as_browsers_send_them() -> None:
@@ -681,8 +683,8 @@ def test_client_cert_auth_without_authority_is_a_warning() -> None:
     line = "-cert-file c -key-file k -client-cert-auth -listen-client-urls https://a:1"
     config = parse([*line.split(), "-advertise-client-urls", "https://a:1", "-data-dir", "d"], {})
     assert [note.text for note in config.notes if note.level == logging.WARNING] == [
-        "-client-cert-auth without -trusted-ca-file accepts every certificate of a public"
-        " authority; write -trusted-ca-file"
+        "--client-cert-auth without --trusted-ca-file accepts any certificate from a public CA;"
+        " set --trusted-ca-file"
     ]
 
 
@@ -749,9 +751,9 @@ def test_client_port_can_have_two_schemes() -> None:
     error = error_of(
         "-listen-peer-urls=http://a:1,https://a:1", "-peer-cert-file=c", "-peer-key-file=k"
     )
-    assert "the address is given twice" in error
+    assert "duplicate address" in error
     error = error_of("-listen-peer-urls=unix://a", "-listen-client-urls=unix://a")
-    assert "the address is given twice" in error
+    assert "duplicate address" in error
     assert "such as unix://a" in error_of("-listen-client-urls=unix://a")
     assert "needs the path of a socket" in error_of("-listen-client-urls=unix://")
 
@@ -784,7 +786,7 @@ def test_discovery_through_endpoints_has_its_token_in_all_ids() -> None:
         ("-discovery-endpoints a:1", "both --discovery-token and --discovery-endpoints must"),
         (
             "-discovery-endpoints a:1 -discovery-token t -discovery-user u",
-            "-discovery-user u has no password; write -discovery-password",
+            "--discovery-user u has no password; set --discovery-password",
         ),
         (
             "-discovery-endpoints a:1 -discovery-token t -initial-cluster a=http://a:1",
@@ -839,7 +841,7 @@ def test_possible_proxy_needs_no_advertised_url(argv: list[str]) -> None:
 
 def test_discovery_without_fallback_needs_an_advertised_url() -> None:
     argv = ["-discovery", TOKEN, "-discovery-fallback", "exit", "-listen-client-urls", "http://a:1"]
-    assert "-advertise-client-urls is required" in error_of(*argv)
+    assert "--advertise-client-urls is required" in error_of(*argv)
 
 
 @pytest.mark.parametrize(
@@ -847,35 +849,37 @@ def test_discovery_without_fallback_needs_an_advertised_url() -> None:
     [
         (
             ["-discovery", TOKEN, "-initial-cluster-state", "existing"],
-            "discovery URL should not be set when joining existing initial cluster; write"
-            " -initial-cluster with the members instead of -discovery",
+            "discovery URL should not be set when joining existing initial cluster; list the"
+            " members in --initial-cluster instead of using --discovery",
         ),
         (
             ["-discovery", "d:1/t"],
-            "-discovery d:1/t: not a URL; write http://HOST:2379/v2/keys/discovery/TOKEN",
+            "--discovery d:1/t: invalid URL; expected http://HOST:2379/v2/keys/discovery/TOKEN",
         ),
         (
             ["-discovery", "http://a..b/t"],
-            "-discovery http://a..b/t: not a URL; write http://HOST:2379/v2/keys/discovery/TOKEN",
+            "--discovery http://a..b/t: invalid URL; expected"
+            " http://HOST:2379/v2/keys/discovery/TOKEN",
         ),
         (
             ["-discovery", "http://u:secret@[/t"],
-            "-discovery http://[/t: not a URL; write http://HOST:2379/v2/keys/discovery/TOKEN",
+            "--discovery http://[/t: invalid URL; expected"
+            " http://HOST:2379/v2/keys/discovery/TOKEN",
         ),
         (
             ["-discovery", "http://u:secret@d:1/"],
-            "-discovery http://d:1/: the URL has no token; write"
+            "--discovery http://d:1/: the URL has no token; expected"
             " http://HOST:2379/v2/keys/discovery/TOKEN",
         ),
         (
             ["-discovery", TOKEN, "-discovery-proxy", "http://u:secret@:x"],
-            "-discovery-proxy http://:x: not a URL; write http://HOST:3128",
+            "--discovery-proxy http://:x: invalid URL; expected http://HOST:3128",
         ),
         (
             ["-discovery", TOKEN, "-discovery-srv", "example.com"],
             "multiple discovery or bootstrap flags are set. Choose one of"
             ' "initial-cluster", "discovery", "discovery-endpoints" or "discovery-srv":'
-            " -discovery and -discovery-srv are given",
+            " --discovery and --discovery-srv are given",
         ),
     ],
 )
@@ -923,46 +927,50 @@ def test_tls_flags_limit_both_ports(argv: str, protocol: TlsProtocol) -> None:
     [
         (
             "-auto-compaction-retention soon",
-            "-auto-compaction-retention soon: write a number with its unit, such as 10m or 1.5s",
+            "--auto-compaction-retention soon: expected a number with a unit, such as 10m or 1.5s",
         ),
         (
             "-cipher-suites TLS_RSA_WITH_NULL_SHA",
-            "-cipher-suites: unexpected TLS cipher suite TLS_RSA_WITH_NULL_SHA; write names such"
-            " as TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256",
+            "--cipher-suites: unexpected TLS cipher suite TLS_RSA_WITH_NULL_SHA; expected names"
+            " such as TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256",
         ),
         (
             "-tls-min-version TLS1.3 -tls-max-version TLS1.2",
-            "-tls-max-version allows no version of TLS that -tls-min-version and -cipher-suites"
+            "--tls-max-version allows no version of TLS that --tls-min-version and --cipher-suites"
             " allow; remove it",
         ),
         (
             "-client-crl-file /crl",
-            "-client-crl-file has no effect without certificates; write -cert-file, -key-file and"
-            " -trusted-ca-file, too",
+            "--client-crl-file has no effect without certificates; set --cert-file, --key-file and"
+            " --trusted-ca-file, too",
         ),
         (
             "-peer-cert-file c -peer-key-file k -peer-cert-allowed-cn a",
-            "-peer-cert-allowed-cn has no effect without certificates; write -peer-cert-file,"
-            " -peer-key-file and -peer-trusted-ca-file, too",
+            "--peer-cert-allowed-cn has no effect without certificates; set --peer-cert-file,"
+            " --peer-key-file and --peer-trusted-ca-file, too",
         ),
         (
             "-peer-cert-allowed-cn a -peer-cert-allowed-hostname b",
-            "-peer-cert-allowed-cn and -peer-cert-allowed-hostname are mutually exclusive; write"
-            " one of them",
+            "--peer-cert-allowed-cn and --peer-cert-allowed-hostname are mutually exclusive; set"
+            " only one of them",
         ),
         (
             "-log-level loud",
-            "-log-level: couldn't parse log level loud; write debug, info, warn, error or fatal",
+            "--log-level: couldn't parse log level loud; expected debug, info, warn, error or"
+            " fatal",
         ),
-        ("-enable-log-rotation", "-enable-log-rotation needs a file; write -log-outputs FILE"),
+        (
+            "-enable-log-rotation",
+            "--enable-log-rotation requires a log file; set --log-outputs=FILE",
+        ),
         (
             '-log-outputs a -enable-log-rotation -log-rotation-config-json {"maxsize":"1"}',
-            '-log-rotation-config-json {"maxsize":"1"}: write {"maxsize":100,"maxage":0,'
-            '"maxbackups":0,"localtime":false,"compress":false}',
+            '--log-rotation-config-json {"maxsize":"1"}: expected'
+            ' {"maxsize":100,"maxage":0,"maxbackups":0,"localtime":false,"compress":false}',
         ),
         (
             "-peer-client-cert-file c",
-            "-peer-client-cert-file and -peer-client-key-file belong together; write both",
+            "--peer-client-cert-file and --peer-client-key-file must be set together",
         ),
     ],
 )

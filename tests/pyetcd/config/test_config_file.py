@@ -91,37 +91,37 @@ def test_file_replaces_flags_and_variables_with_a_warning(file: Path) -> None:
     )
     assert (settings.text("name"), settings.text("data-dir")) == ("infra0", "")
     assert [note.text for note in settings.notes if note.level == logging.WARNING] == [
-        "ignored -name, ETCD_DATA_DIR: -config-file replaces all flags and variables; write them"
-        f" into {file}"
+        "ignored --name, ETCD_DATA_DIR: --config-file replaces all flags and variables; move them"
+        f" to {file}"
     ]
 
 
 @pytest.mark.parametrize(
     ("text", "line"),
     [
-        ("name: [", "line 1 is no YAML: "),
-        ("a:\n\tb: c", "line 2 is no YAML: found character .* write blanks instead of tabs"),
-        ("ETCD_NAME=a", "it has no settings; write lines such as name: infra0"),
+        ("name: [", "line 1 is not valid YAML: "),
+        ("a:\n\tb: c", "line 2 is not valid YAML: found character .* use spaces instead of tabs"),
+        ("ETCD_NAME=a", "it has no settings; expected lines such as name: infra0"),
         ("name:\n  a: b", "name needs one value, not settings below it"),
         ("a: 1\n<<: b", "line 2: << needs an alias of settings, such as "),
         ("? [a]\n: b", "line 1: a name cannot be a list or a mapping"),
-        (f"a: {'[' * 900}{']' * 900}", "it has too many levels"),
-        ("a: &a [*a]", "its aliases have too many values"),
+        (f"a: {'[' * 900}{']' * 900}", "it is nested too deeply"),
+        ("a: &a [*a]", "its aliases expand to too many values"),
         (
             "a0: &a0 x\n"
             + "\n".join(f"a{n}: &a{n} [{','.join([f'*a{n - 1}'] * 9)}]" for n in range(1, 30)),
-            "its aliases have too many values; write the settings themselves",
+            "its aliases expand to too many values; list the settings directly",
         ),
         ("client-transport-security: a", "client-transport-security needs settings below it"),
         (
             "peer-transport-security: {client-cert-auth: true}\nPeer_Transport_Security: {}",
-            "line 2: Peer_Transport_Security is given twice; join both, or remove one",
+            "line 2: Peer_Transport_Security is given twice; merge the two, or remove one",
         ),
         (
             "client-transport-security:\n  client-cert-auth: true\n  client_cert_auth: false",
             "line 3: client_cert_auth is given twice",
         ),
-        ("snapshot-count: many", 'invalid value "many" for snapshot-count: write a whole number'),
+        ("snapshot-count: many", 'invalid value "many" for snapshot-count: expected an integer'),
         (
             "client-transport-security:\n  client-cert-auht: true",
             "unknown setting client-transport-security: client-cert-auht; did you mean",
@@ -130,7 +130,7 @@ def test_file_replaces_flags_and_variables_with_a_warning(file: Path) -> None:
 )
 def test_mistake_in_the_file_names_its_place(file: Path, text: str, line: str) -> None:
     file.write_text(text)
-    with pytest.raises(ConfigError, match=f"^-config-file {file}: {line}"):
+    with pytest.raises(ConfigError, match=f"^--config-file {file}: {line}"):
         read(["--config-file", str(file)], {})
 
 
@@ -159,8 +159,8 @@ def test_second_document_and_many_unknown_settings_are_warnings(file: Path) -> N
     warnings = [note.text for note in settings.notes if note.level == logging.WARNING]
     assert len(warnings) == 22
     assert warnings[-2:] == [
-        f"{file}: ignored 4980 more unknown settings; see pyetcd -help for the names",
-        f"{file}: ignored everything after the second ---; write one document",
+        f"{file}: ignored 4980 more unknown settings; see pyetcd --help for the names",
+        f"{file}: ignored everything after the second ---; use a single document",
     ]
 
 
@@ -188,7 +188,7 @@ def test_file_needs_no_advertised_urls(file: Path) -> None:
     file.write_text("listen-client-urls: http://0.0.0.0:2379")
     config = parse(["--config-file", str(file)], {})
     assert config.advertise_client_urls == ("http://localhost:2379", "http://localhost:4001")
-    assert any("write advertise-client-urls into the file" in note.text for note in config.notes)
+    assert any("set advertise-client-urls in the file" in note.text for note in config.notes)
 
 
 def test_unknown_setting_is_a_warning(file: Path) -> None:
@@ -198,5 +198,5 @@ def test_unknown_setting_is_a_warning(file: Path) -> None:
     assert settings.text("name") == "b"
     assert [note.text for note in settings.notes if note.level == logging.WARNING] == [
         f"{file}: ignored unknown setting nmae; did you mean name?",
-        f"{file}: ignored unknown setting old; see pyetcd -help for the names",
+        f"{file}: ignored unknown setting old; see pyetcd --help for the names",
     ]

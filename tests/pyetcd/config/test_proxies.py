@@ -23,9 +23,15 @@ def test_gateway_has_the_flags_of_etcd() -> None:
 @pytest.mark.parametrize(
     ("words", "line"),
     [
-        ("--discovery-srv=a --endpoints=b:1", "-endpoints has no effect beside -discovery-srv"),
-        ("--insecure-discovery", "-insecure-discovery has no effect without -discovery-srv"),
-        ("--cacert=a --endpoints=http://b:1", "-cacert, -cert and -insecure-skip-tls-verify have"),
+        (
+            "--discovery-srv=a --endpoints=b:1",
+            "--endpoints has no effect together with --discovery-srv",
+        ),
+        ("--insecure-discovery", "--insecure-discovery has no effect without --discovery-srv"),
+        (
+            "--cacert=a --endpoints=http://b:1",
+            "--cacert, --cert and --insecure-skip-tls-verify have",
+        ),
     ],
 )
 def test_flag_without_effect_is_named(words: str, line: str) -> None:
@@ -42,15 +48,15 @@ def test_scheme_of_endpoints_follows_the_certificates() -> None:
 @pytest.mark.parametrize(
     ("words", "error"),
     [
-        ("", "write pyetcd grpc-proxy start"),
-        ("stop", "write pyetcd grpc-proxy start"),
-        ("start --namespace=a/", "-namespace is not supported: pyetcd forwards requests"),
-        ("start --resolver-prefix=p", "-resolver-prefix is not supported"),
-        ("start --endpoint=a:1", "did you mean -endpoints?"),
-        ("start --endpoints=a:x", "write HOST:PORT"),
-        ("start --endpoints=,", "write HOST:PORT"),
+        ("", "use pyetcd grpc-proxy start"),
+        ("stop", "use pyetcd grpc-proxy start"),
+        ("start --namespace=a/", "--namespace is not supported: pyetcd forwards requests"),
+        ("start --resolver-prefix=p", "--resolver-prefix is not supported"),
+        ("start --endpoint=a:1", "did you mean --endpoints?"),
+        ("start --endpoints=a:x", "expected HOST:PORT"),
+        ("start --endpoints=,", "specify the HOST:PORT"),
         ("start --endpoints=127.0.0.1:23790", "is the address of this command itself"),
-        ("start --cert=a", "-cert and -key belong together"),
+        ("start --cert=a", "--cert and --key must be set together"),
         ("start --cert-file=a", "KeyFile and CertFile must both be present"),
     ],
 )

@@ -165,8 +165,8 @@ async def test_value_from_stdin_is_unchanged(
         (
             ["set", "a", "-5"],
             1,
-            "flag provided but not defined: -5\n"
-            "write -- before the arguments if a value begins with a dash\n",
+            "flag provided but not defined: -5\nput -- before the arguments if a value begins with"
+            " a dash\n",
         ),
         (["get", "--bogus"], 1, "flag provided but not defined: -bogus\n"),
         (["--endpoints", "ftp://h", "ls"], 1, "endpoint ftp://h is not of the form"),
@@ -174,7 +174,7 @@ async def test_value_from_stdin_is_unchanged(
         (
             ["--insecure-transport=false", "--endpoints", DOWN, "--user", "root:hush", "ls"],
             1,
-            f"endpoint {DOWN} would get the password in plain text; write https://",
+            f"endpoint {DOWN} would get the password in plain text; use https://",
         ),
     ],
 )

@@ -122,7 +122,7 @@ async def test_import_reports_why_it_failed(
             outcome = await ctl("import", "--snap", str(snapshot))
             assert (outcome.code, outcome.err) == (
                 4,
-                "Error:  the file is no snapshot of etcd 0.4\n",
+                "Error:  the file is not an etcd 0.4 snapshot\n",
             )
         snapshot.write_bytes(plain(STORE))
         outcome = await ctl("import", "--snap", str(snapshot))

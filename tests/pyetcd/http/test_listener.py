@@ -460,7 +460,7 @@ def test_log_names_the_client_and_the_side_that_refuses(
             for client, text in (
                 (other.path, "tlsv1 alert unknown ca; {} refuses the certificate of this member"),
                 (own.path, "peer did not return a certificate; this member refuses {}"),
-                ("", "http request; {} has sent this"),
+                ("", "http request; {} connected without TLS"),
             ):
                 tls = ssl.create_default_context(cafile=client) if client else None
                 await asyncio.to_thread(fail, port, tls, text)

@@ -178,7 +178,7 @@ def test_snapshot_of_etcd_is_restored(tmp_path: Path) -> None:
         path.write_bytes(content)
         with pytest.raises(BackupError, match=problem):
             restore(path, [Target("y", tmp_path / "y")], initial_cluster=NEW)
-    with pytest.raises(BackupError, match="name one of them: "):
+    with pytest.raises(BackupError, match="specify one of them: "):
         restore(tmp_path, [Target("y", tmp_path / "y")], initial_cluster=NEW)
     assert not (tmp_path / "y").exists()
 
@@ -269,7 +269,7 @@ def test_backup_of_an_unusable_data_dir_is_refused(data_dir: Path, tmp_path: Pat
         backup(data_dir, tmp_path / "copy")
     for name, metadata in (("strange", b"strange"), ("empty", IDENTITY.encode())):
         DiskStorage.create(StorageConfig(tmp_path / name), metadata).close()
-        with pytest.raises(BackupError, match=r"no valid identity|nothing to back up"):
+        with pytest.raises(BackupError, match=r"no valid member identity|nothing to back up"):
             backup(tmp_path / name, tmp_path / "copy")
     assert not (tmp_path / "copy").exists()
 

@@ -91,6 +91,8 @@ def test_damaged_log_is_repaired_on_demand_and_kept(data_dir: Path) -> None:
     assert "a damaged record" in worst(report).text
     assert f"pyetcdctl doctor --repair {data_dir}" in worst(report).advice
     assert "pyetcdctl member remove" in worst(report).advice
+    assert [line[:2] for line in worst(report).advice.splitlines()[1:]] == ["1.", "2.", "3.", "4."]
+    assert [it.level for it in report.findings if it.text.startswith("log: ")] == [Level.WRONG]
     assert {path: path.read_bytes() for path in data_dir.rglob("*.wal")} == before
     repaired = repair(data_dir)
     assert repaired.is_healthy
@@ -108,7 +110,7 @@ def test_damaged_log_is_repaired_on_demand_and_kept(data_dir: Path) -> None:
 
 def test_log_with_a_damaged_beginning_cannot_be_repaired(data_dir: Path) -> None:
     spoil(data_dir, b"infra0")
-    with pytest.raises(CannotRepair, match="no undamaged beginning"):
+    with pytest.raises(CannotRepair, match="damaged from its first record"):
         repair(data_dir)
     assert not (data_dir / "member" / "wal.aside").exists()
 
@@ -160,7 +162,7 @@ def test_log_with_a_missing_snapshot_needs_a_backup(tmp_path: Path) -> None:
 
 
 def test_invalid_identity_and_commands_are_reported(tmp_path: Path) -> None:
-    assert "no valid identity" in worst(examine(fill(tmp_path / "a", b"strange"))).text
+    assert "no valid member identity" in worst(examine(fill(tmp_path / "a", b"strange"))).text
     report = examine(fill(tmp_path / "b", IDENTITY.encode(), (b"strange",)))
     assert "entry 1 has an unknown command" in worst(report).text
 

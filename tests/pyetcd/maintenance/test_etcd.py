@@ -272,13 +272,13 @@ def test_incomplete_data_is_refused(tmp_path: Path) -> None:
     ("roots", "problem"),
     [
         ({"_0": node()}, "without the store"),
-        ({"_1": node(a=[])}, "not the fields"),
+        ({"_1": node(a=[])}, "not have the fields"),
         ({"_1": node(a=node("1", expires="2026-01-01"))}, "no time zone"),
         ({"_1": node(a=node("1", expires="soon"))}, "soon"),
         ({"_1": node(a=node("1", 99))}, "later index"),
         ({"_1": node(), "_2": node(users=node(root=node("[]")))}, "neither a user nor a role"),
         ({"_1": node(), "_2": node(users=node(root=node("{")))}, "Expecting"),
-        ({"_1": node(), "_2": node(users=node(root=node("[" * 10**5)))}, "too many levels"),
+        ({"_1": node(), "_2": node(users=node(root=node("[" * 10**5)))}, "nested too deeply"),
     ],
 )
 def test_v2_store_that_etcd_cannot_have_written_is_refused(

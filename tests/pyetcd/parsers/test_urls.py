@@ -39,17 +39,17 @@ from pyetcd.parsers.urls import (
         ("http://a:http", "URL port must be a number from 0 to 65535: http://a:http"),
         ("http://a:65536", "URL port must be a number from 0 to 65535: http://a:65536"),
         ("http://a:+1", "URL port must be a number from 0 to 65535: http://a:+1"),
-        ("http://a..b:1", '"a..b" is no host name and no IP address: http://a..b:1'),
-        ("http://.a:1", '".a" is no host name and no IP address: http://.a:1'),
-        ("http://\u00fc:1", '"\u00fc" is no host name and no IP address: http://\u00fc:1'),
+        ("http://a..b:1", '"a..b" is not a valid host name or IP address: http://a..b:1'),
+        ("http://.a:1", '".a" is not a valid host name or IP address: http://.a:1'),
+        ("http://\u00fc:1", '"\u00fc" is not a valid host name or IP address: http://\u00fc:1'),
         (
             "http://\uff11.0.0.1:1",
-            '"\uff11.0.0.1" is no host name and no IP address: http://\uff11.0.0.1:1',
+            '"\uff11.0.0.1" is not a valid host name or IP address: http://\uff11.0.0.1:1',
         ),
-        ("http://\udc80:1", '"\udc80" is no host name and no IP address: http://\udc80:1'),
+        ("http://\udc80:1", '"\udc80" is not a valid host name or IP address: http://\udc80:1'),
         (
             f"http://{'a' * 64}:1",
-            f'"{"a" * 64}" is no host name and no IP address: http://{"a" * 64}:1',
+            f'"{"a" * 64}" is not a valid host name or IP address: http://{"a" * 64}:1',
         ),
         ("http://[1.2.3.4]:1", '"1.2.3.4" is no IPv6 address: http://[1.2.3.4]:1'),
         (

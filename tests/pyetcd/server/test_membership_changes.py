@@ -158,7 +158,7 @@ def test_member_removed_while_it_was_away_shuts_down(caplog: pytest.LogCaptureFi
     cluster.run(5)
     assert cluster.member(member.process.server_id).process.ended
     assert caplog.text.count("permanently removed") == 1
-    assert "with an empty -data-dir and -initial-cluster-state existing" in caplog.text
+    assert "with an empty --data-dir and --initial-cluster-state existing" in caplog.text
 
 
 def test_other_rejections_of_peers_do_not_stop_a_member():

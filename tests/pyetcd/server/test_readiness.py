@@ -169,8 +169,8 @@ def test_founder_with_another_token_tells_why_the_others_refuse_it():
     assert read.ended == (
         UNAVAILABLE,
         f"etcdserver: member {member.process.server_id:x} does not serve clients yet: {refusal};"
-        " -initial-cluster and -initial-cluster-token must be the same on all members, and"
-        " -data-dir must not be one of another cluster",
+        " --initial-cluster and --initial-cluster-token must be the same on all members, and"
+        " --data-dir must not belong to another cluster",
     )
 
 

@@ -85,7 +85,7 @@ def test_member_with_another_token_replaces_nobody():
     leader.server.config = replace(
         config, initial_cluster_token="ours", explicit=frozenset({"initial-cluster-token"})
     )
-    assert ask(leader, lost).startswith("refused: -initial-cluster-token differs")
+    assert ask(leader, lost).startswith("refused: --initial-cluster-token differs")
     assert ask(leader, lost, token="ours") == ACCEPTED
 
 

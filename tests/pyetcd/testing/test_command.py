@@ -65,9 +65,13 @@ def test_status_tells_which_signal_ended_the_command() -> None:
 @pytest.mark.parametrize(
     ("arguments", "status", "line"),
     [
-        (["npm", "test"], 2, "write a command after --, such as: pyetcd run -- npm test"),
-        (["--"], 2, "write a command after --, such as: pyetcd run -- npm test"),
-        (["--max-txn-ops=x", "--", "true"], 2, 'invalid value "x" for flag -max-txn-ops: write a'),
+        (["npm", "test"], 2, "specify a command after --, such as: pyetcd run -- npm test"),
+        (["--"], 2, "specify a command after --, such as: pyetcd run -- npm test"),
+        (
+            ["--max-txn-ops=x", "--", "true"],
+            2,
+            'invalid value "x" for flag -max-txn-ops: expected an',
+        ),
         (["--", "/no/such"], 127, "there is no command /no/such"),
         (["--", "/"], 126, "cannot run /: Permission denied"),
     ],

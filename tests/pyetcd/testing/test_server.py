@@ -116,12 +116,12 @@ def test_paused_server_can_be_killed() -> None:
 
 def test_misplaced_call_says_what_to_call_first() -> None:
     etcd = Server()
-    with pytest.raises(RuntimeError, match=r"default does not run; call start\(\) first"):
+    with pytest.raises(RuntimeError, match=r"default is not running; call start\(\) first"):
         etcd.reset()
-    with pytest.raises(RuntimeError, match="does not run"):
+    with pytest.raises(RuntimeError, match="is not running"):
         etcd.kill()
     with etcd:
-        with pytest.raises(RuntimeError, match="runs already"):
+        with pytest.raises(RuntimeError, match="is already running"):
             etcd.start()
         etcd.pause()
         with pytest.raises(RuntimeError, match=r"is paused; call resume\(\) first"):

@@ -87,7 +87,7 @@ async def test_server_that_stops_while_it_joins_counts_in_no_majority() -> None:
         assert 2 in cluster.servers[1].urls
         cluster.crash(2, lose_power=True)
         assert await cluster.servers[1].propose(b"1") == 41
-        with pytest.raises(ProposalDropped, match="stopped answering before it had the state"):
+        with pytest.raises(ProposalDropped, match="stopped responding before it had the state"):
             await joining
         cluster.heal()
         new = await cluster.start(2)
@@ -117,7 +117,7 @@ async def test_server_with_founders_of_its_own_is_not_added() -> None:
 async def test_call_on_a_server_that_is_no_founder_says_that_it_must_be_added() -> None:
     async with Cluster(Counter) as cluster:
         await cluster.start(4)
-        with pytest.raises(ProposalDropped, match="no founder, so another one must add it"):
+        with pytest.raises(ProposalDropped, match="not in `founders`, so another one must add it"):
             await cluster.servers[4].propose(b"1")
 
 
@@ -159,11 +159,11 @@ async def test_impossible_removals_are_refused_at_once() -> None:
         followers = [it for it in (1, 2, 3) if it != leader.server_id]
         with pytest.raises(InvalidRequest, match="9 is not in the cluster, which has 1, 2, 3"):
             await leader.remove_server(9)
-        with pytest.raises(InvalidRequest, match="0 is no ID of a server"):
+        with pytest.raises(InvalidRequest, match="0 is not a valid server ID"):
             await leader.remove_server(0)
         await cluster.stop(followers[0])
         await asyncio.sleep(1)
-        with pytest.raises(InvalidRequest, match="there would be no majority"):
+        with pytest.raises(InvalidRequest, match="there would be no quorum"):
             await leader.remove_server(followers[1])
         await leader.remove_server(followers[0])
         await leader.remove_server(followers[1])

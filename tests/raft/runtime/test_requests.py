@@ -181,7 +181,7 @@ async def test_calls_without_majority_end_soon() -> None:
         errors = await asyncio.gather(*calls, return_exceptions=True)
         assert {type(it) for it in errors} <= {OutcomeUnknown, ProposalDropped}
         assert loop.time() - began_at < 12
-        with pytest.raises(TimedOut, match="no majority has answered in 5 s"):
+        with pytest.raises(TimedOut, match="no response from a quorum within 5 s"):
             await leader.read_barrier()
         cluster.heal()
         dropped = sum(isinstance(it, ProposalDropped) for it in errors)
@@ -281,11 +281,11 @@ async def test_calls_before_the_start_say_what_to_do() -> None:
 @pytest.mark.parametrize(
     ("url", "text"),
     [
-        ("127.0.0.1:7001", "write http://10.0.0.1:7001"),
-        ("http://10.0.0.1", "write http://10.0.0.1:7001"),
+        ("127.0.0.1:7001", "use http://10.0.0.1:7001"),
+        ("http://10.0.0.1", "use http://10.0.0.1:7001"),
         ("http://10.0.0.1:0", "has no usable port"),
-        ("https://10.0.0.1:7001", r"pass tls=raft.TLS\(...\), or write http"),
-        ("", "write http"),
+        ("https://10.0.0.1:7001", r"pass tls=raft.TLS\(...\), or use http"),
+        ("", "use http"),
     ],
 )
 def test_wrong_urls_are_refused(url: str, text: str) -> None:

@@ -63,9 +63,9 @@ def test_unusable_certificates_are_refused(tmp_path: Path) -> None:
     swapped = tls._replace(key=tls.certificate)
     for wrong, text in (
         (missing, "missing: No such file"),
-        (swapped, "no certificate and its key"),
+        (swapped, "do not match or are invalid"),
     ):
         with pytest.raises(InvalidRequest, match=text):
             Server(1, Counter(), tmp_path, "https://127.0.0.1:7001", tls=wrong)
-    with pytest.raises(InvalidRequest, match="write https"):
+    with pytest.raises(InvalidRequest, match="use https"):
         Server(1, Counter(), tmp_path, "http://127.0.0.1:7001", tls=tls)

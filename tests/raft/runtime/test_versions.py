@@ -113,7 +113,7 @@ async def test_founders_need_the_same_version() -> None:
 
 def test_version_is_a_number_from_1() -> None:
     for version in (0, True, 1.5, "2"):
-        with pytest.raises(InvalidRequest, match="version must be a whole number"):
+        with pytest.raises(InvalidRequest, match="version must be a positive integer"):
             Server(1, Counter(), "server1", URLS[1], version=version)  # type: ignore[arg-type]
 
 

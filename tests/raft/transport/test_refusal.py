@@ -273,7 +273,7 @@ def test_copy_of_a_running_member_is_refused(run: Run) -> None:
                 async with connection(b, copy) as (refused, _):
                     code, text = await read_answer(refused)
                 assert code == REJECTED
-                assert "server 3 runs already at http://c:1, so this one has a copy" in text
+                assert "server 3 is already running at http://c:1, so this one has a copy" in text
                 writer.write(frame(encode_envelopes([heartbeat(3, 2, 6)])))
                 await until(lambda: b.commits == [6])
             await until(lambda: b.streams_lost == [3])

@@ -195,7 +195,7 @@ class Mirror:
                 and _overlap(kv.key.removeprefix(PROGRESS_KEYS), self._source.prefix)
             ):
                 raise failure(
-                    "the source is the destination, or a copy of it; if that mirror has ended,"
+                    "the source is the destination, or a copy of it; if that mirror has stopped,"
                     f" delete the key {text(kv.key)} of the source"
                 )
         return answer.header or rpc.ResponseHeader()
@@ -221,11 +221,11 @@ class Mirror:
     async def _check_destination(self) -> None:
         """Raise Failed if the mirror was ended, or would replace other keys."""
         if self._has_saved:
-            raise failure(f"the mirror has ended, because {text(self._progress_key)} was deleted")
+            raise failure(f"the mirror has stopped because {text(self._progress_key)} was deleted")
         found, _ = await self._destination.read(b"")
         if found and not self._overwrite:
             raise failure(
-                "the destination has other keys; write --overwrite to replace them, or choose a"
+                "the destination has other keys; pass --overwrite to replace them, or choose a"
                 " --dest-prefix"
             )
 

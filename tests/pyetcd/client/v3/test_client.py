@@ -143,7 +143,7 @@ async def test_watch_ends_with_its_block(client: AsyncClient) -> None:
     async with client.watch("k") as events:
         await client.put("k", "1")
         await anext(events)
-    with pytest.raises(Closed, match="has ended with its `with` block"):
+    with pytest.raises(Closed, match="was closed when its `with` block exited"):
         await anext(events)
 
 

@@ -85,7 +85,7 @@ async def test_watch_waits_while_no_member_answers(
         etcd.client.put("a", "1")
         assert (await waiting).kv.value == b"1"
         (warning,) = warnings_of(caplog)
-        assert "waiting for a member that answers" in warning
+        assert "waiting for a member to respond" in warning
         assert relay.url in warning
 
 

@@ -44,7 +44,7 @@ def test_decorator_that_would_end_before_the_function_runs_is_refused(client: Cl
         yield 1
 
     for function in (coroutine, generator):
-        with pytest.raises(TypeError, match="would end before it runs"):
+        with pytest.raises(TypeError, match="would exit before it runs"):
             client.lock("l")(function)  # type: ignore[operator]
 
 
@@ -111,7 +111,7 @@ def test_wait_that_has_already_run_out_tries_once(etcd: Server) -> None:
         (lambda client: client.mapping("", on_change="no"), "on_change must be a function"),
         (lambda client: client.txn([Get("a")], []), "takes Compare, not Get"),
         (lambda client: client.txn([], [("put", "a")]), "takes Get, Put, Delete, not"),
-        (lambda client: client.txn([], Get("a")), r"is a list; write \[Get\(key='a'\)\]"),
+        (lambda client: client.txn([], Get("a")), r"must be a list; use \[Get\(key='a'\)\]"),
     ],
 )
 def test_argument_that_the_server_would_ignore_is_refused(

@@ -17,7 +17,7 @@ async def test_user_with_password_can_use_all_services(server: str) -> None:
     with Server(command=command_of(server), tls=True) as etcd:
         url, tls = etcd.url, tls_context(ca_file=etcd.ca_file)
         async with AsyncClient(url) as client:
-            with pytest.raises(Unavailable, match="signed by unknown authority; name the"):
+            with pytest.raises(Unavailable, match="signed by unknown authority; specify the"):
                 await client.get("a")
         async with AsyncClient(url, tls=tls) as client:
             etcd.enable_auth("secret")

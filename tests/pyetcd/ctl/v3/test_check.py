@@ -54,7 +54,7 @@ def test_check_keeps_keys_of_others(
 
 def test_check_with_unknown_load_names_the_loads(capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["check", "perf", "--load=x"]) == 4
-    assert capsys.readouterr().err == "Error: unknown load option x\nwrite s, m, l or xl\n"
+    assert capsys.readouterr().err == "Error: unknown load option x\nexpected s, m, l or xl\n"
 
 
 @pytest.mark.parametrize(

@@ -97,7 +97,7 @@ def test_edit_names_the_mistake_in_json_and_opens_the_editor_again(
     etcd.client.put("k", '{\n"a": 1\n}')
     code, out = edit("file.write_text('{1}' if 'a' in text else '{}')", "y\ny\n")
     assert (code, value(etcd)) == (0, b"{}")
-    assert "this is no valid JSON: line 1, column 2: " in out
+    assert "this is not valid JSON: line 1, column 2: " in out
 
 
 def other(value: str) -> str:
@@ -134,14 +134,14 @@ def test_edit_leaves_the_text_in_its_file_after_an_error(
 
 def test_editor_that_fails_leaves_no_file(etcd: Server, edit: Edit, tmp_path: Path) -> None:
     code, out = edit("sys.exit(1)")
-    assert (code, "Editing failed\nname an editor in the variable EDITOR\n" in out) == (1, True)
+    assert (code, "Editing failed\nset the EDITOR environment variable\n" in out) == (1, True)
     assert not [*(tmp_path / "editing").iterdir()]
 
 
 def test_binary_value_is_not_opened(etcd: Server, edit: Edit) -> None:
     etcd.client.put("k", b"\x00\xff")
     code, out = edit("sys.exit(1)")
-    assert (code, out) == (1, "Error: the value of k is no text\nwrite it with: put KEY < FILE\n")
+    assert (code, out) == (1, "Error: the value of k is binary\nwrite it with: put KEY < FILE\n")
 
 
 @pytest.mark.parametrize(

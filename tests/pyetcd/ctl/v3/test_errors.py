@@ -125,7 +125,7 @@ async def test_flag_of_another_command_is_explained_for_the_same_api(
         ("tree", 'get "" --prefix --keys-only'),
         ("config", "options"),
         ("login", "--user=NAME COMMAND"),
-        ("role grant-permission r rw /foo", "write read, write or readwrite"),
+        ("role grant-permission r rw /foo", "expected read, write or readwrite"),
     ],
 )
 async def test_words_of_other_tools_are_answered_with_the_command_that_exists(
@@ -144,7 +144,7 @@ async def test_key_that_was_typed_without_quotes_is_explained(server: FakeMember
     server.tell({}, status=404)
     outcome = await ctl("get", "my", "key")
     assert (outcome.code, outcome.out) == (0, "")
-    assert 'write: "my key"' in outcome.err
+    assert 'use: "my key"' in outcome.err
 
 
 async def test_key_command_of_the_v2_api_is_explained_on_terminals_only(

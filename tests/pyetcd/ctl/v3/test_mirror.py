@@ -73,7 +73,7 @@ def test_mirror_replaces_other_keys_only_if_told_so(source, destination, mirror)
     fill(source, "a")
     fill(destination, "b")
     code, out = mirror()
-    assert (code, "the destination has other keys; write --overwrite" in out) == (1, True)
+    assert (code, "the destination has other keys; pass --overwrite" in out) == (1, True)
     assert contents(destination) == {"b": b"b"}
     assert mirror("--overwrite")[0] == 0
     assert contents(destination) == {"a": b"a"}
@@ -287,7 +287,7 @@ def test_mirror_ends_when_its_progress_is_deleted(source, destination) -> None:
         fill(destination, "a")
         source.client.put("a", "old")
         out = wait_for_end(process)
-    assert f"the mirror has ended, because {KEY} was deleted" in out
+    assert f"the mirror has stopped because {KEY} was deleted" in out
     assert contents(destination) == {"a": b"a"}
 
 

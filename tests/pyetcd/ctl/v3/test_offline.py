@@ -32,7 +32,7 @@ def test_txn_without_input_says_what_to_write(
 ) -> None:
     monkeypatch.setattr("sys.stdin", io.StringIO())
     assert run(["txn"]) == 3
-    assert capsys.readouterr().err.startswith("Error: EOF\nwrite conditions, then commands")
+    assert capsys.readouterr().err.startswith("Error: EOF\nenter the conditions, then")
 
 
 def test_unknown_output_format_is_refused_before_the_request(
@@ -41,7 +41,8 @@ def test_unknown_output_format_is_refused_before_the_request(
     assert run(["--endpoints", "http://127.0.0.1:1", "put", "a", "1", "-w", "yaml"]) == 4
     known = "simple, json, fields, table, protobuf"
     assert (
-        capsys.readouterr().err == f"Error: unsupported output format\nyaml is none of: {known}\n"
+        capsys.readouterr().err
+        == f"Error: unsupported output format\nyaml is not one of: {known}\n"
     )
 
 
@@ -130,4 +131,4 @@ def test_name_instead_of_an_id_is_refused_although_no_member_answers(
 
 def test_negative_timeout_is_refused(capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["--command-timeout=-1s", "get", "k"]) == 1
-    assert 'invalid duration "-1s"\nwrite a number with its unit' in capsys.readouterr().err
+    assert 'invalid duration "-1s"\nexpected a number with a unit' in capsys.readouterr().err

@@ -10,7 +10,7 @@ from pyetcd.authentication.open_access import GUESTS_ARE_ADMITTED, V2_IS_OPEN, V
 from pyetcd.ctl.main import run
 from pyetcd.testing import Server
 
-NOTE = "Note: the {} API, which has separate keys, has {}; type: {}\n"
+NOTE = "Note: the {} API, which has separate keys, has {}; run: {}\n"
 
 
 class Ctl:
@@ -96,7 +96,7 @@ def test_auth_enable_of_the_v2_api_names_the_open_v3_api(
 @pytest.mark.slow
 @pytest.mark.parametrize("text", [V2_IS_OPEN, V3_IS_OPEN, GUESTS_ARE_ADMITTED])
 def test_commands_of_the_warnings_are_valid_shell(text: str) -> None:
-    commands = text.partition("type: ")[2]
+    commands = text.partition("run: ")[2]
     assert commands
     subprocess.run(["bash", "-n", "-c", commands], check=True)
 
@@ -105,4 +105,4 @@ def test_server_without_the_v2_api_is_explained(
     etcd_factory: Callable[..., Server], capsys: pytest.CaptureFixture[str]
 ) -> None:
     code, _, err = Ctl(etcd_factory("--enable-v2=false"), capsys)("set color blue")
-    assert (code, err.endswith("Then type: pyetcdctl put color VALUE\n")) == (4, True)
+    assert (code, err.endswith("In that case, run: pyetcdctl put color VALUE\n")) == (4, True)

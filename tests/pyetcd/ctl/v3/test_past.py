@@ -217,7 +217,7 @@ def test_empty_variable_does_not_mean_now(ctl: Ctl, line: str) -> None:
     assert code == 1
     assert lines == [
         f"Error: {line.split()[-1]} is empty",
-        "write a time, or leave out the flag",
+        "specify a time, or omit the flag",
     ]
 
 
@@ -238,7 +238,7 @@ def test_revert_to_zero_explains_that_it_is_not_the_first_revision(ctl: Ctl) -> 
 def test_moment_before_the_history_says_since_when_it_is_known(ctl: Ctl) -> None:
     code, lines = ctl("get", "a", "--at", "2 days ago")
     assert code == 1
-    assert lines[0].startswith("Error: the cluster knows its history since TIME, revision ")
+    assert lines[0].startswith("Error: the cluster's history starts at TIME, revision ")
     assert "-auto-compaction-retention" in lines[1]
 
 

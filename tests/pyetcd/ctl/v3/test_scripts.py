@@ -170,7 +170,7 @@ def test_lock_that_is_not_released_is_reported(
     monkeypatch.setattr(GatewayClient, "call", filtered)
     monkeypatch.setattr("pyetcd.ctl.v3.lock._wait_for_signal", end)
     assert run(["--endpoints", etcd.url, *command]) == 1
-    assert "job was not released; it ends by itself within 60 s" in capsys.readouterr().err
+    assert "job was not released; it expires within 60 s" in capsys.readouterr().err
 
 
 def test_undelete_restores_the_key_of_an_ended_lease_only_when_asked(

@@ -73,7 +73,7 @@ def test_save_does_not_replace_a_pipe_or_a_directory(
     link.symlink_to(pipe)
     for name in (pipe, link, tmp_path, ""):
         assert run(["--endpoints", etcd.url, "snapshot", "save", str(name)]) == 5
-        assert "is not a regular file; write the name of a new file" in capsys.readouterr().err
+        assert "is not a regular file; specify a new file name" in capsys.readouterr().err
     assert pipe.is_fifo()
     assert link.is_symlink()
     assert len([*tmp_path.iterdir()]) == 2
@@ -168,7 +168,7 @@ def test_several_members_are_created_beside_each_other(saved: Path, tmp_path: Pa
     [
         (["--bump-revision", "5"], 128, "--mark-compacted required if --revision-bump > 0"),
         (["--mark-compacted"], 128, "--mark-compacted required if --revision-bump > 0"),
-        (["--bump-revision", "-5", "--mark-compacted"], 128, "write a whole number"),
+        (["--bump-revision", "-5", "--mark-compacted"], 128, "expected an integer"),
         (["--initial-cluster", "a"], 128, '--initial-cluster: "a" is not of the form NAME=URL'),
         (["--initial-cluster", CLUSTER, "--name", "c"], 1, "c is not in the initial cluster"),
         (["--initial-cluster", CLUSTER, "--wal-dir", "w"], 128, "add --name"),
@@ -220,7 +220,7 @@ def test_packed_backup_is_restored_after_the_commands_of_the_errors(
     packed.write_bytes(gzip.compress(archive.read_bytes()))
     for path in (packed, tmp_path / "my backup.unpacked"):
         assert restore(path, "--data-dir", tmp_path / "new") == 1
-        command = capsys.readouterr().err.split("; type: ")[1].split("; then restore")[0]
+        command = capsys.readouterr().err.split("; run: ")[1].split("; then restore")[0]
         subprocess.run(command, shell=True, check=True, cwd=tmp_path)
     assert restore(tmp_path / "kept.snapshot", "--data-dir", tmp_path / "new") == 0
 
@@ -359,7 +359,7 @@ def test_restore_of_a_file_needs_no_moment(
     saved: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert restore(saved, "--data-dir", tmp_path / "new", "--at", "10m") != 0
-    assert capsys.readouterr().err.endswith("is a file\nleave out --at\n")
+    assert capsys.readouterr().err.endswith("is a file\nomit --at\n")
 
 
 def test_status_checks_all_backups_of_a_directory(

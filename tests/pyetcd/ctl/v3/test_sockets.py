@@ -34,7 +34,7 @@ def test_commands_reach_a_socket(server: Server, capsys: pytest.CaptureFixture[s
     ("url", "code", "reason"),
     [
         ("unix://none", 1, "dial unix none: No such file or directory"),
-        ("unix://", 128, "write unix://PATH"),
+        ("unix://", 128, "expected unix://PATH"),
         ("unixs://none", 128, "without TLS, as unix://PATH"),
     ],
 )

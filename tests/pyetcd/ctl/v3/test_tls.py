@@ -35,7 +35,7 @@ def test_missing_client_certificate_is_named(
     with Server("--client-cert-auth", trusted, tls=True) as server:
         for command in (["get", "a"], ["snapshot", "save", str(tmp_path / "file")]):
             assert run(["--endpoints", server.url, "--cacert", server.ca_file, *command])
-            assert "demands a client certificate; write --cert" in capfd.readouterr().err
+            assert "requires a client certificate; pass --cert" in capfd.readouterr().err
 
 
 def test_mirror_needs_a_certificate_authority_for_its_destination(server: Server) -> None:

@@ -182,8 +182,8 @@ def test_unusable_key_is_named_with_the_command_that_creates_one(pairs):
     for config, text in {
         ("RS256", pairs["ES256"][0], 60): "openssl genpkey -algorithm RSA -out",
         ("ES256", pairs["ES512"][0], 60): "openssl genpkey -algorithm EC .*P-256 -out",
-        ("RS256", pairs["RS"][1], 60): "the other key of the pair; write pub-key=",
-        ("RS256", None, 60, pairs["RS"][0]): "the other key of the pair; write priv-key=",
+        ("RS256", pairs["RS"][1], 60): "the other key of the pair; use pub-key=",
+        ("RS256", None, 60, pairs["RS"][0]): "the other key of the pair; use priv-key=",
     }.items():
         with pytest.raises(TlsError, match=text):
             create(*config)

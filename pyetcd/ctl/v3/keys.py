@@ -209,7 +209,7 @@ def is_serializable(consistency: str) -> bool:
 
 @click.command("put", cls=GoCommand)
 @click.option("--lease", default="0", help="ID of the lease to attach the key to")
-@click.option("--ttl", metavar="SECONDS", help="expire the key after this time, such as 60 or 5m")
+@click.option("--ttl", metavar="SECONDS", help="expire the key after this time: 60, 5m or 24h")
 @switch("--prev-kv", text="also print the previous value")
 @switch("--ignore-value", text="keep the value; change only the lease")
 @switch("--ignore-lease", text="keep the lease; change only the value")

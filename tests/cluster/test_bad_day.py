@@ -9,6 +9,7 @@ from typing import Final, TypeAlias
 import pytest
 
 from pyetcd.ctl.main import run
+from pyetcd.server.commands import COMMAND_VERSION
 from tests.cluster.processes import OTHER_SERVER, Cluster, Member, wait_for
 
 pytestmark = [
@@ -50,7 +51,9 @@ def test_spoilt_folder_is_found_and_taken_back(tmp_path: Path, ctl: Ctl) -> None
     with cluster:
         first, second, third = cluster.members
         wait_for(
-            lambda: "all members understand commands of version 2" in first.log, 30, "the version"
+            lambda: f"all members understand commands of version {COMMAND_VERSION}" in first.log,
+            30,
+            "the version",
         )
         for user in ("root", "ann", "bob"):
             ctl(first, "", "user", "add", f"{user}:pw")

@@ -6,7 +6,7 @@ from pyetcd.maintenance.archive import recent_entries, schedule
 from pyetcd.maintenance.errors import BackupError
 from pyetcd.v3.machine.commands import Compact
 from pyetcd.v3.messages.rpc import DeleteRangeRequest
-from tests.pyetcd.maintenance.archive.simulated import BackedUpCluster, restored_content
+from tests.pyetcd.maintenance.archive.simulated import BackedUpCluster, Storage, restored_content
 from tests.pyetcd.server.cluster import propose
 
 YEAR = 365 * 86_400 * 10**9
@@ -268,3 +268,36 @@ def test_nothing_is_saved_after_stop() -> None:
         saved = dict(cluster.storage.content)
         cluster.write(2)
         assert cluster.storage.content == saved
+
+
+@pytest.mark.slow
+def test_each_new_history_gets_the_next_generation(caplog: pytest.LogCaptureFixture) -> None:
+    storage = Storage()
+    for generation in range(4):
+        earlier = storage.backups
+        caplog.clear()
+        with BackedUpCluster(1, storage=storage, interval=1, seed=generation + 1) as cluster:
+            cluster.write(3)
+        assert {it.summary.generation for it in storage.backups[len(earlier) :]} == {generation}
+        if earlier:
+            newest = earlier[-1]
+            assert f"memory/{newest.name.file}, at revision {newest.summary.revision}:" in caplog.text
+
+
+def test_no_changes_are_shipped_for_a_full_backup_that_failed() -> None:
+    with BackedUpCluster(1, interval=10) as cluster:
+        cluster.storage.room_for_backups = 1
+        while not cluster.metric(cluster.leader, "failures_total"):
+            cluster.run(1)
+        cluster.write(4)
+        assert cluster.storage.folders("changes") == [cluster.storage.backups[0].name.stem]
+
+
+def test_changes_are_shipped_as_soon_as_a_full_backup_is_saved() -> None:
+    with BackedUpCluster(1, interval=10, changes=1000) as cluster:
+        saved = len(cluster.storage.backups)
+        while len(cluster.storage.backups) == saved:
+            before = cluster.now
+            cluster.write(0.2)
+        cluster.run(1)
+        assert cluster.metric(cluster.leader, COVERED) >= before

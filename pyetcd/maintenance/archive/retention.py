@@ -1,6 +1,7 @@
 """Decides which backups of one history to keep, and deletes the others."""
 
 from collections.abc import Iterator, Sequence
+from itertools import groupby
 from typing import Final
 
 from pyetcd.config.backups import BackupConfig
@@ -28,7 +29,9 @@ def retained(
     # Either this clock or the one that dated these is wrong, so they neither count nor expire.
     future = {it.name for it in history if it.name.time > now + 1}
     names = [it.name for it in history if it.name not in future]
-    with_changes = {*names[-config.max_files :], *future, *_before_mass_deletion(history)}
+    # Extra backups can follow each other quickly, and must not displace the scheduled ones.
+    recent = {*names[-config.max_files :], *_scheduled(names, config)}
+    with_changes = {*recent, *future, *_before_mass_deletion(history)}
     daily = _last_of_periods(names, config.max_daily, _DAY, 0)
     weekly = _last_of_periods(names, config.max_weekly, _WEEK, _WEEK_OFFSET)
     return with_changes | daily | weekly, with_changes
@@ -60,6 +63,12 @@ def prune(
     for name in sorted(own - kept):
         location.delete(name.file)
         yield name.file
+
+
+def _scheduled(names: Sequence[Name], config: BackupConfig) -> list[Name]:
+    """Return the first backup of each of the most recent slots of the schedule."""
+    slots = groupby(names, key=lambda it: it.time // config.interval_seconds)
+    return [next(backups) for _, backups in slots][-config.max_files :]
 
 
 def _last_of_periods(names: Sequence[Name], count: int, seconds: int, offset: int) -> set[Name]:

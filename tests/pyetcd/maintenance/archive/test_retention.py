@@ -44,6 +44,13 @@ def test_hourly_daily_and_weekly_backups_are_kept() -> None:
     assert hours == [(day, 23) for day in (*sundays, *days)] + [(37, it) for it in range(24)]
 
 
+def test_extra_backups_are_bounded_and_do_not_displace_the_scheduled_ones() -> None:
+    scheduled = hourly(1)
+    extra = [backup(scheduled[-1].name.time + 30 * it) for it in range(1, 100)]
+    assert survivors(scheduled + extra) == [it.name.time for it in scheduled + extra[-24:]]
+    assert {it.name for it in scheduled} <= retained(scheduled + extra, DEFAULTS, math.inf)[1]
+
+
 def test_zero_keeps_everything() -> None:
     assert len(survivors(hourly(3), DEFAULTS._replace(max_files=0))) == 72
 

@@ -7,9 +7,12 @@ from urllib.request import urlopen
 
 import pytest
 
+from pyetcd.client import Client
+from pyetcd.client.errors import Refused
 from pyetcd.ctl.main import run
 from pyetcd.testing import Cluster as InProcessCluster
 from tests.cluster.processes import Cluster, wait_for
+from tests.cluster.test_clocks import LIBFAKETIME, Clocks
 from tests.releases.sources import RELEASES, extract
 
 pytestmark = pytest.mark.slow
@@ -88,3 +91,29 @@ def test_reports_travel_over_tls_and_have_certificates_and_backups(tmp_path, hea
         assert "All 3 members are up" in printed
         assert not re.search("did not report|earlier release", printed)
         assert re.search("Certificate: +expires in", printed)
+
+
+def test_verdict_warns_before_the_quota_and_follows_its_alarm(tmp_path, health):
+    cluster = Cluster(tmp_path, size=1)
+    (member,) = cluster.members
+    member.flags += ["--quota-backend-bytes=2000000"]
+    with cluster, Client(member.client_url) as client:
+        for number in range(17):
+            client.put(f"k{number}", "v" * 100_000)
+        assert health(member.client_url, "% of the quota, at which writes stop")[0] == 1
+        with pytest.raises(Refused, match="database space exceeded"):
+            client.put("large", "v" * 400_000)
+        assert health(member.client_url, "the alarm NOSPACE blocks writes")[0] == 2
+        client.delete_prefix("k")
+        assert "quota" not in health(member.client_url, "writes stop if it fails")[1]
+
+
+@pytest.mark.skipif(not LIBFAKETIME, reason="needs libfaketime")
+def test_every_member_blames_the_one_with_the_wrong_clock(tmp_path, health):
+    cluster = Cluster(tmp_path)
+    wrong = cluster.members[1]
+    Clocks(cluster, tmp_path).set(wrong, "-9000")
+    with cluster:
+        for member in cluster.members:
+            code, printed = health(member.client_url, f"clock of {wrong.name} is 2 hours behind")
+            assert (code, printed.count("The clock of")) == (1, 1)

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 
 import click
 
-from pyetcd.client.errors import ClientError, NotEtcd, Refused
+from pyetcd.client.errors import ClientError, NotEtcd, Refused, Unavailable
 from pyetcd.ctl.grammar import switch
 from pyetcd.ctl.settings import Settings
 from pyetcd.ctl.v3.arguments import selected
@@ -83,7 +83,14 @@ async def apply(cluster: ClusterClient, batches: Sequence[Batch], verb: str, whe
     done, has_undo = 0, True
     try:
         for batch in batches:
-            response = await change(cluster, batch.operations(), batch.conditions)
+            try:
+                response = await change(cluster, batch.operations(), batch.conditions)
+            except BaseException as error:
+                if revisions and _may_be_applied(error):
+                    keys = f"{counted(len(batch.puts))}, starting at {quoted(batch.puts[0].key)}"
+                    doubt = f"this may also have {verb} {keys}, which the undo does not cover"
+                    click.echo(f"Warning: {doubt}", err=True)
+                raise
             if not response.succeeded:
                 raise failure("another client has changed the keys in the meantime; try again")
             revisions.append((response.header or rpc.ResponseHeader()).revision)
@@ -102,6 +109,11 @@ async def apply(cluster: ClusterClient, batches: Sequence[Batch], verb: str, whe
             click.echo(f"in total, {verb} {count} {where}", err=True)
             undo = f"to undo this: {_undo(cluster.settings, scopes, revisions)}"
             click.echo(undo if has_undo else "no undo: that requires pyetcd 1.2", err=True)
+
+
+def _may_be_applied(error: BaseException) -> bool:
+    """Return whether the outcome of a write is unknown, as after a timeout or Ctrl-C."""
+    return error.maybe_done if isinstance(error, Unavailable) else not isinstance(error, Refused)
 
 
 def common_folder(keys: Sequence[bytes]) -> bytes:

@@ -11,7 +11,9 @@ from typing import TypeAlias
 import pytest
 
 from pyetcd.client import Client, Put
+from pyetcd.client.errors import Refused, Unavailable
 from pyetcd.ctl.main import run
+from pyetcd.ctl.v3.connection import ClusterClient
 from pyetcd.ctl.v3 import copies
 from pyetcd.testing import Server
 from pyetcd.testing.gateway import enable_auth
@@ -310,6 +312,35 @@ def test_undo_stays_within_the_permissions(capfd, tmp_path: Path, user: str, com
             for command in undo.split(" && "):
                 assert run([*shlex.split(command)[1:], "--password=pw"]) == 0
             assert (values(root), undo.count("revert")) == ({}, commands)
+
+
+@pytest.mark.parametrize(
+    ("error", "is_applied"),
+    [
+        (Unavailable((), maybe_done=True), True),
+        (TimeoutError(), True),
+        (Unavailable(()), False),
+        (Refused(429, "etcdserver: mvcc: database space exceeded"), False),
+    ],
+)
+def test_lost_response_is_not_reported_as_unwritten(etcd, ctl, monkeypatch, error, is_applied):
+    for name in "abc":
+        etcd.client.put(f"old/{name}", "")
+    call = ClusterClient.call
+
+    async def fail_second_write(cluster, request, *args):
+        fails = bool(values(etcd.client, "new/"))
+        response = await call(cluster, request, *args) if is_applied or not fails else None
+        if fails:
+            raise error
+        return response
+
+    monkeypatch.setattr("pyetcd.ctl.v3.transactions._MAX_NESTED", 1)
+    monkeypatch.setattr(ClusterClient, "call", fail_second_write)
+    code, output = ctl("mv", "--prefix", "old/", "new/")
+    assert (code, len(values(etcd.client, "new/"))) == (1, 1 + is_applied)
+    doubt = 'may also have moved 1 key, starting at "new/b", which the undo does not cover'
+    assert (doubt in output) == is_applied
 
 
 def test_one_level_is_listed(etcd: Server, ctl: Ctl, monkeypatch) -> None:

@@ -234,6 +234,58 @@ def test_import_that_fails_halfway_can_be_undone(etcd, page):
     page.get_by_role("button", name="Write 150 keys").click()
     page.get_by_text("Your user has no permission for this").wait_for()
     assert len(read(etcd, b"/app/")) == 100
+    assert "may have been" not in page.get_by_text("100 of 150 keys written").inner_text()
     page.get_by_role("button", name="Undo").click()
     page.get_by_text("100 keys deleted").wait_for()
     assert read(etcd, b"/app/") == {}
+
+
+def test_import_whose_response_is_lost_is_not_reported_as_unwritten(etcd, page):
+    page.goto(f"{etcd.url}/ui/#/keys/?all")
+    choose(page, "app.json", json.dumps({f"/app/{number:03}": "it" for number in range(150)}))
+
+    def lose_last_response(route):
+        response = route.fetch()
+        if len(read(etcd, b"/app/")) == 150:
+            route.abort()
+        else:
+            route.fulfill(response=response)
+
+    page.route("**/v3/kv/txn", lose_last_response)
+    page.get_by_role("button", name="Write 150 keys").click()
+    status = page.get_by_text("100 of 150 keys written").inner_text()
+    assert "More may have been written, which Undo does not cover." in status
+
+
+def test_rename_that_is_repeated_at_another_member_can_be_undone(etcd, page):
+    values = {b"/app/a": b"1", b"/app/b": b""}
+    write(etcd, values)
+    page.goto(f"{etcd.url}/ui/#/keys//app/")
+    page.get_by_role("button", name="Copy or rename").click()
+    page.get_by_label("New name").fill("/new/")
+    page.get_by_role("button", name="Preview rename").click()
+
+    def send_twice(route):
+        route.fetch()
+        route.fulfill(response=route.fetch())
+
+    page.route("**/v3/kv/txn", send_twice)
+    page.get_by_role("button", name="Rename 2 keys").click()
+    assert page.get_by_text("keys renamed to /new/.").inner_text() == "2 keys renamed to /new/."
+    page.get_by_role("button", name="Undo").click()
+    page.get_by_role("button", name="Redo").wait_for()
+    assert (read(etcd, b"/app/"), read(etcd, b"/new/")) == (values, {})
+
+
+@pytest.mark.parametrize("value", [b"theirs", b"mine"])
+def test_import_leaves_out_a_key_that_was_written_after_the_preview(etcd, page, value):
+    page.goto(f"{etcd.url}/ui/#/keys/?all")
+    choose(page, "app.json", json.dumps({"/app/a": "mine", "/app/b": "mine"}))
+    button = page.get_by_role("button", name="Write 2 keys")
+    button.wait_for()
+    write(etcd, {b"/app/a": value})
+    button.click()
+    page.get_by_text("1 of 2 keys written. 1 key left out").wait_for()
+    page.get_by_role("button", name="Undo").click()
+    page.get_by_role("button", name="Redo").wait_for()
+    assert read(etcd, b"/app/") == {b"/app/a": value}

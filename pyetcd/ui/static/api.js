@@ -17,7 +17,7 @@ export async function call(path, body = {}, { signal } = {}) {
     return await response.json();
   } catch (error) {
     if (signal?.aborted) throw error;
-    throw new ApiError("The answer was cut off. Check whether the member has made your change.");
+    throw new ApiError("The answer was cut off. Check whether the member has made your change.", { mayBeApplied: true });
   }
 }
 
@@ -80,7 +80,7 @@ async function post(path, body, token, signal) {
   } catch {
     // A proxy on the way answers with text.
   }
-  throw new ApiError(message);
+  throw new ApiError(message, { mayBeApplied: response.status >= 500 });
 }
 
 // Lets login.js ask for a name and a password.

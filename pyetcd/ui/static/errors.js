@@ -61,9 +61,11 @@ const LOGIN_NEEDED = [
 
 // An error that the API has answered, or the loss of the connection. Its message is for people.
 export class ApiError extends Error {
-  constructor(message) {
+  // `mayBeApplied` means that the outcome of the request is unknown.
+  constructor(message, { mayBeApplied = false } = {}) {
     const known = message.endsWith("no connection to a majority") ? NO_MAJORITY : message;
     super(TEXTS[known] ?? message.replace(/^etcdserver: /, ""));
+    this.mayBeApplied = mayBeApplied && known !== NO_MAJORITY;
     this.isPermissionDenied = message === PERMISSION_DENIED;
     this.isLoginNeeded = LOGIN_NEEDED.includes(message);
   }

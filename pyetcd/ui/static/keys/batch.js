@@ -14,7 +14,7 @@ const MAX_CHARACTERS = 500_000;
 // `report(done, left, revision)` is called with groups after each transaction.
 export async function change(groups, report = () => {}) {
   for await (const batch of batches(groups)) {
-    const revision = await send(batch);
+    const revision = (await send(batch)) ?? (await findRevision(batch));
     if (revision) {
       report(batch, [], revision);
       continue;
@@ -65,6 +65,19 @@ async function send(groups) {
   });
   const { succeeded, header } = await call("/v3/kv/txn", { compare, success: changes.map(toOperation) });
   return succeeded ? header.revision : null;
+}
+
+// A transaction whose response was lost is repeated at another member, where it fails because of its own first
+// attempt. Returns the revision that has made exactly these changes, or null.
+async function findRevision(groups) {
+  const changes = groups.flat();
+  const found = await readAll(changes.map(({ key }) => key));
+  const revision = found.find(Boolean)?.revision;
+  const isMade = ({ before, after }, at) => {
+    if (!after) return !found[at];
+    return found[at]?.value === after.value && found[at].revision === revision && revision !== before?.revision;
+  };
+  return revision && changes.every(isMade) ? revision : null;
 }
 
 function toOperation({ key, before, after }) {

@@ -63,6 +63,7 @@ export class BulkChange {
   async write(groups, { verb, ranges, links = [] }) {
     const revisions = new Set();
     let [done, refused] = [0, 0];
+    let doubt = "";
     await validate(groups);
     try {
       await change(groups, (written, others, revision) => {
@@ -71,12 +72,15 @@ export class BulkChange {
         refused += others.length;
         this.#status.textContent = `${keys(done)} ${verb} …`;
       });
+    } catch (error) {
+      if (error.mayBeApplied) doubt = ` More may have been written${done ? ", which Undo does not cover" : ""}.`;
+      throw error;
     } finally {
       const count = done === groups.length ? keys(done) : `${done.toLocaleString("en")} of ${keys(groups.length)}`;
       const left = refused ? ` ${keys(refused)} left out, because somebody changed them in the meantime.` : "";
       const undo = ranges.map((range) => ({ ...range, only: [...revisions] }));
       const buttons = done ? [this.#button("Undo", () => this.revert(undo, "Redo")), ...links] : [];
-      this.#show(`${count} ${verb}.${left}`, buttons);
+      this.#show(`${count} ${verb}.${left}${doubt}`, buttons);
       this.onChange();
     }
   }

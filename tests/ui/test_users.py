@@ -124,7 +124,7 @@ def test_keys_that_a_user_may_only_read_offer_no_changes(etcd, page):
     page.goto(f"{etcd.url}/ui/#/keys/app/own/1")
     log_in(page, "ann", "secret")
     page.locator(".detail.readonly pre.value").wait_for()
-    for name in ("Edit", "Delete", "New key"):
+    for name in ("Edit", "Delete", "New key", "Copy"):
         assert not page.get_by_role("button", name=name, exact=True).is_visible()
 
     etcd.client.role_grant_permission("r", "write", "app/own/", prefix=True)
@@ -132,5 +132,24 @@ def test_keys_that_a_user_may_only_read_offer_no_changes(etcd, page):
     page.get_by_role("treeitem", name="fixed").click()
     page.locator(".detail.readonly pre.value").wait_for()
     assert page.get_by_role("button", name="New key").is_visible()
+    page.get_by_role("button", name="Copy", exact=True).click(timeout=3000)
+    assert not page.get_by_role("button", name="Preview rename").is_visible()
+    page.get_by_label("New name").fill("app/own/2")
+    for name in ("Preview copy", "Copy 1 key"):
+        page.get_by_role("button", name=name).click()
+    page.get_by_role("button", name="Undo").wait_for()
+    assert etcd.client.get("app/own/2") is not None
     page.get_by_role("treeitem", name="1", exact=True).click()
     page.get_by_role("button", name="Edit").wait_for()
+
+
+def test_phone_shows_who_deleted_a_key(etcd, page):
+    etcd.enable_auth("secret")
+    etcd.client.put("config/shop/production/prices.json", "")
+    etcd.client.delete("config/shop/production/prices.json")
+    page.set_viewport_size({"width": 390, "height": 700})
+    page.goto(f"{etcd.url}/ui/#/keys")
+    log_in(page, "root", "secret")
+    page.get_by_role("button", name="Deleted keys").click()
+    origin = page.get_by_role("option").get_by_text(", root")
+    assert origin.evaluate("it => it.scrollWidth <= it.clientWidth")

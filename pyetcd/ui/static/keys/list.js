@@ -2,7 +2,6 @@
 
 import { h } from "../dom.js";
 
-const ROW_PIXELS = 30;
 // Browsers draw nothing beyond about 17 million pixels. Longer lists scroll faster than the mouse.
 const MAX_PIXELS = 10_000_000;
 
@@ -17,10 +16,11 @@ export class List {
   // `model.length` is the number of rows, and `model.rows(first, last)` yields [index, row] for some
   // of them. `create(row)` returns the element of a row, and `update(element, row)` draws it. Rows
   // with the same `id` share an element. `choose(row)` is called for a click and for Enter, and
-  // `onDraw` when other rows may have become visible.
-  constructor(model, { create, update, choose, onDraw = () => {} }, properties) {
-    Object.assign(this, { model, create, update, choose, onDraw });
+  // `onDraw` when other rows may have become visible. `rowPixels` is the height of a row.
+  constructor(model, { create, update, choose, onDraw = () => {}, rowPixels = 30 }, properties) {
+    Object.assign(this, { model, create, update, choose, onDraw, rowPixels });
     this.element = h("div", { className: "list", tabIndex: 0, ...properties }, this.#space);
+    this.element.style.setProperty("--row-height", `${rowPixels}px`);
     this.element.addEventListener("scroll", () => this.draw(), { passive: true });
     this.element.addEventListener("click", (event) => this.#onClick(event));
     this.element.addEventListener("keydown", (event) => this.#onKey(event));
@@ -29,11 +29,11 @@ export class List {
 
   draw() {
     const { length } = this.model;
-    this.#space.style.height = `${Math.min(length * ROW_PIXELS, MAX_PIXELS)}px`;
+    this.#space.style.height = `${Math.min(length * this.rowPixels, MAX_PIXELS)}px`;
     const { scrollTop, clientHeight } = this.element;
     const top = scrollTop * this.#speed;
     const [first, last] = [top, top + clientHeight].map((pixels) =>
-      Math.floor(pixels / ROW_PIXELS),
+      Math.floor(pixels / this.rowPixels),
     );
     const old = this.#elements;
     this.#elements = new Map();
@@ -45,7 +45,7 @@ export class List {
       this.#elements.set(row.id, element);
       element.row = row;
       element.index = index;
-      element.style.transform = `translateY(${index * ROW_PIXELS - top + scrollTop}px)`;
+      element.style.transform = `translateY(${index * this.rowPixels - top + scrollTop}px)`;
       if (index === this.#active.index && !this.#active.id && !row.isLoading)
         this.#active.id = row.id;
       element.classList.toggle("active", row.id === this.#active.id);
@@ -74,9 +74,9 @@ export class List {
     if (!length) return;
     index = Math.max(0, Math.min(length - 1, index));
     const { clientHeight } = this.element;
-    const [start, top] = [index * ROW_PIXELS, this.element.scrollTop * this.#speed];
+    const [start, top] = [index * this.rowPixels, this.element.scrollTop * this.#speed];
     let wanted = Math.min(top, start);
-    if (start + ROW_PIXELS > top + clientHeight) wanted = start + ROW_PIXELS - clientHeight;
+    if (start + this.rowPixels > top + clientHeight) wanted = start + this.rowPixels - clientHeight;
     this.element.scrollTop = wanted / this.#speed;
     const [[, row]] = this.model.rows(index, index);
     this.#active = { id: row.isLoading ? null : row.id, index };
@@ -86,7 +86,7 @@ export class List {
   // How many pixels the rows move when the mouse scrolls by one
   get #speed() {
     const { clientHeight } = this.element;
-    const height = this.model.length * ROW_PIXELS;
+    const height = this.model.length * this.rowPixels;
     return height > MAX_PIXELS ? (height - clientHeight) / (MAX_PIXELS - clientHeight) : 1;
   }
 
@@ -109,7 +109,7 @@ export class List {
 
   #onKey(event) {
     if (event.target !== this.element) return;
-    const page = Math.floor(this.element.clientHeight / ROW_PIXELS) - 1;
+    const page = Math.floor(this.element.clientHeight / this.rowPixels) - 1;
     const steps = {
       ArrowDown: 1,
       ArrowUp: -1,

@@ -16,7 +16,7 @@ const ABOUT_STEPS = " This takes several transactions, so programs can see it ha
 // The steps are drawn in `place`. `onChange` is called after each change, and `onOpen` with the new name if the
 // user wants to go there.
 export function renameButton({ key, isFolder, place, onChange, onOpen }) {
-  return changeButton("Copy or rename", () => {
+  const open = () => {
     const form = h(
       "form",
       { className: "content" },
@@ -25,10 +25,11 @@ export function renameButton({ key, isFolder, place, onChange, onOpen }) {
         "div",
         { className: "row" },
         h("button", { value: "copy" }, "Preview copy"),
-        h("button", { value: "rename" }, "Preview rename"),
+        h("button", { value: "rename", className: "renaming" }, "Preview rename"),
       ),
     );
     const bulk = openBulkChange(place, { title: "Copy or rename", form, onChange });
+    bulk.element.classList.add("copying");
     form.onsubmit = (event) => {
       event.preventDefault();
       const name = fromText(form.elements.newName.value);
@@ -38,7 +39,9 @@ export function renameButton({ key, isFolder, place, onChange, onOpen }) {
       bulk.preview(() => plan({ key, target, isFolder, isMove, bulk, onOpen }));
     };
     form.elements.newName.focus();
-  });
+  };
+  const label = h("span", {}, "Copy", h("span", { className: "renaming" }, " or rename"));
+  return changeButton(label, open, { className: "change copying" });
 }
 
 async function plan({ key, target, isFolder, isMove, bulk, onOpen }) {

@@ -12,6 +12,8 @@ import { MAX_FOUND, readAt } from "./v3.js";
 const [BEFORE_MATCH, AFTER_MATCH] = [8, 60];
 // Rows that only scroll past are gone before their values are requested.
 const EXCERPT_MILLISECONDS = 150;
+// A deleted key has a second line, with the time and the user.
+const DELETED_ROW_PIXELS = 46;
 
 // `rows` are {key, revision, lease, origin}. For deleted keys, the buttons call `onRestore(rows)`; otherwise it is
 // null. Keys of an ended lease have no button here: the view of the key asks first.
@@ -39,14 +41,14 @@ export function drawResults(rows, { text, onOpen, onRestore, signal }) {
     const name = group ? [`${group.length}${more} keys deleted together`] : marked(toLabel(key), parts);
     const restore = () => onRestore(group ?? [{ key, revision }]);
     const button = changeButton(group ? "Restore all" : "Restore", restore);
-    const className = group ? "line section" : "line";
+    const className = ["line", group && "section", onRestore && "deletion"].filter(Boolean).join(" ");
     const title = group ? "" : [toLabel(key), origin].filter(Boolean).join("\n");
     return h(
       "div",
       { className, role: "option", title },
       h("span", {}, ...name),
       ...(group ? [] : drawValueMatch(key)),
-      ...(onRestore && origin ? [h("small", {}, origin)] : []),
+      ...(onRestore && origin ? [h("small", { className: "origin" }, origin)] : []),
       ...(onRestore ? [lease ? h("small", {}, "lease ended") : button] : []),
     );
   };
@@ -54,7 +56,8 @@ export function drawResults(rows, { text, onOpen, onRestore, signal }) {
     if (key !== undefined) onOpen(key);
   };
   const properties = { role: "listbox", "aria-label": "Keys" };
-  return new List(model, { create, update: () => {}, choose }, properties).element;
+  const rowPixels = onRestore ? DELETED_ROW_PIXELS : undefined;
+  return new List(model, { create, update: () => {}, choose, rowPixels }, properties).element;
 }
 
 // Shows the first match in the current value of a key, with some text around it.

@@ -13,8 +13,8 @@ import pytest
 from pyetcd.client import Client, Put
 from pyetcd.client.errors import Refused, Unavailable
 from pyetcd.ctl.main import run
-from pyetcd.ctl.v3.connection import ClusterClient
 from pyetcd.ctl.v3 import copies
+from pyetcd.ctl.v3.connection import ClusterClient
 from pyetcd.testing import Server
 from pyetcd.testing.gateway import enable_auth
 

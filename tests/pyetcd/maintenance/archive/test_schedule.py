@@ -281,7 +281,9 @@ def test_each_new_history_gets_the_next_generation(caplog: pytest.LogCaptureFixt
         assert {it.summary.generation for it in storage.backups[len(earlier) :]} == {generation}
         if earlier:
             newest = earlier[-1]
-            assert f"memory/{newest.name.file}, at revision {newest.summary.revision}:" in caplog.text
+            assert (
+                f"memory/{newest.name.file}, at revision {newest.summary.revision}:" in caplog.text
+            )
 
 
 def test_no_changes_are_shipped_for_a_full_backup_that_failed() -> None:

@@ -85,7 +85,7 @@ def main() -> None:
             executable_path=shutil.which("chromium"), args=["--no-sandbox"]
         )
         for name, show, width, height, colors in (
-            ("keys", show_history, 1120, 700, "light"),
+            ("keys", show_history, 1120, 800, "light"),
             ("phone", show_deleted_keys, 390, 700, "dark"),
             ("cluster", show_election, 1120, 860, "light"),
         ):

@@ -60,6 +60,8 @@ def _write(name: str, content: str) -> None:
     try:
         with open(descriptor, "w", encoding="utf-8") as file:
             file.write(content)
+            file.flush()
+            os.fsync(descriptor)
         if path.exists():
             unfinished.chmod(path.stat().st_mode & 0o777)
         unfinished.replace(path)

@@ -1,5 +1,6 @@
 """The commands cp, mv, export and import."""
 
+import errno
 import json
 import re
 import resource
@@ -204,6 +205,18 @@ def test_export_to_a_full_disk_keeps_the_earlier_file(
     assert "v" * 300_000 in path.read_text()
     assert path.stat().st_mode & 0o777 == 0o640
     assert '"a"' in ctl("export", "a", "/dev/stdout")[1]
+
+
+def test_export_that_cannot_be_flushed_keeps_the_earlier_file(etcd, ctl, tmp_path, monkeypatch):
+    def fail(_descriptor: int) -> None:
+        raise OSError(errno.EIO, "Input/output error")
+
+    path = tmp_path / "keys.json"
+    path.write_text("earlier")
+    etcd.client.put("a", "v")
+    monkeypatch.setattr("os.fsync", fail)
+    code, output = ctl("export", "a", str(path))
+    assert (code != 0, "Input/output error" in output, path.read_text()) == (True, True, "earlier")
 
 
 def test_new_export_is_private_and_has_the_requested_format(etcd, ctl, tmp_path: Path) -> None:

@@ -108,6 +108,7 @@ def test_spoilt_folder_is_found_and_taken_back(tmp_path: Path, ctl: Ctl) -> None
         assert history(ctl, second)[-1][1] == "ann"
 
         # It was the wrong shop: the last line undoes it.
+        # Its --user has no password, and would prompt for one.
         words = undo.removeprefix("to undo this: pyetcdctl ").split()
-        ctl(second, "ann", *words)
+        ctl(second, "ann", *words, "--user=ann:pw")
         assert ctl(first, "ann", "get", *SHOP) == ["shop/price", "0", "shop/sale", "yes"]

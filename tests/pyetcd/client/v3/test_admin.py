@@ -53,10 +53,13 @@ def test_members_are_added_changed_and_removed(server: Server) -> None:
     assert own.client_urls == (server.url,)
     added = client.member_add(["http://127.0.0.1:1"], is_learner=True)
     assert added == Member(added.id, "", ("http://127.0.0.1:1",), (), is_learner=True)
+    # etcd responds to a membership change before it is ready for the next one, which it then drops.
+    client.put("barrier", "")
     client.member_update(added.id, "http://127.0.0.1:2")
     assert {it.peer_urls for it in client.member_list()} == {own.peer_urls, ("http://127.0.0.1:2",)}
     with pytest.raises(Refused, match="can only promote a learner member which is in sync"):
         client.member_promote(added.id)
+    client.put("barrier", "")
     client.member_remove(added.id)
     assert client.member_list() == (own,)
 

@@ -222,5 +222,14 @@ def _die() -> NoReturn:
 def install(plan_path: Path) -> None:
     """Use a faulty disk for all storage of this process."""
     files = FaultyFiles(plan_path, _die)
-    # The default files of the storage.
-    vars(storage)["DiskFiles"] = lambda: files
+
+    class Shared(type):
+        """Storage both calls `DiskFiles` for its default files, and tests for instances of it."""
+
+        def __call__(cls) -> FaultyFiles:
+            return files
+
+        def __instancecheck__(cls, instance: object) -> bool:
+            return isinstance(instance, DiskFiles)
+
+    vars(storage)["DiskFiles"] = Shared("DiskFiles", (), {})

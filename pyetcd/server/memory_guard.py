@@ -18,11 +18,13 @@ from pyetcd.system.memory import anonymous_memory, release_free_memory
 log = logging.getLogger(__name__)
 
 CHECK_SECONDS: Final = 2.0
-# Shares of the limit: where the budgets shrink, how much more shrinks them again, and below which
-# they are restored
+# Shares of the limit: where the budgets shrink, and how much more shrinks them again. They are
+# restored two steps below the first threshold.
 _HIGH: Final = 0.75
 _STEP: Final = 0.04
-_LOW: Final = 0.67
+# Requests in flight and the log do not get smaller with the limit, so a small container keeps more
+# than a quarter free: this much, but at most half.
+_MIN_HEADROOM_BYTES: Final = 64 << 20
 # During a shortage, how often freed memory is returned to the kernel. That blocks the event loop.
 _RELEASE_SECONDS: Final = 20.0
 # The memory is measured again whenever the data has changed by this much.
@@ -66,8 +68,9 @@ class MemoryGuard:
         self._limit = limit
         self._call_later = call_later
         self._measure = measure
+        self._high = max(min(_HIGH * limit, limit - _MIN_HEADROOM_BYTES), limit / 2)
         # The memory at which the budgets shrink next
-        self._threshold = _HIGH * limit
+        self._threshold = self._high
         # The size of state and history that is known to fit
         self._fitting = UNLIMITED
         # Their size at the last measurement
@@ -103,9 +106,9 @@ class MemoryGuard:
             # Unless that has freed a whole step, the next write would repeat it.
             if (used := self._measure()) >= self._threshold - _STEP * self._limit:
                 self._shrink(total, used)
-        elif self._fitting != UNLIMITED and used < _LOW * self._limit:
+        elif self._fitting != UNLIMITED and used < self._high - 2 * _STEP * self._limit:
             log.info("the memory is down to %d MiB; the full quota applies again", used >> 20)
-            self._fitting, self._threshold = UNLIMITED, _HIGH * self._limit
+            self._fitting, self._threshold = UNLIMITED, self._high
             budget.limit_to(UNLIMITED)
 
     def _shrink(self, total: int, used: int) -> None:

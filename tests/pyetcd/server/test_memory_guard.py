@@ -2,6 +2,7 @@ import pytest
 
 from pyetcd.config import parse
 from pyetcd.server import memory_guard
+from pyetcd.server.budget import Budget
 from pyetcd.server.memory_guard import MemoryGuard, quota_warning
 from pyetcd.system.memory import container_limit
 from pyetcd.v3.errors import NO_SPACE
@@ -44,10 +45,25 @@ def test_quota_that_cannot_fit_is_reported(quota, warns):
     assert ("limit of this container is 2048 MiB" in quota_warning(config, 2 << 30)) == warns
 
 
+@pytest.mark.parametrize(("limit", "threshold"), [(1024, 768), (160, 96), (100, 50)])
+def test_small_container_keeps_more_than_a_quarter_free(limit, threshold):
+    def is_limited_at(megabytes: int) -> bool:
+        budget, timers = Budget(2 << 30, [], float), []
+        guard = MemoryGuard(
+            budget, limit << 20, lambda _, it: timers.append(it), lambda: megabytes << 20
+        )
+        guard.start()
+        timers[0]()
+        return budget.quota < budget.configured_quota
+
+    assert (is_limited_at(threshold - 1), is_limited_at(threshold)) == (False, True)
+
+
 @pytest.mark.slow
 def test_follower_near_its_limit_stops_writes_until_keys_are_deleted(monkeypatch, caplog):
     monkeypatch.setattr(memory_guard, "_MEASURED_BYTES", 1000)
     monkeypatch.setattr(memory_guard, "_MIN_BUDGET_BYTES", 1000)
+    monkeypatch.setattr(memory_guard, "_MIN_HEADROOM_BYTES", 0)
     cluster = SimulatedCluster(3)
     client = Client(cluster, cluster.leader)
     server = cluster.followers[0].server
@@ -69,7 +85,8 @@ def test_follower_near_its_limit_stops_writes_until_keys_are_deleted(monkeypatch
     assert client.ask("KV.Put", PutRequest(b"a")).header
 
 
-def test_full_quota_applies_again_after_a_spike():
+def test_full_quota_applies_again_after_a_spike(monkeypatch):
+    monkeypatch.setattr(memory_guard, "_MIN_HEADROOM_BYTES", 0)
     cluster = SimulatedCluster(1)
     server, used = cluster.leader.server, [80]
     MemoryGuard(server.budget, 100, server.call_later, lambda: used[0]).start()

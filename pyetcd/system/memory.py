@@ -1,5 +1,6 @@
 """Reads the memory limit of this process's container, and how much of it the process uses."""
 
+import mmap
 import os
 from collections.abc import Iterator
 from pathlib import Path, PurePosixPath
@@ -49,7 +50,7 @@ def anonymous_memory() -> int:
     try:
         with open("/proc/self/statm", "rb", buffering=0) as file:
             resident, file_backed = file.read().split()[1:3]
-        return (int(resident) - int(file_backed)) * os.sysconf("SC_PAGE_SIZE")
+        return (int(resident) - int(file_backed)) * mmap.PAGESIZE
     except (OSError, ValueError):
         return 0
 

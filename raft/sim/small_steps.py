@@ -8,6 +8,7 @@ Compiled modules have their constants inlined and are not affected.
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
+from inspect import get_annotations
 from types import ModuleType
 from typing import Final
 from zlib import crc32
@@ -22,7 +23,7 @@ _MARKS: Final[tuple[object, ...]] = (StepSize, Final[StepSize])
 def _step_sizes() -> list[tuple[ModuleType, str, int]]:
     """Return the step sizes of all loaded modules, including the copies that imports have made."""
     modules = [
-        (module, vars(module), vars(module).get("__annotations__", {}))
+        (module, vars(module), get_annotations(module))
         for path, module in list(sys.modules.items())
         if path.startswith(("raft.", "pyetcd."))
     ]

@@ -18,7 +18,7 @@ class Location:
         self._wal_directory = wal_directory.absolute()
         self._snapshot_directory = snapshot_directory.absolute()
         # While it is open, a new directory at the same path cannot reuse its inode number.
-        self._snapshots = os.open(snapshot_directory, os.O_RDONLY | os.O_CLOEXEC)
+        self._snapshots = os.open(snapshot_directory, os.O_RDONLY)
 
     def check(self, segment_name: str, segment_descriptor: int) -> None:
         """Raise DirectoryLost unless a restart would find the open log file and the snapshots.

@@ -26,9 +26,12 @@ def test_keyboard_searches_edits_and_explains_itself(etcd, page):
     page.keyboard.press("Escape")
     page.keyboard.press("/")
     # A slash in the search is text.
-    page.keyboard.type("/color")
+    page.keyboard.type("/colo")
     page.get_by_role("option", name="/app/color").wait_for()
+    # Results that arrive after Enter keep the focus.
+    page.keyboard.type("r")
     page.keyboard.press("Enter")
+    page.get_by_text("1 key with “/color”").wait_for()
     page.keyboard.press("Enter")
     page.get_by_role("button", name="Edit").wait_for()
     page.keyboard.press("e")

@@ -89,7 +89,9 @@ export class Finder {
     const limitation = hasV2Keys && !deleted ? " The search does not cover v2 keys." : "";
     this.#message.textContent = describe(rows.length, text, deleted) + limitation + this.#note;
     const onRestore = deleted ? (deletions) => this.#restore(deletions) : null;
+    const hadFocus = this.#list.querySelector(".list") === document.activeElement;
     this.#list.replaceChildren(drawResults(rows, { text, onOpen: this.onOpen, onRestore, signal }));
+    if (hadFocus) this.#focusFirst();
   }
 
   #updateSoon() {
@@ -102,6 +104,10 @@ export class Finder {
   #onKey(event) {
     if (event.key !== "ArrowDown" && event.key !== "Enter") return;
     event.preventDefault();
+    this.#focusFirst();
+  }
+
+  #focusFirst() {
     this.#list.querySelector(".list")?.focus();
     this.#list.querySelector(".list")?.dispatchEvent(new KeyboardEvent("keydown", { key: "Home" }));
   }

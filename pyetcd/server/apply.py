@@ -169,6 +169,8 @@ class Applier:
         # A command that takes longer is reported. Nothing else runs meanwhile.
         self.slow_seconds = 0.1
         self.on_slow_apply: Callable[[Command, Proposal | None, float], None] = _ignore
+        # Called before each batch of entries
+        self.before_apply: Callable[[], object] = _do_nothing
         # Called before a snapshot is decoded
         self.before_restore: Callable[[], object] = _do_nothing
         # How long the last removal of expired keys took
@@ -196,6 +198,7 @@ class Applier:
         After `SLICE_SECONDS`, the rest waits for another event-loop iteration, because hundreds of
         large deletions can be committed together.
         """
+        self.before_apply()
         waiters = self.waiters
         # Only a cluster can compare digests. Configuration entries always count, because each
         # cluster begins as one member.

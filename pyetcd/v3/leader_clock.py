@@ -24,14 +24,12 @@ class LeaderClock:
         self._term = 0
         # The newest revision that the previous clock dates
         self._since = 0
-        # The newest revision when the clock last agreed with the replicated one
-        self._checked = 0
         self._is_set = False
         self._is_waiting = False
         state.on_members = self.check
         server.on_leading = self._begin
-        # After every batch, so that a jump is placed exactly between two revisions.
-        server.after_apply.append(self.check)
+        # So that a jump is placed after every write that was acknowledged before it
+        server.applier.before_apply = self.check
 
     def start(self) -> None:
         """Compare the clock with cluster time regularly."""
@@ -41,7 +39,7 @@ class LeaderClock:
     def _begin(self) -> None:
         """Set the clock again, because cluster time stood still without a leader."""
         self._term = self._server.term
-        self._since = self._checked = self._state.store.revision
+        self._since = self._state.store.revision
         self._is_set = False
         self.check()
 
@@ -53,13 +51,12 @@ class LeaderClock:
             return
         if server.cluster.command_version < _COMMAND_VERSION:
             return
-        offset, revision = self._state.revision_times.offset, self._state.store.revision
+        offset = self._state.revision_times.offset
         if self._is_set and offset is not None:
             jump = server.wall_clock() - server.node.core.cluster_time() - offset
             if abs(jump) < _JUMP_NANOSECONDS:
-                self._checked = revision
                 return
-            self._since = self._checked
+            self._since = self._state.store.revision
         self._is_waiting = True
         server.propose(SetClock(server.wall_clock(), self._since), self._on_set)
 

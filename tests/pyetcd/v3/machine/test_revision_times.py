@@ -351,3 +351,12 @@ def test_writes_right_before_and_after_a_suspension_get_their_own_times():
     cluster.run(1)
     assert known.time_of(2) == before
     assert known.time_of(3) == pytest.approx(before + 3600, abs=1)
+
+
+def test_clock_that_jumps_as_soon_as_a_write_is_acknowledged_does_not_redate_it():
+    cluster = SimulatedCluster(1)
+    member = cluster.leader
+    now = member.server.wall_clock() // SECOND
+    member.server.propose(PutRequest(b"a"), lambda _: member.clock.jump(3600 * SECOND))
+    cluster.run(1)
+    assert member.v3_state.revision_times.time_of(2) == pytest.approx(now, abs=1)

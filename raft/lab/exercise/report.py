@@ -74,7 +74,7 @@ def check(name: str, paper: Paper) -> Iterator[str]:
                 yield f"{title} not written yet: {step.methods}"
                 yield from ("", *str(mistake).split("\n"))
                 raise LabError(f"{number - 1} of {len(STEPS)} steps passed")
-            yield f"{title} failed"
+            yield f"{title} failed, so {number - 1} of {len(STEPS)} steps passed"
             if mistake.kind not in ("endless", "unexpected"):
                 yield "Searching for the shortest commands that show the mistake."
                 commands = [line for line in commands if not line.startswith(("#", "expect"))]

@@ -24,7 +24,6 @@ plugins:
   - search:
       # Also split at the punctuation in flags, paths and metric names.
       separator: '[\s\-_,:=/.()\[\]"`]+'
-      pipeline: [stemmer, stopWordFilter, trimmer]
   - mkdocstrings:
       handlers:
         python:

@@ -43,7 +43,7 @@ class Counter:
 
 
 async def execute(server: raft.Server[int], line: str) -> str:
-    """Return the answer to a line of input."""
+    """Return the response to a line of input."""
     match line.split():
         case ["add", server_id, url]:
             await server.add_server(int(server_id), url)

@@ -25,8 +25,8 @@ class Jobs:
     def __init__(self) -> None:
         # The jobs with the time until which a worker has them; 0 for free ones.
         self.jobs: dict[str, float] = {}
-        # The answers of the last hour by token, with their times.
-        self.answers: dict[str, tuple[float, str | None]] = {}
+        # The results of the last hour by token, each with its cluster time.
+        self.results: dict[str, tuple[float, str | None]] = {}
 
     def check_command(self, command: bytes) -> None:
         _, action, _ = json.loads(command)
@@ -35,12 +35,12 @@ class Jobs:
 
     def apply(self, command: bytes, context: raft.Context) -> str | None:
         token, action, job = json.loads(command)
-        if token not in self.answers:
-            self.answers[token] = (context.seconds, self.change(action, job, context.seconds))
-            # The oldest answers come first.
-            while next(iter(self.answers.values()))[0] < context.seconds - 3600:
-                del self.answers[next(iter(self.answers))]
-        return self.answers[token][1]
+        if token not in self.results:
+            self.results[token] = (context.seconds, self.change(action, job, context.seconds))
+            # The oldest results come first.
+            while next(iter(self.results.values()))[0] < context.seconds - 3600:
+                del self.results[next(iter(self.results))]
+        return self.results[token][1]
 
     def change(self, action: str, job: str, now: float) -> str | None:
         if action == "add":
@@ -55,14 +55,14 @@ class Jobs:
         return job
 
     def capture(self) -> Iterable[bytes]:
-        return [json.dumps([self.jobs, self.answers]).encode()]
+        return [json.dumps([self.jobs, self.results]).encode()]
 
     def restore(self, chunks: Iterable[bytes]) -> None:
-        self.jobs, self.answers = json.loads(b"".join(chunks))
+        self.jobs, self.results = json.loads(b"".join(chunks))
 
 
 async def call(server: raft.Server[str | None], action: str, job: str = "") -> str | None:
-    """Do something once, also if the answer is lost."""
+    """Apply an action exactly once, even if a response is lost."""
     command = json.dumps([secrets.token_hex(8), action, job]).encode()
     while True:
         try:

@@ -40,7 +40,7 @@ class Counter:
 
 
 async def execute(server: raft.Server[int], line: str) -> str:
-    """Return the answer to a line of input."""
+    """Return the response to a line of input."""
     if line == "reset" and server.version < 2:
         return "not yet, because some servers run the old program"
     return str(await server.propose(line.encode()))

@@ -10,6 +10,8 @@ Long work is an iterator. It does a part of its work for each item, in about a m
 An item is None, or the client that has to read before the work continues. The scheduler decides how
 long the time slice of each event-loop iteration is, and in which order clients get it. It tells
 clients apart by their addresses. When to give up on a client is decided in `http/outbox.py`.
+
+Connections do not signal free buffer space, because one missed signal would strand work forever.
 """
 
 from collections import deque

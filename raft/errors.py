@@ -63,7 +63,7 @@ class TimedOut(RaftError, TimeoutError):
 
 
 class CorruptRecord(RaftError):
-    """A file is corrupt: its contents differ from what was written."""
+    """A file is corrupt. Replace the server with one that has a new ID and an empty directory."""
 
     def __init__(self, path: str, offset: int, problem: str) -> None:
         super().__init__(f"{path}: {problem} at offset {offset}")
@@ -120,7 +120,10 @@ class DirectoryOutdated(RaftError):
 
 
 class PeerRejected(RaftError):
-    """One of two servers rejected the connection. The message says what to fix."""
+    """One of two servers rejected the connection. The message says what to fix.
+
+    `Server.wait_closed` raises it if the peers reject a server that has lost its directory.
+    """
 
 
 class Stopped(RaftError):

@@ -5,7 +5,8 @@ to give up on that client. It accepts data only while it is OPEN, and discards d
 ABORTED, which the client sees as a broken stream. So a client receives a prefix of the messages
 without gaps, and a final status only after all of them.
 
-All limits and timeouts for slow clients are in this module; `budget.py` limits their sum.
+All limits and timeouts for slow clients are in this module; `budget.py` limits their sum. Client
+sockets do not use `TCP_USER_TIMEOUT`, which Linux applies to paused and unreachable clients alike.
 """
 
 from collections import deque

@@ -1,10 +1,35 @@
-"""Lets a member that has lost its data come back by itself, with `-initial-cluster-state auto`.
+"""Replaces a member that has lost its data, with `--initial-cluster-state=auto`.
 
-The member starts with an empty directory and a new ID. It asks the leader for the place of its old
-self. One entry of the log removes the old ID and adds the new one as a learner, so no crash can
-leave the change half done. The learner copies the data, and then asks for its vote.
+The member starts with an empty directory and a new ID, and asks the leader to replace its previous
+ID. One log entry removes the old ID and adds the new one as a learner, which copies the data and
+then asks to be promoted.
 
-docs/decisions.md explains why this loses no acknowledged write.
+No acknowledged write is lost in any of these scenarios:
+
+- **The old member had voted or acknowledged entries.** Its ID never votes again, so it is
+  equivalent to a member that is down.
+- **A crash occurs between the removal and the addition.** Both are a single log entry, applied as
+  one change through joint consensus.
+- **The new member also loses its disk.** It is replaced like the old one. Until its log exists, its
+  ID is only stored in a file and has not been used in any message.
+- **A copy of the directory brings that file back.** A saved ID is reused only if all members
+  respond and none has started operating. Otherwise, the member generates another.
+- **`member add` has already assigned an ID.** The member still generates its own, because that ID
+  may have voted. The exception is the second voter, without which nothing can be committed.
+- **Two members have lost their disks.** Each change needs a quorum of the current voters, so a
+  cluster of three does nothing, and a cluster of five replaces both.
+- **The old member is still running.** The leader is connected to it and rejects the request. If
+  only the leader cannot reach it, it is removed, and can then neither commit nor confirm a read.
+- **All members are empty.** One of them bootstraps the cluster, once it has seen all the others
+  empty and without a competing claim for three consecutive seconds (`bootstrap/founding.py`).
+- **Members see different backups.** Only the member with the most recent backups restores them, and
+  the others receive its snapshot through Raft.
+- **A directory is corrupt or outdated.** The member is replaced as if it were empty, but counts as
+  having data in the decision to bootstrap. An old copy is marked on disk, so it never votes again.
+- **A member with data is not in `--initial-cluster`.** It dials its former peers, and an empty
+  member that has been dialed does not bootstrap. A partition can defeat this, so a second cluster
+  stops when the first one reaches it (`bootstrap/succession.py`).
+- **`--initial-cluster-token` differs.** Both the leader and a bootstrapping member reject it.
 """
 
 import logging

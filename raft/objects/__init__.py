@@ -6,7 +6,10 @@
 
 With a `raft.BlockingServer`, the methods need no `await`. An object is created on first use, and
 its values must be JSON-serializable. `Objects` is the state machine, and the other classes
-propose its commands.
+propose its commands. `Handle`, their base class, describes the `timeout` that every method accepts.
+
+For type checkers, a container can name the type of its values, as in `Dict[int]`. With a blocking
+server, use `Dict[int, raft.BlockingServer[Any]]`.
 """
 
 from raft.objects.containers import Counter, Dict, Queue

@@ -58,7 +58,8 @@ class Handle(Generic[S_co]):
 
     Every method accepts a `timeout` in seconds. A write is retried until then, by default for ten
     seconds, and applied at most once. On timeout, it raises ProposalDropped if it was not applied,
-    and OutcomeUnknown if it may have been. A read raises TimedOut.
+    and OutcomeUnknown if it may have been. A read raises TimedOut. Even with `timeout=0`, a call
+    gets half a second for one attempt.
     """
 
     _kind = ""

@@ -42,7 +42,12 @@ class Lock(Handle[S_co]):
     The lock is renewed while the block runs. If its owner crashes or loses quorum, it expires after
     `seconds` of cluster time. `with` returns a fencing token, which increases with each owner.
     Store it with the protected data and reject writes with a lower token, so that an owner that was
-    paused for too long can do no harm.
+    paused for too long can do no harm. Leaving the block raises TimedOut if the lock may have
+    expired in the meantime.
+
+    A token needs 64 bits. Tokens keep increasing after a restore or `force_new_cluster`, because
+    they then continue from the wall-clock time in microseconds. This requires a roughly correct
+    clock, and that no server running release 1.1 acquires locks.
     """
 
     _kind = "lock"

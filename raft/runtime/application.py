@@ -36,7 +36,12 @@ class _Place(NamedTuple):
 
 
 class Context(_Place):
-    """A command's index, cluster time and application version, identical on all servers."""
+    """What `apply` receives along with a command. It is identical on all servers.
+
+    `index` is the command's position in the log. `seconds` is the cluster time, which pauses while
+    there is no leader and never decreases. `version` is the highest application version that all
+    servers supported when the command entered the log.
+    """
 
     # The lowest `version` of all servers when the command was added to the log. It never goes back.
     # No item of the tuple, so that programs can unpack the other two.
@@ -51,13 +56,18 @@ class Application(Protocol[R_co]):
 
     The servers periodically compare what `capture` returns, and log an error if it differs. A
     server stops if the results of `apply`, or of an optional `state_digest()` method, differ too.
+
+    The comparison decodes chunks of up to 16 MiB that contain JSON, pickle or msgpack, even inside
+    gzip, zlib, bz2 or xz, and ignores whitespace and the order of sets and dictionaries. Other
+    chunks are compared as bytes, so only their order may vary. A server never stops merely because
+    it has the same bytes in a different order.
     """
 
     def apply(self, command: bytes) -> R_co:
         """Execute a command, and return the result for `Server.propose`.
 
         An exception reaches the caller of `propose` as `CommandFailed`. Changes made before the
-        exception are not rolled back.
+        exception are not rolled back. If the command succeeds on the other servers, this one stops.
         """
 
     def capture(self) -> Iterable[bytes]:

@@ -51,7 +51,8 @@ class Server(Generic[R]):
     """One server of a replicated state machine.
 
     Use it as an async context manager, which starts and stops it. It is bound to one event loop and
-    is not thread-safe; see `BlockingServer` for threads.
+    is not thread-safe; see `BlockingServer` for threads. The type parameter is the return type of
+    the application's `apply`. The library's safety checks stay enabled under `python -O`.
 
     Invariants: a proposal is applied at most once, even if it is retried, and at most one `Run` has
     the directory open.

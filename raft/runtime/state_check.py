@@ -8,6 +8,11 @@
 `capture` is opaque, and may include something that legitimately differs, such as a timestamp. So a
 server that differs from the majority stops only on a second sign: the results of `apply` differ
 too, or the program has asked for it with `stop_on_divergence`.
+
+Comparisons begin once all initial servers have connected. They run at startup, every ten seconds
+while commands arrive, and every minute otherwise. A restarted server also compares its replayed
+state with the last digest in its log. Digesting a JSON dictionary with 100,000 entries takes about
+0.5 s of CPU time (`time.process_time` around `StateDigester`).
 """
 
 import asyncio

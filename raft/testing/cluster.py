@@ -24,7 +24,11 @@ T = TypeVar("T")
 class Cluster(Generic[A]):
     """An in-memory cluster with fault injection, for tests decorated with `virtual_time`.
 
-    Server IDs start at 1.
+    Server IDs start at 1. `servers` and `applications` map them to the running servers and their
+    state machines.
+
+    Leaving the `async with` block fails the test if the servers have diverged. This check cannot
+    detect a dependency on the iteration order of a set that is local to `apply`.
     """
 
     def __init__(
@@ -168,7 +172,7 @@ class Cluster(Generic[A]):
     # --------------------------------------------------------------------------------- faults
 
     def crash(self, server_id: int, *, lose_power: bool = False) -> None:
-        """Kill a server. Restart it with `start`.
+        """Kill a server, possibly in the middle of a write. Restart it with `start`.
 
         With `lose_power`, its disk loses unflushed writes, and its connections are not closed, so
         the other servers have to detect the failure by timeout.

@@ -33,7 +33,7 @@ REMOVED: Final = 3
 
 
 class MemberRemoved(PeerRejected):
-    """This server has been removed from the cluster for good, and no member accepts it again."""
+    """This server was permanently removed from the cluster, so it must not be restarted."""
 
 
 class Refusal(PeerRejected):

@@ -7,6 +7,9 @@
 
 The name is `FIRST-LAST-TIME.changes`: the indexes of the first and the last entry, and the cluster
 time of the last one. Files may overlap, because two members can ship the same entries.
+
+A position includes the cluster time because a cluster that is bootstrapped again reuses its ID,
+indexes and terms.
 """
 
 import re

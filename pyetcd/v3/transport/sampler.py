@@ -3,6 +3,9 @@
 A quiet member samples every message. A busy one samples about `_SAMPLES_PER_SECOND`, each with a
 weight that makes up for the skipped ones, and a skipped message costs only a subtraction. Every
 kibibyte of a message is another chance of being picked, so rare large responses are not missed.
+
+Counting every request by user, address and prefix instead would make reads much more expensive, and
+would need a table that clients can grow. A sample also lets the prefix depth be chosen afterwards.
 """
 
 import math

@@ -17,6 +17,7 @@ import pyetcd.v2.commands
 import pyetcd.v3.machine.commands  # noqa: F401
 import raft
 from pyetcd.bootstrap import BadIdentity, Identity
+from pyetcd.bootstrap.data_dir import SET_ASIDE
 from pyetcd.bootstrap.succession import CONFLICT
 from pyetcd.maintenance import release_0_1
 from pyetcd.server.commands import BadCommand, decode
@@ -91,6 +92,9 @@ def examine(data_dir: Path, wal_dir: Path | None = None) -> Report:
             findings = [Finding(Level.NOTICE, text), *_state_findings(old.recovered)]
             return _report(findings, old.recovered)
         found = raft.inspect_storage(storage)
+    except raft.UnrecognizedLog as error:
+        advice = _options(*_replace_member(storage), _RESTORE)
+        return Report([Finding(Level.WRONG, str(error), advice)])
     except (raft.RaftError, ValueError) as error:
         return Report([Finding(Level.WRONG, str(error))])
     return _report(_findings(storage, found), found.recovered)
@@ -160,7 +164,7 @@ def _cut(storage: raft.StorageConfig, damage: raft.CorruptRecord) -> list[Findin
             f"the log now ends before {damage.path} offset {damage.offset}; the original files are"
             f" in {aside}: {names}",
             "this member has lost entries and possibly a vote, so replace it unless it is the only"
-            f" member\n{_options(*_replace_member(storage))}",
+            f" member\n{_options(*_replace_member(storage, looks_intact=True))}",
         )
     ]
 
@@ -296,12 +300,24 @@ def _no_log(storage: raft.StorageConfig, found: raft.Inspection) -> Finding:
     )
 
 
-def _replace_member(storage: raft.StorageConfig) -> tuple[str, str]:
+def _replace_member(storage: raft.StorageConfig, *, looks_intact: bool = False) -> tuple[str, str]:
+    """Return the automatic and the manual way to replace a member.
+
+    With `auto`, a member sets its files aside only if it can tell that they are unusable.
+    """
+    move = f"move {storage.directory} aside"
+    if not storage.wal_path.is_relative_to(storage.directory):
+        move = f"move {storage.directory} and {storage.wal_path} aside"
+    start = "start this member with --initial-cluster-state=auto"
+    automatic = (
+        f"{move} and {start}"
+        if looks_intact
+        else f"{start}; it moves its files to {storage.directory / SET_ASIDE} and rejoins"
+    )
     return (
-        f"If the cluster has other members, move {storage.directory} aside and start this member"
-        " with --initial-cluster-state=auto.",
-        f"Or replace it manually: run pyetcdctl member remove ID, move {storage.directory} aside,"
-        " run pyetcdctl member add, and start it with --initial-cluster-state=existing.",
+        f"If the cluster has other members, {automatic}.",
+        f"Or replace it manually: run pyetcdctl member remove ID, {move}, run pyetcdctl member add,"
+        " and start it with --initial-cluster-state=existing.",
     )
 
 

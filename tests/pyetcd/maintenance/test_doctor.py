@@ -1,5 +1,7 @@
 """Tests of the reports and repairs of damaged data directories."""
 
+import shutil
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -207,3 +209,62 @@ def test_known_old_copy_is_reported(data_dir: Path) -> None:
 def test_conflict_between_two_clusters_is_reported(data_dir: Path) -> None:
     (data_dir / "member" / "CONFLICT").touch()
     assert "two clusters claim this member" in str(examine(data_dir))
+
+
+def advice_for_auto(report: Report) -> str:
+    (line,) = (it for it in str(report).splitlines() if "--initial-cluster-state=auto" in it)
+    return line
+
+
+def lose_log(data_dir: Path) -> None:
+    (data_dir / "member" / "snap" / "0000000000000001-0000000000000002.snap").touch()
+    shutil.rmtree(data_dir / "member" / "wal")
+
+
+def lose_snapshot(data_dir: Path) -> None:
+    disk, _ = DiskStorage.open(StorageConfig(data_dir))
+    meta = SnapshotMeta(7, 1, Configuration(voters=(ME.id,)))
+    disk.write_blocking(Write(HardState(1, ME.id, 7), [], meta, []))
+    disk.close()
+
+
+@pytest.mark.parametrize(
+    "damage",
+    [
+        lambda it: spoil(it, b"value-2"),
+        lambda it: spoil(it, b"raft"),
+        lambda it: DiskStorage.mark_outdated(StorageConfig(it)),
+        lose_log,
+        lose_snapshot,
+    ],
+    ids=["record", "header", "old copy", "no log", "no snapshot"],
+)
+def test_files_that_auto_sets_aside_need_not_be_moved_by_hand(
+    data_dir: Path, damage: Callable[[Path], None]
+) -> None:
+    damage(data_dir)
+    advice = advice_for_auto(examine(data_dir))
+    assert f"move {data_dir}" not in advice
+    assert str(data_dir / "set-aside") in advice
+
+
+def test_repaired_log_must_be_moved_by_hand(data_dir: Path) -> None:
+    """It looks intact, so a member with `auto` would start from it."""
+    spoil(data_dir, b"value-2")
+    assert f"move {data_dir} aside" in advice_for_auto(repair(data_dir))
+
+
+def test_manual_replacement_also_moves_a_separate_log(data_dir: Path, tmp_path: Path) -> None:
+    spoil(data_dir, b"value-2")
+    wal_dir = (data_dir / "member" / "wal").rename(tmp_path / "wal")
+    assert f"move {data_dir} and {wal_dir} aside" in worst(examine(data_dir, wal_dir)).advice
+    assert f"move {data_dir} and {wal_dir} aside" in advice_for_auto(repair(data_dir, wal_dir))
+
+
+def test_log_of_a_newer_release_is_not_called_damaged(data_dir: Path) -> None:
+    (path,) = data_dir.rglob("*.wal")
+    data = path.read_bytes()
+    path.write_bytes(data[:7] + b"\x63" + data[8:])
+    finding = worst(examine(data_dir))
+    assert "has format version 99" in finding.text
+    assert not finding.advice

@@ -9,6 +9,9 @@ Both budgets follow from --quota-backend-bytes:
     state     up to the quota; further writes are refused
     history   up to `history_limit` plus the unused part of the quota; the leader compacts the rest.
               If it cannot keep up, writes are refused until it has.
+
+Writes in flight, which are proposed but not yet applied, reserve space in both. No member knows
+those of the others, so each one may only reserve its share of the free space.
 """
 
 import logging
@@ -30,6 +33,9 @@ MIN_HISTORY_BYTES: Final = 16 << 20
 MAX_HISTORY_BYTES: Final = 512 << 20
 # How far the history may exceed its allowance, at least, while a compaction is in progress
 MIN_SLACK_BYTES: Final = 32 << 20
+# What a member may have in flight beyond its share, so that the small writes that fill the quota
+# end with the alarm instead of `too many requests`
+_EXTRA_IN_FLIGHT_BYTES: Final = 1 << 20
 # More than any machine has, and still a small integer in compiled code
 UNLIMITED: Final = 1 << 60
 
@@ -55,6 +61,10 @@ class Budget:
         self.memory_limit = UNLIMITED
         self.size = 0
         self.history_size = 0
+        # The size of this member's writes in flight, and how much more they may reserve
+        self.in_flight = 0
+        self._reservable = 0
+        self.member_count = 1
         # The largest write that is admitted; negative if none is
         self.room = 0
         self.configured_quota = quota_bytes if quota_bytes >= 0 else UNLIMITED
@@ -89,13 +99,37 @@ class Budget:
         self.size, self.history_size = size, history_size
         unused = self.quota - size
         self.history_allowance = self.history_limit + max(unused, 0)
-        self.room = unused if history_size <= self.history_allowance + self.slack else -1
+        unused_history = self.history_allowance + self.slack - history_size
+        share = min(unused, unused_history) // self.member_count
+        self._reservable = share + _EXTRA_IN_FLIGHT_BYTES - self.in_flight
+        self.room = unused if unused_history >= 0 and self._reservable >= 0 else min(unused, -1)
+
+    def reserve(self, size: int) -> None:
+        """Count a proposal, until the caller subtracts it from `in_flight`."""
+        self.in_flight += size
+        self._reservable -= size
+        if self._reservable < 0:
+            self.room = -1
 
     def refusal(self, size: int, client: Client) -> str:
         """Return etcd's error text if a write of `size` bytes must be refused; otherwise ""."""
+        if size > self.room:
+            # Writes in flight may have timed out since the last update.
+            self._measure()
         if size <= self.room:
             return NO_SPACE if self.has_alarm else ""
-        if self.size + size <= self.quota:
+        fits = self.size + size <= self.quota
+        if fits and self.history_size <= self.history_allowance + self.slack:
+            # No alarm, because the writes in flight may only replace keys.
+            self.refusals.warning(
+                "refused a write of %d bytes from %s, because the %d bytes in flight may fill what"
+                " is left of --quota-backend-bytes: send fewer writes at once, or raise the quota",
+                size,
+                client.remote_address,
+                self.in_flight,
+            )
+            return TOO_MANY_REQUESTS
+        if fits:
             self.refusals.warning(
                 "refused a write of %d bytes from %s, because the history has %d bytes and"
                 " --quota-backend-bytes allows %d: waiting for a compaction, or for the end of a"

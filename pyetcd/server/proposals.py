@@ -29,6 +29,7 @@ from typing import Final, TypeVar, cast
 
 from pyetcd.errors import EtcdError, NotSent, RaftInternal
 from pyetcd.scheduler import Client, Scheduler
+from pyetcd.server.budget import Budget
 from pyetcd.server.commands import Command, MemberChange, config_change, encode
 from pyetcd.server.interfaces import Peers, RaftNode
 from pyetcd.server.membership import LearnerNotReady, MembershipError
@@ -60,6 +61,9 @@ RETRY_SECONDS: Final = 0.05
 # for a result, which a client that has closed only its own side of the connection can still read.
 MAX_ABANDONED_BYTES: Final = 16 << 20
 
+# What a proposal reserves besides its data: as much as a lease needs, and more than a key
+_PROPOSAL_BYTES: Final = 600
+
 # Later than any sweep.
 _LAST_SWEEP: Final = 1 << 64
 
@@ -90,6 +94,7 @@ class Pending:
         wall_clock: Callable[[], int],
         slow_seconds: float,
         scheduler: Scheduler,
+        budget: Budget,
     ) -> None:
         """`waiters` is shared with the applier; see `RequestIds` for `first_request`.
 
@@ -104,6 +109,7 @@ class Pending:
         self.failed_reads = 0
         self._sample_due = True
         self._scheduler = scheduler
+        self._budget = budget
         self._waiters = waiters
         self._node = node
         self._transport = transport
@@ -178,9 +184,12 @@ class Pending:
         if self._sample_due:
             done = self._timed(done)
         last_sweep = last_sweep or self.last_sweep()
-        self._start(
-            Proposal(done, self._on_bug, last_sweep, command, auth_revision, NORMAL, client, user)
+        proposal = Proposal(
+            done, self._on_bug, last_sweep, command, auth_revision, NORMAL, client, user
         )
+        self._start(proposal)
+        proposal.budget, proposal.reserved = self._budget, len(proposal.data) + _PROPOSAL_BYTES
+        self._budget.reserve(proposal.reserved)
 
     def propose_change(self, command: MemberChange, done: Done, client: Client | None) -> None:
         """Propose a change of the members."""

@@ -133,6 +133,7 @@ class MemberServer:
             wall_clock=wall_clock,
             slow_seconds=config.slow_request_seconds,
             scheduler=self.scheduler,
+            budget=self.budget,
         )
         self.applier.clock = time.perf_counter
         self.applier.slow_seconds = config.slow_apply_seconds
@@ -515,6 +516,7 @@ class MemberServer:
 
     def on_configured(self, configuration: Configuration) -> None:
         self.is_learner = self.member_id in configuration.learners
+        self.budget.member_count = max(len(configuration.voters), 1)
 
     def on_proposal_rejected(self, rejected: Rejected) -> None:
         self.pending.on_rejected(rejected)

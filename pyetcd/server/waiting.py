@@ -2,10 +2,13 @@
 
 from collections.abc import Callable
 from enum import Enum
-from typing import Any, TypeAlias
+from typing import TYPE_CHECKING, Any, TypeAlias
 
 from pyetcd.scheduler import Client
 from pyetcd.server.commands import Command
+
+if TYPE_CHECKING:
+    from pyetcd.server.budget import Budget
 
 # The result of `ApiState.execute`; None or a MembershipError for a change of the members;
 # PermissionsChanged; or an EtcdError if the cluster did not answer in time.
@@ -74,11 +77,13 @@ class Proposal(Waiter):
 
     __slots__ = (
         "auth_revision",
+        "budget",
         "command",
         "data",
         "kind",
         "place",
         "request_id",
+        "reserved",
         "term",
         "user",
     )
@@ -107,3 +112,11 @@ class Proposal(Waiter):
         self.place = Place.QUEUED
         # The term in which it was proposed last
         self.term = 0
+        # Where it has reserved so many bytes until it is answered
+        self.budget: Budget | None = None
+        self.reserved = 0
+
+    def answer(self, result: Result) -> None:
+        if self.budget is not None:
+            self.budget.in_flight -= self.reserved
+        Waiter.answer(self, result)

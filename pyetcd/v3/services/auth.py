@@ -183,8 +183,8 @@ class AuthService(WaitingService):
     async def _apply_change(self, request: Message, call: Call, command: AuthCommand) -> Message:
         budget, size = self.server.budget, growth(command)
         # Changes that add nothing, such as a revocation, are always possible.
-        if size > max(budget.room, 0):
-            raise V3Error(RESOURCE_EXHAUSTED, budget.refusal(size, call))
+        if size > max(budget.room, 0) and (cause := budget.refusal(size, call)):
+            raise V3Error(RESOURCE_EXHAUSTED, cause)
         propose = partial(self._changes.propose, command, client=call)
         await self.retrying(request, call, propose, self._changes.retry)
         return self._changed(command, request)

@@ -52,6 +52,8 @@ class Quota:
         if size <= self._budget.room:
             return True
         cause = self._budget.refusal(size, call)
+        if not cause:
+            return True
         if cause == NO_SPACE and self._waiting is not None:
             # So that the client finds the alarm when it looks for the reason
             self._waiting.append(call)

@@ -1,6 +1,7 @@
 """Everything that clients can create counts towards the quota."""
 
 import re
+from collections.abc import Iterable
 from functools import partial
 
 import pytest
@@ -11,7 +12,7 @@ from pyetcd.server.chunks import join, split
 from pyetcd.sim import Load
 from pyetcd.system.throttled_log import INTERVAL_SECONDS
 from pyetcd.v2 import commands as v2
-from pyetcd.v3.errors import NO_SPACE, REQUEST_TOO_LARGE, TOO_MANY_OPERATIONS
+from pyetcd.v3.errors import NO_SPACE, REQUEST_TOO_LARGE, TOO_MANY_OPERATIONS, TOO_MANY_REQUESTS
 from pyetcd.v3.machine import commands as v3
 from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.messages.auth_service import (
@@ -25,7 +26,7 @@ from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest, RequestOp, Tx
 from pyetcd.v3.services import maintenance
 from tests.pyetcd.server.cluster import SimulatedCluster, propose, put
 from tests.pyetcd.v2.api import direct
-from tests.pyetcd.v3.services.clients import Client, set_quota
+from tests.pyetcd.v3.services.clients import Client, RecordedCall, set_quota
 
 LONG = "x" * 5000
 # Commands that prepare, one that adds at least the length of LONG, and one that removes it again
@@ -186,3 +187,47 @@ def test_many_leases_are_encoded_in_steps():
     assert chunks.count(b"") > 5
     finish(copy.restore_in_steps(iter(chunks)))()
     assert copy.store.leases.expirations() == state.store.leases.expirations()
+
+
+@pytest.fixture
+def little_in_flight(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(budget, "_EXTRA_IN_FLIGHT_BYTES", 10_000)
+
+
+def flood(client: Client, keys: Iterable[bytes]) -> list[RecordedCall]:
+    """Begin writes of 10 kB each, all before the first one is applied."""
+    return [client.begin("KV.Put", PutRequest(key, bytes(10_000))) for key in keys]
+
+
+@pytest.mark.parametrize("members", [1, 3])
+def test_concurrent_writes_do_not_overshoot_the_quota(little_in_flight, members, caplog):
+    cluster = SimulatedCluster(members)
+    clients = [Client(cluster, member, quota_bytes=90_000) for member in cluster.running()]
+    calls = []
+    for number, client in enumerate(clients):
+        calls += flood(client, [b"%d/%d" % (number, it) for it in range(20)])
+    cluster.run(1)
+    assert {call.ended for call in calls} == {"OK", TOO_MANY_REQUESTS}
+    assert 90_000 < cluster.leader.server.budget.size < 90_000 + members * 20_000
+    assert re.search("from 127.0.0.1:1, .+ in flight.+ --quota-backend-bytes", caplog.text)
+    assert clients[0].ask("KV.Put", PutRequest(b"a")) == NO_SPACE
+
+
+def test_concurrent_overwrites_raise_no_alarm(little_in_flight):
+    cluster = SimulatedCluster(1)
+    client = Client(cluster, cluster.leader, quota_bytes=40_000)
+    assert flood(client, [b"a"] * 10)[-1].ended == TOO_MANY_REQUESTS
+    cluster.run(0.1)
+    assert client.ask("KV.Put", PutRequest(b"a")).header
+    assert client.member.server.budget.in_flight == 0
+
+
+def test_writes_that_fail_give_their_space_back(little_in_flight):
+    cluster = SimulatedCluster(3)
+    client = Client(cluster, cluster.followers[0], quota_bytes=40_000)
+    cluster.isolate(client.member)
+    calls = flood(client, [b"a"] * 10)
+    assert calls[-1].ended == TOO_MANY_REQUESTS
+    cluster.run(8)
+    assert all(call.ended for call in calls)
+    assert flood(client, [b"a"])[0].ended is None

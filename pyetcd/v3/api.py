@@ -3,6 +3,7 @@
 from collections.abc import Callable
 from functools import partial
 from time import perf_counter
+from typing import Final
 
 from pyetcd.authentication.passwords import Passwords
 from pyetcd.config import Config
@@ -21,11 +22,15 @@ from pyetcd.v3.transport.call import Methods
 from pyetcd.v3.transport.gateway import Gateway
 from pyetcd.v3.transport.grpc import GrpcServer
 
+# A running member keeps serving this much data while it restores a snapshot.
+MAX_DOUBLED_BYTES: Final = 32 << 20
+
 
 def _make_room(server: MemberServer, state: V3State) -> None:
-    """Drop the old keys before a snapshot replaces them, if no client has been served yet."""
-    if not server.ready.is_set():
-        state.store.drop_keys()
+    """Drop the old keys before a snapshot replaces them, unless clients can use a few of them."""
+    store = state.store
+    if not server.ready.is_set() or store.size + store.history_size > MAX_DOUBLED_BYTES:
+        store.drop_keys()
 
 
 class V3Api:

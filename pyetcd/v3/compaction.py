@@ -152,6 +152,9 @@ class AutoCompaction:
         protected = self._revision_before(PROTECTED_SECONDS)
         is_early = over_budget > 0
         revision = 0
+        if store.is_dropped:
+            self._is_compacting = False
+            return
         reader = store.keep_history()
         changes = store.history.between(store.compact_revision, store.revision - 1)
         for count, version in enumerate(changes, start=1):

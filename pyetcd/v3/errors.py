@@ -102,6 +102,7 @@ TRANSFER_TIMED_OUT: Final = (
     "etcdserver: request timed out, leader transfer took too long",
 )
 NO_LEADER: Final = (UNAVAILABLE, "etcdserver: no leader")
+RESTORING: Final = (UNAVAILABLE, "etcdserver: the member is restoring a snapshot from the leader")
 TIMED_OUT: Final = (UNAVAILABLE, "etcdserver: request timed out")
 # Only for writes that can never be applied, because etcd's Go client retries a write after this
 # text, and after any error with the code DEADLINE_EXCEEDED or CANCELED.

@@ -5,7 +5,7 @@ from weakref import WeakValueDictionary
 
 from pyetcd.step_size import StepSize
 from pyetcd.v3.store import Store
-from pyetcd.v3.store.keys import Keys, is_between
+from pyetcd.v3.store.keys import is_between
 
 # It takes longer to read more changes than all candidates.
 _CHANGES: StepSize = 1000
@@ -25,8 +25,8 @@ class CandidateQueue:
         # The revision at each creation, and the key
         self._order: list[tuple[int, bytes]] = []
         self._created: dict[bytes, int] = {}
-        # What the last look has read: a snapshot replaces the object.
-        self._keys: Keys | None = None
+        # `Store.installs` and the revision at the last look
+        self._installs = -1
         self._revision = 0
 
     def newest_before(self, revision: int) -> bytes | None:
@@ -43,8 +43,10 @@ class CandidateQueue:
     def _update(self) -> None:
         store = self._store
         limit = _CHANGES + len(self._order)
-        changes = store.changes_since(self._revision, limit) if self._keys is store.keys else None
-        self._keys, self._revision = store.keys, store.revision
+        store.check_not_dropped()
+        is_same = self._installs == store.installs
+        changes = store.changes_since(self._revision, limit) if is_same else None
+        self._installs, self._revision = store.installs, store.revision
         if changes is None:
             self._created = {it.key: it.create_revision for it in store.keys.select(*self._range)}
             self._order = sorted((created, key) for key, created in self._created.items())

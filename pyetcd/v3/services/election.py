@@ -3,7 +3,7 @@
 from functools import partial
 from typing import Final
 
-from pyetcd.v3.errors import UNKNOWN, V3Error
+from pyetcd.v3.errors import RESTORING, UNKNOWN, V3Error
 from pyetcd.v3.messages import election as api
 from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse
 from pyetcd.v3.services.candidate_queue import CandidateQueues
@@ -105,6 +105,9 @@ class _Observer:
             self._kv.guard.check_login(self._oldest, self._login)
         except V3Error as error:
             self._call.fail(V3Error(UNKNOWN, error.message))
+            return
+        if store.is_dropped:
+            self._call.fail(V3Error(*RESTORING))
             return
         leader = self._queue.oldest()
         found = [] if leader is None else store.range(RangeRequest(leader)).kvs

@@ -15,6 +15,7 @@ from pyetcd.v3.errors import (
     CLOCKS_DISAGREE,
     INVALID_ARGUMENT,
     KEY_NOT_PROVIDED,
+    RESTORING,
     V3Error,
     unavailable,
 )
@@ -143,11 +144,14 @@ class HistoryService(WaitingService):
 
     async def _read_past(self, request: Message, call: Call, steps: Iterator[object]) -> None:
         """Take steps that read old versions, which a compaction must not free meanwhile."""
-        reader = self.store.keep_history()
+        reader, installs = self.store.keep_history(), self.store.installs
         try:
             await self.in_steps(request, call, steps)
         finally:
             reader.release()
+        if self.store.installs != installs:
+            # The snapshot may lack the revisions that the later steps have read.
+            raise V3Error(*RESTORING)
 
 
 def _command_for(request: RevertRequest) -> Revert | Undo:

@@ -28,6 +28,11 @@ class Readers:
             if revision == oldest < compact_revision:
                 interrupt()
 
+    def interrupt_all(self) -> None:
+        """Ask all readers to end."""
+        for _, interrupt in list(self.interruptible.values()):
+            interrupt()
+
     def add(self, revision: int, change: int) -> None:
         """Change the number of readers that began at a compacted revision."""
         self.count += change

@@ -5,7 +5,7 @@ from itertools import chain, islice
 from typing import Final
 
 from pyetcd.step_size import StepSize
-from pyetcd.v3.errors import COMPACTED, FUTURE_REVISION, TOO_LARGE_RANGES, V3Error
+from pyetcd.v3.errors import COMPACTED, FUTURE_REVISION, RESTORING, TOO_LARGE_RANGES, V3Error
 from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse, ResponseHeader
 from pyetcd.v3.store.history import History
 from pyetcd.v3.store.keys import PAGE_KEYS, Keys, is_between
@@ -44,6 +44,15 @@ class ReadableStore:
         self._changes: list[Version] = []
         # Snapshots and scans that are being read
         self._readers = Readers()
+        # Whether keys and history were freed to make room for a snapshot
+        self.is_dropped = False
+        # How many snapshots have replaced them
+        self.installs = 0
+
+    def check_not_dropped(self) -> None:
+        """Raise V3Error between `drop_keys` and `install`, as all reads do."""
+        if self.is_dropped:
+            raise V3Error(*RESTORING)
 
     @property
     def size(self) -> int:
@@ -53,11 +62,13 @@ class ReadableStore:
     @property
     def keys(self) -> Keys:
         """All keys, for readers. A snapshot can replace the object."""
+        self.check_not_dropped()
         return self._keys
 
     @property
     def history(self) -> History:
         """All changes, for readers. A snapshot can replace the object."""
+        self.check_not_dropped()
         return self._history
 
     @property
@@ -84,6 +95,8 @@ class ReadableStore:
 
     def check_revision(self, revision: int) -> None:
         """Raise V3Error if the store has no such revision, or has compacted it."""
+        if self.is_dropped:
+            raise V3Error(*RESTORING)
         if revision > self.revision:
             raise V3Error(*FUTURE_REVISION)
         if 0 < revision < self.compact_revision:
@@ -92,7 +105,7 @@ class ReadableStore:
     def changes_since(self, revision: int, limit: int) -> list[Version] | None:
         """Return the changes after a revision; None if they are too many, or compacted."""
         first = revision + 1
-        if first < self.compact_revision or self._history.count_since(first) > limit:
+        if first < self.compact_revision or self.history.count_since(first) > limit:
             return None
         return [*self._history.between(first, self.revision)]
 
@@ -122,6 +135,7 @@ class ReadableStore:
         """
         if len(requests) <= 1:
             return
+        self.check_not_dropped()
         # The others will be refused if their branch runs.
         requests = [it for it in requests if not 0 < it.revision < self.compact_revision]
         allowed = self.size + _READ_AGAIN_BYTES

@@ -15,6 +15,7 @@ from pyetcd.v3.errors import (
     KEY_NOT_FOUND,
     LEASE_EXISTS,
     LEASE_NOT_FOUND,
+    RESTORING,
     V3Error,
 )
 from pyetcd.v3.messages.rpc import (
@@ -63,6 +64,8 @@ class Store(ReadableStore):
         self._watchers = Watchers()
         # Those that have not received all past changes yet. None of them is in `_watchers`.
         self._behind: set[RangeWatcher] = set()
+        # Those that wait for `install`, because the past changes are dropped
+        self._awaiting_install: dict[RangeWatcher, None] = {}
         # What watchers received last, unless that was large
         self._notified: list[Change] = []
         # The following numbers count since the start of this member.
@@ -117,6 +120,8 @@ class Store(ReadableStore):
 
     def choose(self, request: TxnRequest) -> Branch:
         """Return the branch of a transaction that runs. Raises V3Error if it is refused."""
+        if self.is_dropped:
+            raise V3Error(*RESTORING)
         branch = Branch(request, self._keys)
         self._check_branch(branch)
         return branch
@@ -368,8 +373,12 @@ class Store(ReadableStore):
         result is False, because the watcher is not registered yet. Raises V3Error if the watcher
         needs a compacted revision. But one that has begun can go on as long as no change is
         discarded that it needs: it may be late only because this member sends it a large change.
+        After `drop_keys`, a watcher that needs past changes waits for `install`.
         """
         needed = watcher.next_revision
+        if self.is_dropped and needed <= self.revision:
+            self._awaiting_install[watcher] = None
+            return True
         if needed < self.compact_revision and (
             not watcher.has_begun or needed <= self._history.discarded_revision
         ):
@@ -400,6 +409,7 @@ class Store(ReadableStore):
         """Stop notifications. `watch` can resume them later where they ended."""
         self._watchers.remove(watcher, self.revision)
         self._behind.discard(watcher)
+        self._awaiting_install.pop(watcher, None)
 
     def is_behind(self, watcher: RangeWatcher) -> bool:
         """Tell whether a watcher has not received all past changes yet."""
@@ -428,8 +438,8 @@ class Store(ReadableStore):
             self.revision,
             self.compact_revision,
             self.leases,
-            self._keys,
-            self._history,
+            self.keys,
+            self.history,
             self._readers,
         )
 
@@ -490,16 +500,25 @@ class Store(ReadableStore):
         self.revision = self.compact_revision = revision
 
     def drop_keys(self) -> None:
-        """Free the keys and their history. Nobody may use the store until the next `install`."""
+        """Free the keys and their history. Until the next `install`, reads raise V3Error."""
+        size = self.size
         self._keys, self._history, self._notified = Keys(), History([]), []
+        # The quota must not admit writes as if the store were empty.
+        self._keys.size = size
         self.history_size = self.deleted_size = 0
+        self.is_dropped = True
+        # A stalled reader would keep all of the old keys in memory.
+        self._readers.interrupt_all()
 
     def install(self, store: "Store") -> None:
         """Continue with the state of another store; the watchers stay.
 
         They are not registered any more, because they may have missed changes.
         """
-        watchers = self._watchers.remove_all(self.revision)
+        watchers = [*self._watchers.remove_all(self.revision), *self._awaiting_install]
+        self._awaiting_install.clear()
+        self.is_dropped = False
+        self.installs += 1
         self.revision = store.revision
         self.compact_revision = store.compact_revision
         self.leases = store.leases

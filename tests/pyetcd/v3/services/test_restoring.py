@@ -1,0 +1,131 @@
+"""A running member with much data frees it before it restores a snapshot from the leader."""
+
+import gc
+from collections.abc import Iterator
+
+import pytest
+
+from pyetcd.scheduler import finish
+from pyetcd.v3 import api
+from pyetcd.v3.errors import RESTORING
+from pyetcd.v3.machine.past import Comparison
+from pyetcd.v3.messages.browse import ChildrenRequest, SearchRequest
+from pyetcd.v3.messages.election import LeaderRequest
+from pyetcd.v3.messages.history import ChangesRequest, CompareRequest
+from pyetcd.v3.messages.maintenance import HashKVRequest, HashRequest
+from pyetcd.v3.messages.rpc import (
+    Compare,
+    PutRequest,
+    RangeRequest,
+    RequestOp,
+    TxnRequest,
+    WatchCancelRequest,
+    WatchCreateRequest,
+    WatchProgressRequest,
+    WatchRequest,
+)
+from pyetcd.v3.services.slow_readers import keep_history_for
+from pyetcd.v3.store.version import Version
+from raft import CorruptRecord, SnapshotMeta
+from tests.pyetcd.server.cluster import SimulatedCluster, propose
+from tests.pyetcd.v3.services.clients import Client, RecordedCall, set_quota
+
+OLD_VALUE = b"only on the member that is behind"
+ONE = RangeRequest(b"k/0", serializable=True)
+READS = [
+    ("KV.Range", ONE),
+    ("KV.Range", RangeRequest(b"k", b"l", serializable=True, count_only=True)),
+    ("KV.RangeStream", RangeRequest(b"k", b"l", serializable=True)),
+    ("KV.Txn", TxnRequest([Compare(key=b"k/0")], [RequestOp(request_range=ONE)])),
+    ("Browse.Children", ChildrenRequest(b"k/")),
+    ("Browse.Search", SearchRequest(b"k")),
+    ("History.Changes", ChangesRequest(b"k", b"l", serializable=True)),
+    ("History.Compare", CompareRequest(b"k", b"l", from_revision=1, serializable=True)),
+    ("Maintenance.Hash", HashRequest()),
+    ("Maintenance.HashKV", HashKVRequest()),
+]
+
+
+@pytest.fixture
+def client(monkeypatch: pytest.MonkeyPatch) -> Client:
+    """Return a client of a member with the revisions 2 and 3."""
+    monkeypatch.setattr(api, "MAX_DOUBLED_BYTES", 0)
+    cluster = SimulatedCluster(1, start_seconds=1.5)
+    for key in (b"k/0", b"k/1"):
+        propose(cluster.leader, PutRequest(key, OLD_VALUE))
+    cluster.run(0.1)
+    return Client(cluster, cluster.leader)
+
+
+def begin_restore(client: Client, *, is_corrupt: bool = False) -> Iterator[None]:
+    """Take the first step of restoring the member's own state, and return the others."""
+    applier, core = client.member.applier, client.member.server.node.core
+    chunks = list(applier.capture())
+    meta = SnapshotMeta(applier.raft_index, core.term, core.configuration, applier.time)
+    steps = applier.restore_in_steps(meta, chunks[:-1] if is_corrupt else chunks)
+    next(steps)
+    return steps
+
+
+def test_reads_fail_until_the_snapshot_is_restored(client):
+    steps = begin_restore(client)
+    assert [client.ask(*read) for read in READS] == [RESTORING] * len(READS)
+    finish(steps)
+    assert not any(isinstance(client.ask(*read), tuple) for read in READS)
+    assert client.ask("KV.Range", ONE).kvs[0].value == OLD_VALUE
+
+
+def test_reads_still_fail_after_a_corrupt_snapshot(client):
+    with pytest.raises(CorruptRecord):
+        finish(begin_restore(client, is_corrupt=True))
+    assert client.ask("KV.Range", ONE) == RESTORING
+
+
+def test_watch_of_past_revisions_waits_without_reporting_progress(client):
+    steps = begin_restore(client)
+    call, requests = client.open("Watch.Watch")
+    for start in (2, 3, 2):
+        requests.on_message(WatchRequest(WatchCreateRequest(b"k", b"l", start)))
+    client.cluster.run(0.1)
+    requests.on_message(WatchRequest(cancel_request=WatchCancelRequest(2)))
+    requests.on_message(WatchRequest(progress_request=WatchProgressRequest()))
+    assert [it.created or it.canceled for it in call.take()] == [True] * 4
+    finish(steps)
+    client.cluster.run(0.1)
+    events = [(it.watch_id, event.kv.mod_revision) for it in call.take() for event in it.events]
+    assert events == [(0, 2), (0, 3), (1, 3)]
+
+
+def test_neither_a_paused_reader_nor_an_observer_keeps_the_old_keys(client):
+    def old_versions() -> int:
+        return sum(type(it) is Version and it.value is OLD_VALUE for it in gc.get_objects())
+
+    gc.collect()
+    observer = client.begin("Election.Observe", LeaderRequest(b"k"))
+    client.cluster.run(0.1)
+    paused = RecordedCall(Version, {})
+    _reader = keep_history_for(paused, client.store)
+    before = old_versions()
+    steps = begin_restore(client)
+    assert paused.ended is not None
+    assert old_versions() == before - 2
+    finish(steps)
+    client.ask("KV.Put", PutRequest(b"k/0", b"new"))
+    client.cluster.run(0.1)
+    assert [it.kv.value for it in observer.take()] == [OLD_VALUE, b"new"]
+
+
+def test_dropped_keys_still_count_towards_the_quota(client):
+    begin_restore(client)
+    set_quota(client.member, 500)
+    assert client.member.server.budget.room < 100
+
+
+def test_history_that_a_snapshot_replaces_midway_is_not_returned(client, monkeypatch):
+    def steps(self: Comparison) -> Iterator[None]:
+        yield
+        finish(begin_restore(client))
+
+    monkeypatch.setattr(Comparison, "steps", steps)
+    request = CompareRequest(b"k", b"l", from_revision=1, serializable=True)
+    assert client.ask("History.Compare", request) == RESTORING

@@ -251,7 +251,7 @@ def _entries(rows: object) -> list[Entry]:
         if entry.index != before.index + 1:
             raise DecodeError(f"entry {entry.index} cannot follow {before.index}")
         if entry.term < before.term or entry.time < before.time:
-            raise DecodeError(f"the term or the time of entry {entry.index} goes back")
+            raise DecodeError(f"the term or the time of entry {entry.index} decreases")
     return entries
 
 

@@ -86,7 +86,7 @@ def describe_format(magic: bytes, expected: bytes) -> str:
         return "was written by another program"
     return (
         f"has format version {magic[-1]}, but this program reads version {expected[-1]}:"
-        " start the version of the program that wrote it"
+        " run the version of the program that wrote it"
     )
 
 

@@ -40,7 +40,7 @@ class ReadState(NamedTuple):
 
 
 class Rejected(NamedTuple):
-    """A proposal of this server that is in no log."""
+    """A proposal from this server that was rejected, and is not in any log."""
 
     kind: int  # NORMAL or CONFIG
     data: bytes
@@ -66,9 +66,9 @@ class Ready:
 
 @dataclass(slots=True)
 class Recovered:
-    """What storage found on the disk at the start. The defaults describe a new server.
+    """The state that was read from disk at startup. The defaults describe a new server.
 
-    The commit index is not before the snapshot or beyond the last entry. No entry has a higher term
+    The commit index lies between the snapshot and the last entry, and no entry has a higher term
     than `hard_state`.
     """
 
@@ -108,7 +108,7 @@ class Storage(Protocol):
 
 
 class Transport(Protocol):
-    """The network. It may lose messages."""
+    """The interface to the network, which is allowed to lose messages."""
 
     def send(self, envelopes: list[Envelope]) -> None:
         """Send each message to its recipient, without blocking and without raising errors."""

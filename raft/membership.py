@@ -34,7 +34,7 @@ _MAX_ID: Final = 2**64 - 1
 
 
 class Change(NamedTuple):
-    """The change of one server."""
+    """A membership change that affects one server."""
 
     kind: int  # ADD_VOTER, ADD_LEARNER or REMOVE
     server_id: int  # >= 1
@@ -106,7 +106,7 @@ def find_fault(configuration: Configuration) -> str:
     if learners & (voters | outgoing):
         return "learners that vote"
     if not learners_next <= outgoing - voters:
-        return "future learners that are no leaving voters"
+        return "future learners that are not outgoing voters"
     return ""
 
 

@@ -38,12 +38,11 @@ class PreVote:
 
 @dataclass(slots=True)
 class PreVoteResponse:
-    """Answers `PreVote`. It promises nothing, so it is sent without waiting for the disk.
+    """The response to `PreVote`. It promises nothing, so it is sent without waiting for the disk.
 
-    If `granted`, the envelope carries the term of the possible election. Otherwise it carries the
-    term of the sender, and a higher one makes the recipient a follower.
-
-    The commit fields are those of `VoteResponse`.
+    If `granted`, the envelope carries the term of the proposed election. Otherwise it carries the
+    sender's term, which makes the recipient a follower if it is higher. The commit fields are the
+    same as in `VoteResponse`.
     """
 
     granted: bool
@@ -64,15 +63,16 @@ class Vote:
 
 @dataclass(slots=True)
 class VoteResponse:
-    """Answers `Vote`. A granted vote is sent only when it is on disk (thesis 3.8), because after a
-    crash the server could vote again.
+    """The response to `Vote`.
 
-    The response also names the last entry that the sender knows to be committed. A candidate that
-    has this entry commits up to it, because a committed entry is committed on every server.
+    A granted vote is sent only once it is on disk (thesis 3.8), because the server could otherwise
+    vote again after a crash.
 
-    Without this, an election could become impossible. Suppose a leader commits the removal of some
-    voters and stops. The remaining servers have that entry but do not know that it is committed. So
-    they still need the votes of the removed servers, which refuse if their logs are longer.
+    The response also identifies the last entry that the sender knows to be committed, and a
+    candidate that has this entry commits up to it. Without this, an election could become
+    impossible: if a leader commits the removal of some voters and then stops, the remaining servers
+    have that entry but do not know that it is committed. They would still need the votes of the
+    removed servers, which deny them if their own logs are longer.
     """
 
     granted: bool
@@ -90,10 +90,9 @@ class TimeoutNow:
 
 @dataclass(slots=True)
 class Append:
-    """The leader's entries after the entry `prev`, and its commit index (thesis 3.5,
-    AppendEntries).
+    """The entries after `prev`, and the leader's commit index (thesis 3.5, AppendEntries).
 
-    Without entries, it asks whether the follower's log contains `prev`. The follower answers with
+    Without entries, it asks whether the follower's log contains `prev`. The follower responds with
     `AppendResponse` or `AppendReject`.
     """
 
@@ -110,7 +109,7 @@ DISK_FULL: Final = 0
 
 @dataclass(slots=True)
 class AppendResponse:
-    """The follower's log equals the leader's up to `match_index`, and is on disk up to there."""
+    """Confirms that the follower's log is durable and matches the leader's up to `match_index`."""
 
     match_index: int  # >= 0; or DISK_FULL
 

@@ -100,7 +100,7 @@ class WithoutData(NamedTuple):
     flags_id: int
     # The URLs of members with data that have dialed it.
     dialers: tuple[str, ...]
-    reason: str = "this member has no data, and looks for its cluster"
+    reason: str = "this member has no data and is looking for its cluster"
     # Whether its directory holds damaged or outdated data, which may be the last copy.
     has_unusable_data: bool = False
     # Any other reason why it cannot be part of a new cluster yet, to follow its name.

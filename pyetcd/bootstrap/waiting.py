@@ -34,7 +34,7 @@ MAX_DIALERS: Final = 32
 # gRPC's code for errors after which clients try another member
 _UNAVAILABLE: Final = 14
 _METRICS: Final = b"# TYPE etcd_server_has_leader gauge\netcd_server_has_leader 0\n"
-_NO_DATA: Final = "this member has no data, and looks for its cluster"
+_NO_DATA: Final = "this member has no data and is looking for its cluster"
 
 
 class Dialer(NamedTuple):

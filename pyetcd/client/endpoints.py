@@ -413,7 +413,7 @@ def _server_error(endpoint: str, answer: Answer, *, unsent: bool) -> Attempt:
     except NotEtcd:
         cause = ""
     if cause:
-        reason = f"client: etcd member {endpoint} answered: {cause}"
+        reason = f"client: etcd member {endpoint} responded: {cause}"
     elif answer.status in (500, 503):
         reason = f"client: etcd member {endpoint} has no leader"
     else:

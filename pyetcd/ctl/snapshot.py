@@ -56,8 +56,8 @@ def save(settings: Settings, args: tuple[str, ...]) -> None:
     version, has_leader = asyncio.run(_save(settings, Path(args[0])))
     if not has_leader:
         click.echo(
-            "Warning: the cluster has no leader, so the newest writes may be missing in the"
-            " snapshot; save another one when a majority of the members runs",
+            "Warning: the cluster has no leader, so the newest writes may be missing from the"
+            " snapshot; save another one once the cluster has quorum",
             err=True,
         )
     click.echo(f"Snapshot saved at {args[0]}")

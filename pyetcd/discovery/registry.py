@@ -43,7 +43,7 @@ _FORM_HEADERS: Final = (("Content-Type", "application/x-www-form-urlencoded"),)
 _HELP: Final = b"""\
 etcd discovery service
 
-GET /new?size=3  creates a token, whose URL is for the flag -discovery of each member
+GET /new?size=3  creates a token, whose URL you pass to each member with --discovery
 GET /TOKEN       lists the registered members
 """
 
@@ -129,7 +129,7 @@ class Registry:
             answer_message(request, refusal.status, str(refusal), refusal.head)
         except RelayError as error:
             log.warning("the store at %s is not responding: %s", self._base, error)
-            answer_message(request, 503, "discovery: the store does not answer")
+            answer_message(request, 503, "discovery: the store is not responding")
         finally:
             self._waiting[client] -= 1
             if self._waiting[client] == 0:
@@ -197,7 +197,7 @@ class Registry:
         response = await self._relay.send("GET", self._base, self._authorization)
         response.close()
         if response.status not in (200, 404):
-            raise Refusal(503, "discovery: the store does not answer")
+            raise Refusal(503, "discovery: the store is not responding")
         request.respond(200, TEXT_PLAIN, b"OK\n")
 
     @asynccontextmanager
@@ -219,7 +219,7 @@ class Registry:
     async def _write(self, path: str, form: Mapping[str, str]) -> None:
         async with self._ask("PUT", path, urlencode(form).encode()) as response:
             if response.status not in (200, 201):
-                raise Refusal(503, f"discovery: the store answered {response.status}")
+                raise Refusal(503, f"discovery: the store responded with status {response.status}")
 
     async def _read(self, path: str) -> dict[str, object] | None:
         async with self._ask("GET", path) as response:

@@ -30,7 +30,7 @@ _HEAD: Final = (
     b"Access-Control-Allow-Headers: accept, content-type, authorization\r\n"
 )
 _REFUSAL: Final = (
-    b"web pages of %b may not write here; to allow that, start this server with -cors=%b"
+    b"web pages of %b may not write here; to allow that, start this server with --cors=%b"
 )
 _UNKNOWN_HOST: Final = b"unknown host name; use POST, or add the name to --host-whitelist"
 _DEFAULT_PORTS: Final = {"http": 80, "https": 443}
@@ -121,7 +121,7 @@ def _check_hosts(handler: Handler, hosts: frozenset[str]) -> Handler:
         if request.is_secure or _host_name(request) in names:
             handler(request)
         else:
-            error(request, 421, b"this name is not in -host-whitelist")
+            error(request, 421, b"this name is not in --host-whitelist")
 
     return handle
 

@@ -210,7 +210,7 @@ def _open_none(streams: Streams, stream_id: bytes, headers: dict[bytes, bytes]) 
 
 
 def _report(error: BaseException) -> None:
-    context = {"message": "while a client's request was answered", "exception": error}
+    context = {"message": "while handling a client's request", "exception": error}
     asyncio.get_running_loop().call_exception_handler(context)
 
 

@@ -8,13 +8,13 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} does not answer Prometheus"
+          summary: "{{ $labels.instance }} is not responding to Prometheus"
       - alert: etcdInsufficientMembers
         expr: sum by (job) (up{job=~".*etcd.*"}) < (count by (job) (up{job=~".*etcd.*"}) + 1) / 2
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "only {{ $value }} members of {{ $labels.job }} run, so clients cannot write"
+          summary: "only {{ $value }} members of {{ $labels.job }} are running, so clients cannot write"
       - alert: etcdNoLeader
         expr: etcd_server_has_leader == 0
         for: 1m
@@ -55,7 +55,7 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $value | humanizePercentage }} of the calls of {{ $labels.grpc_method }} fail on {{ $labels.instance }}"
+          summary: "{{ $value | humanizePercentage }} of {{ $labels.grpc_method }} requests fail on {{ $labels.instance }}"
       - alert: etcdGRPCRequestsSlow
         # Locks and campaigns wait on purpose, and so do password checks. Searches and reverts (the pyetcd
         # services), hashes and leadership transfers are slow on a healthy cluster, too.
@@ -78,7 +78,7 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "the keys of {{ $labels.instance }} reach their quota within four hours"
+          summary: "the keys of {{ $labels.instance }} will reach their quota within four hours"
       - alert: etcdAlarmActive
         expr: max by (job, alarm_type) (etcd_debugging_server_alarms) > 0
         labels: { severity: critical }
@@ -141,4 +141,4 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "the proxy {{ $labels.instance }} reaches no member"
+          summary: "the proxy {{ $labels.instance }} cannot reach any member"

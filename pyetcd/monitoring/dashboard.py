@@ -27,20 +27,20 @@ def _quantile(metric: str, labels: str = "instance") -> str:
 
 PANELS: Final = (
     Panel(
-        "Members that run",
+        "Running members",
         "short",
         {
-            "run": "sum(up{$of})",
+            "running": "sum(up{$of})",
             "have a leader": "sum(etcd_server_has_leader{$of})",
             "may still fail": "max(pyetcd_server_failure_tolerance{$of})",
         },
-        "Clients can write while more than half of the members run and have a leader.",
+        "Clients can write as long as a quorum is running and has a leader.",
     ),
     Panel(
         "Leader changes per hour",
         "short",
         {"{{instance}}": "increase(etcd_server_leader_changes_seen_total{$of}[1h])"},
-        "The network or a disk is too slow for -election-timeout.",
+        "Frequent changes mean that the network or a disk is too slow for --election-timeout.",
     ),
     Panel(
         "Writes per second",
@@ -51,7 +51,7 @@ PANELS: Final = (
         },
     ),
     Panel(
-        "Calls per second",
+        "Requests per second",
         "reqps",
         {
             "{{grpc_method}}": "sum by (grpc_method)"
@@ -59,30 +59,30 @@ PANELS: Final = (
         },
     ),
     Panel(
-        "Duration of calls (99 %)",
+        "Request latency (p99)",
         "s",
         {"{{grpc_method}}": _quantile("grpc_server_handling_seconds", "grpc_method")},
     ),
     Panel(
-        "Duration of writes to the disk (99 %)",
+        "Disk write latency (p99)",
         "s",
         {"{{instance}}": _quantile("etcd_disk_wal_fsync_duration_seconds")},
-        "Every write waits for the disks of a majority.",
+        "Every write waits until a quorum has it on disk.",
     ),
     Panel(
-        "Time until a follower has a write (99 %)",
+        "Replication latency (p99)",
         "s",
         {"member {{To}}": _quantile("etcd_network_peer_round_trip_time_seconds", "To")},
-        "Only the leader measures it.",
+        "Time until a follower has made a write durable, as measured by the leader.",
     ),
     Panel(
-        "Size of the keys",
+        "Database size",
         "bytes",
         {
             "{{instance}}": "etcd_mvcc_db_total_size_in_bytes{$of}",
             "quota": "min(etcd_server_quota_backend_bytes{$of} > 0)",
         },
-        "Writes are refused at the quota.",
+        "Writes are rejected once the quota is reached.",
     ),
     Panel(
         "Memory",
@@ -109,7 +109,7 @@ PANELS: Final = (
         {"{{instance}}": "os_fd_used{$of} / os_fd_limit{$of}"},
     ),
     Panel(
-        "Traffic between the members",
+        "Peer traffic",
         "Bps",
         {
             "from {{instance}}": "sum by (instance)"
@@ -120,7 +120,7 @@ PANELS: Final = (
         "Age of the newest backup",
         "s",
         {"{{instance}}": "time() - (pyetcd_backup_last_success_timestamp_seconds{$of} > 0)"},
-        "Only with -backup-dir.",
+        "Requires --backup-dir.",
     ),
     Panel(
         "Time until a certificate expires",

@@ -51,11 +51,9 @@ class HealthChecks:
     def metrics(self) -> Iterator[Metric]:
         """Yield the results, under the names of etcd."""
         yield counter(
-            "etcd_server_health_success", "Answers of /health: healthy.", self._answers[True]
+            "etcd_server_health_success", "Successful /health checks.", self._answers[True]
         )
-        yield counter(
-            "etcd_server_health_failures", "Answers of /health: unhealthy.", self._answers[False]
-        )
+        yield counter("etcd_server_health_failures", "Failed /health checks.", self._answers[False])
         yield gauges(
             "etcd_server_healthcheck",
             "The last result of each check of /livez and /readyz.",

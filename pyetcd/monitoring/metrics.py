@@ -35,7 +35,7 @@ def server_metrics(server: MemberServer) -> Iterator[Metric | Histogram]:
     pending = server.pending
     yield histogram(
         "etcd_server_proposal_durations_seconds",
-        "Time from a proposal to its application; a few proposals per second are measured.",
+        "Time from proposal to apply, sampled a few times per second.",
         pending.durations,
     )
     yield gauge(
@@ -43,7 +43,7 @@ def server_metrics(server: MemberServer) -> Iterator[Metric | Histogram]:
     )
     yield counter(
         "etcd_server_proposal_failed_total",
-        "Proposals that were refused or timed out.",
+        "Proposals that were rejected or timed out.",
         pending.failed,
     )
     yield from _process_metrics()
@@ -51,7 +51,7 @@ def server_metrics(server: MemberServer) -> Iterator[Metric | Histogram]:
     yield gauge("etcd_server_is_leader", "1 if this member is the leader.", int(server.is_leader))
     yield counter(
         "pyetcd_server_replaced_members_total",
-        "Members that have lost their data, and replaced themselves.",
+        "Members that replaced themselves after losing their data.",
         len(server.cluster.replaced),
     )
     yield from _disk_metrics(server)
@@ -76,7 +76,7 @@ def _disk_metrics(server: MemberServer) -> Iterator[Metric | Histogram]:
     )
     yield gauge(
         "etcd_wal_no_space",
-        "1 while the disk is full, and this member keeps new writes only in memory.",
+        "1 while the disk is full and this member keeps new writes only in memory.",
         int(node.core.disk_full),
     )
     # A gauge, as in etcd
@@ -93,7 +93,7 @@ def _disk_metrics(server: MemberServer) -> Iterator[Metric | Histogram]:
         "etcd_snapshot_save_marshalling_durations_seconds",
         "etcd_debugging_snap_save_marshalling_duration_seconds",
     ):
-        yield histogram(name, "Duration of the encoding of snapshots.", durations.encodings)
+        yield histogram(name, "Time spent encoding snapshots.", durations.encodings)
     for name in ("etcd_snap_fsync_duration_seconds", "etcd_snap_db_fsync_duration_seconds"):
         yield histogram(name, "Time until a snapshot is durable.", durations.commits)
 
@@ -106,14 +106,14 @@ def _process_metrics() -> Iterator[Metric]:
         open_files = len(os.listdir(_OPEN_FILES))
         for name in ("etcd_server_file_descriptors_used_total", "os_fd_used"):
             yield gauge(name, "Open file descriptors.", open_files)
-    yield gauge("os_fd_limit", "The limit for open file descriptors.", descriptor_limit())
+    yield gauge("os_fd_limit", "The limit on open file descriptors.", descriptor_limit())
     memory = memory_limit()
-    yield gauge("process_virtual_memory_max_bytes", "The limit for virtual memory.", memory)
+    yield gauge("process_virtual_memory_max_bytes", "The limit on virtual memory.", memory)
     with suppress(OSError, KeyError):
         traffic = _network_traffic()
         received, sent = int(traffic["InOctets"]), int(traffic["OutOctets"])
-        yield counter("process_network_receive_bytes_total", "Received by this machine.", received)
-        yield counter("process_network_transmit_bytes_total", "Sent by this machine.", sent)
+        yield counter("process_network_receive_bytes_total", "Bytes the host received.", received)
+        yield counter("process_network_transmit_bytes_total", "Bytes the host sent.", sent)
 
 
 def _network_traffic() -> dict[str, str]:
@@ -132,7 +132,7 @@ def _peer_metrics(server: MemberServer) -> Iterator[Metric | Histogram]:
     names = "Local", "Remote"
     yield gauges(
         "etcd_network_known_peers",
-        "1 for each member, also this one.",
+        "1 for each member, including this one.",
         names,
         [((local, f"{member:x}"), 1) for member in sorted([server.member_id, *peers])],
     )
@@ -156,19 +156,19 @@ def _peer_metrics(server: MemberServer) -> Iterator[Metric | Histogram]:
         )
     yield counters(
         "etcd_network_peer_sent_bytes_total",
-        "Bytes to other members, without snapshots.",
+        "Bytes sent to peers, excluding snapshots.",
         ("To",),
         [(peer, totals.bytes_sent) for peer, totals in stats],
     )
     yield counters(
         "etcd_network_peer_received_bytes_total",
-        "Bytes from other members, without snapshots.",
+        "Bytes received from peers, excluding snapshots.",
         ("From",),
         [(peer, totals.bytes_received) for peer, totals in stats],
     )
     yield Histogram(
         "etcd_network_peer_round_trip_time_seconds",
-        "Time until a follower has a write on its disk; only the leader measures it.",
+        "Time until a follower has made a write durable, as measured by the leader.",
         ("To",),
         [((f"{peer:x}",), it.durations) for peer, it in sorted(server.traffic.latencies.items())],
     )

@@ -57,10 +57,10 @@ class MetricsPage:
         self._answered += len(waiting)
 
     def _own_metrics(self) -> Iterator[Metric]:
-        yield gauge("promhttp_metric_handler_requests_in_flight", "Requests for this page.", 1)
+        yield gauge("promhttp_metric_handler_requests_in_flight", "Scrapes in progress.", 1)
         yield counters(
             "promhttp_metric_handler_requests_total",
-            "Answered requests for this page, by status.",
+            "Completed scrapes, by HTTP status.",
             ("code",),
             [(("200",), self._answered)],
         )

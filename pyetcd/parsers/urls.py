@@ -202,7 +202,7 @@ def _canonical_host(host: str, zone: str, text: str, *, is_bracketed: bool) -> s
         try:
             address = IPv6Address(host)
         except AddressValueError:
-            raise UrlError(f'"{host}" is no IPv6 address: {text}') from None
+            raise UrlError(f'"{host}" is not a valid IPv6 address: {text}') from None
         if address.ipv4_mapped is not None:
             return str(address.ipv4_mapped)
         return f"[{address}%25{zone}]" if zone else f"[{address}]"

@@ -46,14 +46,14 @@ def method_of(request: Request) -> str:
 def proxy_metrics(counts: Counts, endpoints: Endpoints) -> Iterator[Metric]:
     """Yield the metrics of a proxy."""
     for name, text, figures in (
-        ("etcd_proxy_requests_total", "Requests of clients, by method.", counts.received),
-        ("etcd_proxy_handled_total", "Answered by a member, by method.", counts.handled),
+        ("etcd_proxy_requests_total", "Client requests, by method.", counts.received),
+        ("etcd_proxy_handled_total", "Handled by a member, by method.", counts.handled),
     ):
         rows = [((method,), count) for method, count in sorted(figures.items())]
         yield counters(name, text, ("method",), rows)
     yield counters(
         "etcd_proxy_dropped_total",
-        "Answered with an error by the proxy, by method and reason.",
+        "Requests that the proxy failed, by method and reason.",
         ("method", "proxying_error"),
         sorted(counts.dropped.items()),
     )

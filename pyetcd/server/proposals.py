@@ -396,7 +396,7 @@ class Pending:
 
     def _answer_after_bug(self, done: Done, bug: Exception) -> None:
         """Report a bug of the handler `done`, and let it answer with an error."""
-        context = {"message": "cannot answer a request", "exception": bug}
+        context = {"message": "cannot respond to a request", "exception": bug}
         self._loop.call_exception_handler(context)
         try:
             done(RaftInternal("etcdserver: internal error"))

@@ -167,7 +167,7 @@ class Readiness:
         """Return what this member waits for, and which members refuse it or are out of reach."""
         leader = self._node.leadership.leader
         if leader and self._node.core.disk_full:
-            return "its disk has no space for what it has missed; free some (see df)"
+            return "its disk has no space for the entries that it has missed; free some (see df)"
         if leader:
             return f"it is still copying the log of the leader {leader:x}"
         own, peers = self._member_id, self._peers
@@ -177,7 +177,7 @@ class Readiness:
             return refusals[0]
         lost = [it for it in voters if it != own and not peers.is_connected(it)]
         if not lost:
-            return "it waits for the election of a leader"
+            return "it is waiting for a leader election"
         silent = [it for it in lost if peers.active_since(it) is not None]
         if silent and own in self._cluster().members:
             known = " ".join(self._cluster().members[own].peer_urls)
@@ -186,7 +186,7 @@ class Readiness:
                 f" run: pyetcdctl member update {own:x} --peer-urls=URL"
             )
         return (
-            f"it waits for a majority of the members, and cannot reach {self._describe(lost)};"
+            f"it is waiting for a quorum and cannot reach {self._describe(lost)};"
             " start them, or check the network"
         )
 

@@ -8,11 +8,11 @@ class Startable:
     """The base class of `Server` and `Cluster`, which can be used with `with` and `async with`."""
 
     def start(self) -> None:
-        """Start it."""
+        """Start the server or cluster."""
         raise NotImplementedError
 
     def close(self) -> None:
-        """Stop it, and delete its data."""
+        """Stop the server or cluster, and delete its data."""
         raise NotImplementedError
 
     def __enter__(self) -> Self:

@@ -101,7 +101,7 @@ def v3_metrics(
     )
     yield gauges(
         "etcd_debugging_server_alarms",
-        "1 for each active alarm. While there is one, writes are refused.",
+        "1 for each active alarm. Writes are rejected while an alarm is active.",
         ("server_id", "alarm_type"),
         [((f"{alarm.member_id:x}", alarm.kind.name), 1) for alarm in sorted(state.alarms)],
     )
@@ -118,13 +118,13 @@ def _server_metrics(server: MemberServer, config: Config) -> Iterator[Metric | H
         yield gauges(name, f"1 for the current {label}.", (label,), [((value,), 1)])
     yield gauges(
         "etcd_server_feature_enabled",
-        "1 if this feature of etcd is on.",
+        "1 if this etcd feature is enabled.",
         ("name", "stage"),
         _FEATURES.items(),
     )
-    yield gauge("etcd_server_is_learner", "1 if this member has no vote.", int(server.is_learner))
+    yield gauge("etcd_server_is_learner", "1 if this member is a learner.", int(server.is_learner))
     yield counter(
-        "etcd_server_leader_changes_seen_total", "Elections of a leader.", server.leader_changes
+        "etcd_server_leader_changes_seen_total", "Leader changes seen.", server.leader_changes
     )
     core, pending = server.node.core, server.pending
     yield gauge(
@@ -133,18 +133,18 @@ def _server_metrics(server: MemberServer, config: Config) -> Iterator[Metric | H
     yield gauge("etcd_server_proposals_applied_total", "Applied entries.", server.raft_index)
     yield gauge("etcd_server_proposals_pending", "Proposals in flight.", pending.count)
     yield counter(
-        "etcd_server_proposals_failed_total", "Proposals without a result.", pending.failed
+        "etcd_server_proposals_failed_total", "Proposals that failed or timed out.", pending.failed
     )
     for name in ("etcd_server_slow_read_indexes_total", "etcd_server_read_indexes_failed_total"):
         yield counter(name, "Reads that timed out.", pending.failed_reads)
     yield counter(
         "etcd_server_slow_apply_total",
-        "Changes that took longer to apply than -warning-apply-duration.",
+        "Changes that took longer to apply than --warning-apply-duration.",
         pending.slow.slow_applies,
     )
     yield Histogram(
         "etcd_server_apply_duration_seconds",
-        "Time to apply some changes, by kind.",
+        "Sampled apply latency, by operation.",
         ("version", "op", "success"),
         [
             ((*_operation(kind), str(succeeded).lower()), durations)
@@ -153,27 +153,29 @@ def _server_metrics(server: MemberServer, config: Config) -> Iterator[Metric | H
     )
     yield gauge(
         "etcd_server_snapshot_apply_in_progress_total",
-        "0, because no request is answered meanwhile.",
+        "Always 0, because no requests are served while a snapshot is applied.",
         0,
     )
     yield counter(
         "etcd_server_heartbeat_send_failures_total",
-        "Heartbeats of this leader that left too late, because it was busy.",
+        "Heartbeats that were sent late because the leader was busy.",
         server.node.late_heartbeats,
     )
-    yield gauge(
-        "etcd_server_quota_backend_bytes", "The limit for all keys, or -1.", config.quota_bytes
-    )
+    yield gauge("etcd_server_quota_backend_bytes", "The storage quota, or -1.", config.quota_bytes)
 
 
 def _store_metrics(store: Store, counted: int) -> Iterator[Metric | Histogram]:
     size = store.size
     for name, text, value in (
         # Alerts compare it with the quota, which does not count the history.
-        ("etcd_mvcc_db_total_size_in_bytes", "Size of the data that the quota limits.", counted),
+        (
+            "etcd_mvcc_db_total_size_in_bytes",
+            "Size of the data that counts towards the quota.",
+            counted,
+        ),
         (
             "etcd_mvcc_db_total_size_in_use_in_bytes",
-            "The same, because nothing is fragmented.",
+            "Equal to the total size, because there is no fragmentation.",
             counted,
         ),
         ("pyetcd_mvcc_history_size_in_bytes", "Size of older versions.", store.history_size),
@@ -195,11 +197,15 @@ def _store_metrics(store: Store, counted: int) -> Iterator[Metric | Histogram]:
         ),
         (
             "etcd_debugging_mvcc_pending_events_total",
-            "0, because each event is encoded for its watches at once.",
+            "Always 0, because events are encoded for their watches immediately.",
             0,
         ),
         ("etcd_debugging_mvcc_current_revision", "The current revision.", store.revision),
-        ("etcd_debugging_mvcc_compact_revision", "The last compaction.", store.compact_revision),
+        (
+            "etcd_debugging_mvcc_compact_revision",
+            "The revision of the last compaction.",
+            store.compact_revision,
+        ),
         (
             "etcd_debugging_mvcc_total_put_size_in_bytes",
             "Size of all keys and values that were put.",
@@ -210,18 +216,18 @@ def _store_metrics(store: Store, counted: int) -> Iterator[Metric | Histogram]:
     for name, text, value in (
         (
             "etcd_mvcc_put_total",
-            "Changes of keys since the start.",
+            "Keys put since startup.",
             store.change_count - store.deletion_count,
         ),
-        ("etcd_mvcc_delete_total", "Deletions of keys since the start.", store.deletion_count),
+        ("etcd_mvcc_delete_total", "Keys deleted since startup.", store.deletion_count),
         (
             "etcd_debugging_mvcc_db_compaction_keys_total",
             "Versions that were compacted.",
             store.discarded_count,
         ),
-        ("etcd_debugging_mvcc_events_total", "Events for watches.", store.event_count),
+        ("etcd_debugging_mvcc_events_total", "Events sent to watches.", store.event_count),
         ("etcd_debugging_lease_granted_total", "Leases that were granted.", store.granted_leases),
-        ("etcd_debugging_lease_renewed_total", "Renewals of leases.", store.renewed_leases),
+        ("etcd_debugging_lease_renewed_total", "Lease renewals.", store.renewed_leases),
         (
             "etcd_debugging_lease_revoked_total",
             "Leases that were revoked or have expired.",
@@ -240,14 +246,14 @@ def _store_metrics(store: Store, counted: int) -> Iterator[Metric | Histogram]:
 def _compaction_metrics(times: CompactionTimes) -> Iterator[Metric | Histogram]:
     yield gauge(
         "etcd_debugging_mvcc_db_compaction_last",
-        "When the last compaction has ended, in seconds since 1970; 0 before the first.",
+        "Unix time at which the last compaction finished, or 0.",
         times.last_at,
     )
     # Each step frees versions and their places in the index.
     for name, text, durations in (
-        ("index_compaction_pause", "Steps of compactions.", times.index_steps),
-        ("db_compaction_pause", "Steps of compactions.", times.steps),
-        ("db_compaction_total", "Whole compactions.", times.totals),
+        ("index_compaction_pause", "Duration of compaction steps.", times.index_steps),
+        ("db_compaction_pause", "Duration of compaction steps.", times.steps),
+        ("db_compaction_total", "Total compaction duration.", times.totals),
     ):
         name = f"etcd_debugging_mvcc_{name}_duration_milliseconds"
         yield histogram(name, text, durations, units=1000)
@@ -256,65 +262,65 @@ def _compaction_metrics(times: CompactionTimes) -> Iterator[Metric | Histogram]:
 def _grpc_metrics(by_name: Mapping[str, CallCounts]) -> Iterator[Metric | Histogram]:
     """Yield the calls that this member has received, those of the JSON gateway included."""
     ranges, transactions = by_name["KV.Range"], by_name["KV.Txn"]
-    yield counter("etcd_mvcc_range_total", "Reads through this member.", ranges.started)
-    yield counter("etcd_mvcc_txn_total", "Transactions through this member.", transactions.started)
+    yield counter("etcd_mvcc_range_total", "Range requests received.", ranges.started)
+    yield counter("etcd_mvcc_txn_total", "Transactions received.", transactions.started)
     yield Histogram(
         "etcd_server_range_duration_seconds",
-        "Duration of some reads, including the few that fail.",
+        "Sampled read latency, including failed reads.",
         ("success",),
         [(("true",), ranges.durations)],
     )
     yield Histogram(
         "etcd_server_request_duration_seconds",
-        "Duration of some requests by kind, including the few that fail.",
+        "Sampled request latency by type, including failed requests.",
         ("type", "success"),
         [((kind, "true"), by_name[name].durations) for kind, name in _REQUESTS.items()],
     )
     for name, text, method in (
-        ("etcd_mvcc_hash_duration_seconds", "Duration of some calls of Hash.", "Maintenance.Hash"),
+        ("etcd_mvcc_hash_duration_seconds", "Sampled Hash latency.", "Maintenance.Hash"),
         (
             "etcd_mvcc_hash_rev_duration_seconds",
-            "Duration of some calls of HashKV.",
+            "Sampled HashKV latency.",
             "Maintenance.HashKV",
         ),
         (
             "etcd_disk_backend_snapshot_duration_seconds",
-            "Duration of some snapshots for clients.",
+            "Sampled duration of snapshot downloads.",
             "Maintenance.Snapshot",
         ),
         (
             "etcd_disk_backend_defrag_duration_seconds",
-            "Duration of some calls of Defragment, which has nothing to do.",
+            "Sampled latency of Defragment, which is a no-op.",
             "Maintenance.Defragment",
         ),
     ):
         yield histogram(name, text, by_name[method].durations)
-    yield gauge("etcd_disk_defrag_inflight", "0, because Defragment has nothing to do.", 0)
+    yield gauge("etcd_disk_defrag_inflight", "Always 0, because Defragment is a no-op.", 0)
     codes = _CODES.split()
     promotions = by_name["Cluster.MemberPromote"].ended
     yield counter(
         "etcd_server_learner_promote_successes",
-        "Learners that got a vote through this member.",
+        "Successful learner promotions requested through this member.",
         promotions[OK],
     )
     yield counters(
         "etcd_server_learner_promote_failures",
-        "Learners that got no vote, by result.",
+        "Failed learner promotions, by reason.",
         ("Reason",),
         [((codes[code],), count) for code, count in promotions.items() if code != OK],
     )
     watches = by_name["Watch.Watch"]
     yield gauge(
         "etcd_debugging_mvcc_watch_stream_total",
-        "Open calls with watches.",
+        "Open watch streams.",
         watches.started - sum(watches.ended.values()),
     )
     received = sum(counts.received_bytes for counts in by_name.values())
     sent = sum(counts.sent_bytes for counts in by_name.values())
     name = "etcd_network_client_grpc_received_bytes_total"
-    yield counter(name, "Size of the messages of clients.", received)
+    yield counter(name, "Bytes received from gRPC clients.", received)
     name = "etcd_network_client_grpc_sent_bytes_total"
-    yield counter(name, "Size of the messages to clients.", sent)
+    yield counter(name, "Bytes sent to gRPC clients.", sent)
     clients: Counter[tuple[str, str]] = Counter()
     for name, counts in by_name.items():
         kind = "unary" if _type_of(METHODS[name].method) == "unary" else "stream"
@@ -322,22 +328,22 @@ def _grpc_metrics(by_name: Mapping[str, CallCounts]) -> Iterator[Metric | Histog
             clients[kind, version.decode(errors="replace") or "unknown"] += count
     yield counters(
         "etcd_server_client_requests_total",
-        "Calls, by the version that the client names.",
+        "Client requests, by API version.",
         ("type", "client_api_version"),
         clients.items(),
     )
     labels = "grpc_type", "grpc_service", "grpc_method"
     rows = {_labels_of(name): counts for name, counts in by_name.items()}
     for name, text, attribute in (
-        ("grpc_server_started_total", "Calls, by method.", "started"),
-        ("grpc_server_msg_received_total", "Messages of clients, by method.", "received"),
-        ("grpc_server_msg_sent_total", "Messages to clients, by method.", "sent"),
+        ("grpc_server_started_total", "RPCs started, by method.", "started"),
+        ("grpc_server_msg_received_total", "Messages received, by method.", "received"),
+        ("grpc_server_msg_sent_total", "Messages sent, by method.", "sent"),
     ):
         values = [(names, getattr(counts, attribute)) for names, counts in rows.items()]
         yield counters(name, text, labels, values)
     yield counters(
         "grpc_server_handled_total",
-        "Calls that have ended, by method and result.",
+        "RPCs completed, by method and status code.",
         (*labels, "grpc_code"),
         (
             # Zeros too, because `rate` misses the first failures of a series that starts above 0.
@@ -348,7 +354,7 @@ def _grpc_metrics(by_name: Mapping[str, CallCounts]) -> Iterator[Metric | Histog
     )
     yield Histogram(
         "grpc_server_handling_seconds",
-        "Duration of some calls, by method.",
+        "Sampled RPC latency, by method.",
         labels,
         [(names, counts.durations) for names, counts in rows.items() if counts.started],
     )

@@ -5,12 +5,12 @@ from dataclasses import dataclass
 
 @dataclass(slots=True)
 class CoreConfig:
-    """The settings of one server. Raises ValueError for values that contradict each other.
+    """The settings of one server. Raises ValueError if they are inconsistent.
 
-    Times are in ticks, and sizes are in bytes. All servers of a cluster should use the same values.
+    Times are in ticks, and sizes are in bytes. All servers in a cluster should use the same values.
 
-    For example, take 10 election ticks, 1 heartbeat tick and the defaults. The leader then sends a
-    heartbeat every 100 ms. If it fails, another server starts an election after 1 to 2 seconds.
+    For example, with a tick of 100 ms, 10 election ticks and 1 heartbeat tick, the leader sends a
+    heartbeat every 100 ms, and another server starts an election 1 to 2 seconds after it fails.
     """
 
     server_id: int

@@ -31,7 +31,10 @@ from raft.types import CONFIG, Configuration, Entry, HardState, SnapshotMeta
 # The simulation has a subclass, which runs uncompiled.
 @mypyc_attr(allow_interpreted_subclasses=True)
 class Core:
-    """One server. `raft.consensus.invariants` lists its invariants."""
+    """The Raft algorithm for one server, without any I/O.
+
+    `raft.consensus.invariants` lists its invariants.
+    """
 
     __slots__ = (
         "_applying_index",
@@ -93,7 +96,7 @@ class Core:
 
     @property
     def vote(self) -> int:
-        """The server that has received the vote in this term; 0 for none."""
+        """The server that this one voted for in the current term, or 0."""
         return self._state.vote
 
     @property
@@ -103,7 +106,7 @@ class Core:
 
     @property
     def expected_leader(self) -> int:
-        """The leader; while it is unknown, the server that has this server's vote; 0 for none."""
+        """The leader or, while it is unknown, the server that this one voted for, or 0."""
         return self._state.expected_leader
 
     @property
@@ -114,7 +117,7 @@ class Core:
 
     @property
     def configuration(self) -> Configuration:
-        """The configuration in force."""
+        """The configuration that is currently in effect."""
         return self._state.configuration
 
     @property
@@ -130,7 +133,7 @@ class Core:
 
     @property
     def disk_full(self) -> bool:
-        """Whether new proposals stay in memory because the disk has no room for them."""
+        """Whether new proposals are kept only in memory because the disk is full."""
         return self.log.disk_full
 
     @property
@@ -159,15 +162,15 @@ class Core:
         )
 
     def catch_up_indexes(self) -> dict[int, int]:
-        """Return the followers that are catching up from a snapshot of this leader.
+        """Return the followers that are catching up from a snapshot sent by this leader.
 
-        Each one needs another snapshot if the log is compacted beyond its index.
+        A follower will need another snapshot if the log is compacted beyond its index.
         """
         role = self._elections.role
         return role.catch_up_indexes() if isinstance(role, Leader) else {}
 
     def cluster_time(self) -> int:
-        """Return the stamp that an entry would get now; on a follower, that of the last one."""
+        """Return the current cluster time or, on a follower, the time of the last entry."""
         role = self._elections.role
         return role.cluster_time() if isinstance(role, Leader) else self.log.last_time
 
@@ -216,27 +219,27 @@ class Core:
         self._elections.campaign()
 
     def report_leader_lost(self) -> None:
-        """Report that the leader, or the candidate with this server's vote, has probably failed.
+        """Report that the leader, or the candidate that this server voted for, seems to be down.
 
-        An election starts soon then. A wrong report does no harm, because servers that hear the
-        leader refuse the pre-vote (thesis 9.6).
+        This brings the next election forward. A false report is harmless, because servers that
+        still hear from the leader deny the pre-vote (thesis 9.6).
         """
         role = self._elections.role
         if isinstance(role, Follower) and self.expected_leader and self._state.config.pre_vote:
             role.campaign_soon()
 
     def report_unreachable(self, server_id: int) -> None:
-        """Report that messages to this server are lost."""
+        """Report that messages to the given server are being lost."""
         if isinstance(self._elections.role, Leader):
             self._elections.role.unreachable(server_id)
 
     def report_reachable(self, server_id: int) -> None:
-        """Report that messages to this server arrive again."""
+        """Report that messages to the given server are being delivered again."""
         if isinstance(self._elections.role, Leader):
             self._elections.role.reachable(server_id)
 
     def report_receiving(self, server_id: int) -> None:
-        """Report that a part of a large message from this server has arrived.
+        """Report that part of a large message from the given server has arrived.
 
         On a slow link, such a message can hold up heartbeats or their responses for longer than an
         election timeout. The report only delays elections, and never confirms a read.
@@ -246,11 +249,11 @@ class Core:
             role.receiving(server_id)
 
     def report_disk_full(self, *, full: bool) -> None:
-        """Report that the disk has no room for proposals, or that it has room again."""
+        """Report that the disk is too full for proposals, or that it has space again."""
         self.log.report_disk_full(full=full)
 
     def report_snapshot(self, server_id: int, *, delivered: bool) -> None:
-        """Report the result of sending a snapshot to this server."""
+        """Report the result of sending a snapshot to the given server."""
         if isinstance(self._elections.role, Leader):
             self._elections.role.snapshot_reported(server_id, delivered=delivered)
 
@@ -297,7 +300,7 @@ class Core:
         return self._applying_index <= log.applied_index and self._state.restoring is None
 
     def written(self, write: Write) -> None:
-        """Report that `write` is durable. Then the driver sends the messages of `write`."""
+        """Report that `write` is durable. The driver may then send its messages."""
         assert write is self._writing, f"{write} is not the write in flight, {self._writing}"
         self._writing = None
         self._writing_ticks = 0
@@ -312,10 +315,10 @@ class Core:
             self.log.mark_stable(last.index, last.term)
 
     def write_refused(self, write: Write) -> None:
-        """Report that the disk had no room for `write`, and that nothing of it is written.
+        """Report that none of `write` was written because the disk is full.
 
-        A later `Ready` has another write. While the disk is full, it has no proposals, so there is
-        room for the term and the vote.
+        A later `Ready` contains another write. While the disk is full, that write omits proposals,
+        leaving space for the term and the vote.
         """
         assert write is self._writing, f"{write} is not the write in flight, {self._writing}"
         state, log = self._state, self.log
@@ -349,9 +352,9 @@ class Core:
             self._elections.role.applied()
 
     def apply_config(self, entry: Entry, change: ConfigChange | None) -> Configuration:
-        """Put a committed configuration change in force, and return the new configuration.
+        """Apply a committed configuration change, and return the new configuration.
 
-        `change` is None if the change is cancelled, which happens on every server alike.
+        `change` is None if the change is cancelled, which must happen on all servers alike.
         """
         state = self._state
         assert entry.kind == CONFIG, f"{entry} is no configuration change"
@@ -375,7 +378,7 @@ class Core:
         self.log.compact(raft_index)
 
     def forget(self, raft_index: int) -> None:
-        """Remove applied entries for which a full disk has no room, to limit the memory.
+        """Discard applied entries that cannot be written to a full disk, to limit memory use.
 
         A leader keeps them for its followers.
         """
@@ -385,11 +388,11 @@ class Core:
             log.compact(raft_index)
 
     def evict(self, raft_index: int) -> None:
-        """Remove entries up to raft_index from memory, although no snapshot contains them yet.
+        """Remove entries up to raft_index from memory, even though no snapshot contains them yet.
 
-        Only entries that are applied and durable leave. A leader keeps those that a follower lacks,
-        if it is responsive or catching up from a snapshot. If an evicted entry is needed after all,
-        `needs_snapshot` becomes true.
+        Only entries that are applied and durable are evicted, and a leader keeps those that a
+        follower lacks if it is responsive or catching up from a snapshot. If an evicted entry is
+        needed after all, `needs_snapshot` becomes true.
         """
         log, role = self.log, self._elections.role
         raft_index = min(raft_index, self.applied_index, log.stable_index)
@@ -412,7 +415,7 @@ class Core:
 
     @property
     def needs_snapshot(self) -> bool:
-        """Whether a follower waits for a new snapshot, because it lacks evicted entries."""
+        """Whether a follower is waiting for a new snapshot because it lacks evicted entries."""
         role, base_index = self._elections.role, self.log.base.index
         if base_index <= self.snapshot_index or not isinstance(role, Leader):
             return False

@@ -117,7 +117,7 @@ class Elections:
         if isinstance(self.role, Candidate) and self._log.last_index > self._log.writable_index:
             # The vote requests name these entries.
             self._state.messages_after_write.clear()
-            self._change_role(StepDown("its disk has no room for its log"))
+            self._change_role(StepDown("its disk has no space for its log"))
 
     # --------------------------------------------------------------------------- terms and votes
 

@@ -148,7 +148,7 @@ class Leader:
             if not self._check_quorum():
                 return StepDown("a quorum is not active")
             if self._is_blocked():
-                return StepDown("a quorum has no room for its log")
+                return StepDown("too many voters have a full disk to form a quorum")
         if self._ticks % config.heartbeat_ticks == 0:
             self._send_heartbeats()
             if self.leadership_transfer.leaving or self.state.log.disk_full:
@@ -388,7 +388,7 @@ class Leader:
                 elif kind == CONFIG:
                     self.propose_config(data)
                 else:
-                    raise ProposalDropped(f"{kind} is no kind of proposal")
+                    raise ProposalDropped(f"{kind} is not a valid proposal kind")
             except ProposalDropped as error:
                 rejected.setdefault(error.reason, []).append((kind, data))
         for reason, dropped in rejected.items():

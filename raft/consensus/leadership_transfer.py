@@ -86,10 +86,10 @@ class LeadershipTransfer:
             # The leader must not step down before it has a successor. The remaining voters may not
             # know that the change is committed. Then they need votes of removed servers, which
             # refuse if their logs are longer (thesis 4.2.2).
-            state.logger.info("%x is not a voter any more", state.config.server_id)
+            state.logger.info("%x is no longer a voter", state.config.server_id)
             self.leaving = True
         if self.transferee and self.transferee not in state.configuration.voters:
-            self._cancel("it is not a voter any more")
+            self._cancel("it is no longer a voter")
 
     def find_successor(self, progress: Mapping[int, Progress]) -> None:
         """Ask one voter that has the whole log to start an election.

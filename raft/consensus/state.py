@@ -209,7 +209,7 @@ class State:
             return "it is restoring a snapshot"
         if self.log.commit_index > self.log.writable_index:
             # It cannot win, because a majority has these entries on their disks.
-            return "its disk has no room for committed entries"
+            return "its disk has no space for committed entries"
         # A committed configuration change must be applied first. Votes that are counted by an older
         # configuration could elect a second leader.
         log = self.log

@@ -1,4 +1,4 @@
-"""A laboratory for Raft: real cores in a terminal. Run `python -m raft.lab`.
+"""An interactive lab that runs real Raft servers in a terminal. Run `python -m raft.lab`.
 
 docs/learn-raft.md explains Raft with it. The tests of the consensus core use it, too.
 

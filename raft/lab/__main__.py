@@ -1,6 +1,6 @@
-"""Starts the laboratory. Run `python -m raft.lab help`.
+"""Starts the lab. Run `python -m raft.lab help`.
 
-The laboratory replaces methods of `raft`, which compiled classes do not allow. If the installed
+The lab replaces methods of `raft`, which compiled classes do not allow. If the installed
 modules are compiled, this file starts itself again as a script and loads the sources instead.
 """
 

@@ -41,7 +41,7 @@ def describe_changes(server: LabServer, before: View) -> list[str]:
     if before.configuration != after.configuration:
         words.append(describe_configuration(after.configuration))
     for read in server.reads[before.reads :]:
-        words.append(f"answers read {read.context} when it has applied entry {read.read_index}")
+        words.append(f"serves read {read.context} once it has applied entry {read.read_index}")
     for it in server.rejected[before.rejected :]:
         words.append(f"{describe_data(it.data)} was refused: {it.reason}")
     return [f"{server.id}: {', '.join(words)}"] if words else []

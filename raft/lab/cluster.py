@@ -1,4 +1,4 @@
-"""A cluster that does only what its commands say: the language of the laboratory.
+"""A cluster that does only what its commands say: the language of the lab.
 
 `LabCluster.execute` carries out one line, such as `deliver 1 2`. It returns lines that show what
 the servers have sent, and what has changed on them. Entries are written as index@term. `COMMANDS`
@@ -125,9 +125,9 @@ class LabCluster:
             return []
         command = COMMANDS.get(name)
         if command is None:
-            raise LabError(f"no command {name!r}{suggest(name, COMMANDS)}; type help")
+            raise LabError(f"unknown command {name!r}{suggest(name, COMMANDS)}; see `help`")
         if name != "cluster" and not self.disks:
-            raise LabError("there is no cluster yet; type: cluster voters=1,2,3")
+            raise LabError("there is no cluster yet; create one with: cluster voters=1,2,3")
         require_words(command.method, command.usage, self, *words)
         return list(command.method(self, *words) or [])
 
@@ -138,7 +138,7 @@ class LabCluster:
         values = read_pairs(words, ["voters", *_OPTIONS])
         voters = read_ids(values.pop("voters", "1,2,3"))
         if not voters or len(set(voters)) < len(voters):
-            raise LabError("name each server once, for example: cluster voters=1,2,3")
+            raise LabError("list each server once, for example: cluster voters=1,2,3")
         options: dict[str, Any] = {"election_ticks": 10, "heartbeat_ticks": 1}
         for name, value in values.items():
             options[name] = (
@@ -159,7 +159,7 @@ class LabCluster:
     def _server(self, server: str) -> None:
         server_id = read_id(server)
         if server_id in self.disks:
-            raise LabError(f"server {server_id} exists; choose another number")
+            raise LabError(f"server {server_id} already exists; choose another ID")
         self.disks[server_id] = Disk()
         self._start(server_id)
 
@@ -167,7 +167,9 @@ class LabCluster:
     def _given(self, server: str, terms: str, *words: str) -> None:
         server_id, (first, *others) = self._known(server), read_ids(terms) or (0,)
         if first != 1 or others != sorted(others):
-            raise LabError("the terms must begin with 1, the entry that names the voters, and rise")
+            raise LabError(
+                "the terms must start at 1, for the entry that lists the voters, and never decrease"
+            )
         disk = bootstrap_disk(self.voters)
         options = {
             name: read_number(it) for name, it in read_pairs(words, ["term", "commit"]).items()
@@ -182,21 +184,23 @@ class LabCluster:
         self.disks[server_id] = disk
         self._start(server_id)
 
-    @_command("lead S", "let S win an election, without showing the messages")
+    @_command("lead S", "make S win an election, without showing the messages")
     def _lead(self, server: str) -> None:
         self._campaign(server)
         self._stabilize()
         if self._running(server).core.role != "leader":
-            raise LabError(f"{server} was not elected; type campaign {server} to see why")
+            raise LabError(f"{server} was not elected; run `campaign {server}` to see why")
 
     # --------------------------------------------------------------------------------- inputs
 
-    @_command("tick S [N]", "let N ticks pass on S; an election timeout has 10 to 19")
+    @_command("tick S [N]", "advance S by N ticks; an election timeout is 10 to 19")
     def _tick(self, server: str, count: str = "1") -> list[str]:
         number = read_number(count, MAX_TICKS)
         return self._show(self._running(server), lambda it: it.tick(number))
 
-    @_command("wait [N]", "let N ticks pass everywhere, deliver all messages, and show the changes")
+    @_command(
+        "wait [N]", "advance all servers by N ticks, deliver all messages, and show the changes"
+    )
     def _wait(self, count: str = "1") -> list[str]:
         lines: list[str] = []
         self.shows_messages = False
@@ -209,7 +213,7 @@ class LabCluster:
             self.shows_messages = True
         return lines
 
-    @_command("campaign S", "let S start an election now")
+    @_command("campaign S", "make S start an election now")
     def _campaign(self, server: str) -> list[str]:
         return self._do(server, lambda core: core.campaign())
 
@@ -227,14 +231,14 @@ class LabCluster:
         context = self.reads
         return self._do(server, lambda core: core.read_index(context))
 
-    @_command("change S add=N learner=N remove=N ...", "change the members; S proposes it")
+    @_command("change S add=N learner=N remove=N ...", "propose a membership change on S")
     def _change(self, server: str, *words: str) -> list[str]:
         changes = []
         for word in words:
             ((kind, number),) = read_pairs([word], _KINDS).items()
             changes.append(Change(_KINDS[kind], read_id(number)))
         if not changes:
-            raise LabError("say what to change, for example: change 1 remove=3")
+            raise LabError("specify a change, for example: change 1 remove=3")
         change = ConfigChange(tuple(changes))
         return self._do(server, lambda core: core.propose_config(change))
 
@@ -257,11 +261,11 @@ class LabCluster:
             output += self._pass(envelope)
         return output
 
-    @_command("drop [FROM] [TO]", "lose the messages in flight; * stands for any server")
+    @_command("drop [FROM] [TO]", "drop the messages in flight; * stands for any server")
     def _drop(self, sender: str = "*", recipient: str = "*") -> list[str]:
         return [line for it in self._take(sender, recipient) for line in self._lose(it)]
 
-    @_command("duplicate", "repeat all messages in flight")
+    @_command("duplicate", "duplicate all messages in flight")
     def _duplicate(self) -> None:
         self.in_flight += self.in_flight
 
@@ -290,15 +294,15 @@ class LabCluster:
                 return output
             output += self._pass(self.in_flight.pop(0))
         raise Unsettled(
-            f"the servers still send messages after {_MAX_DELIVERIES} deliveries. The next one is "
-            f"{describe_envelope(self.in_flight[0])}"
+            f"the servers are still sending messages after {_MAX_DELIVERIES} deliveries. The next"
+            f" one is {describe_envelope(self.in_flight[0])}"
         )
 
-    @_command("partition S,S S ...", "cut the network into parts; messages between them are lost")
+    @_command("partition S,S S ...", "partition the network; messages between the groups are lost")
     def _partition(self, *parts: str) -> None:
         self.parts = {self._known(it): i for i, part in enumerate(parts) for it in part.split(",")}
 
-    @_command("heal", "end the partition")
+    @_command("heal", "remove the partition")
     def _heal(self) -> None:
         self.parts = {}
 
@@ -308,24 +312,24 @@ class LabCluster:
     def _crash(self, server: str) -> None:
         del self.servers[self._running(server).id]
 
-    @_command("restart S", "start S with what its disk holds")
+    @_command("restart S", "restart S from its disk")
     def _restart(self, server: str) -> list[str]:
         server_id = self._known(server)
         self.servers.pop(server_id, None)
         self._start(server_id)
         return self._describe(self.servers[server_id])[:1]
 
-    @_command("hold S", "make the disk of S slow: its writes wait for `flush S`")
+    @_command("hold S", "stall the disk of S, so that its writes wait for `flush S`")
     def _hold(self, server: str) -> None:
         self._running(server).holds_writes = True
 
-    @_command("flush S", "end the writes of S, and make its disk fast again")
+    @_command("flush S", "complete the pending writes of S, and stop stalling its disk")
     def _flush(self, server: str) -> list[str]:
         it = self._running(server)
         it.holds_writes = False
         return self._show(it, lambda it: it.finish_write() if it.writing else [])
 
-    @_command("snapshot S", "save the state machine of S")
+    @_command("snapshot S", "save a snapshot on S")
     def _snapshot(self, server: str) -> list[str]:
         it = self._running(server)
         if it.core.applied_index <= it.core.snapshot_index:
@@ -338,13 +342,15 @@ class LabCluster:
     def _compact(self, server: str, index: str) -> list[str]:
         it, raft_index = self._running(server), read_number(index)
         if raft_index > it.core.snapshot_index:
-            raise LabError(f"no snapshot of {it.id} has entry {raft_index}; type snapshot {it.id}")
+            raise LabError(
+                f"no snapshot of {it.id} has entry {raft_index}; run `snapshot {it.id}` first"
+            )
         it.compact(raft_index)
         return [f"{it.id} log begins at {it.core.log.first_index}"]
 
     # ----------------------------------------------------------------------------------- views
 
-    @_command("status [S ...]", "show everything that Raft knows on these servers")
+    @_command("status [S ...]", "show the full Raft state of these servers")
     def _status(self, *servers: str) -> list[str]:
         chosen = [self._running(it) for it in servers] or [
             self.servers[server_id] for server_id in sorted(self.servers)
@@ -392,7 +398,7 @@ class LabCluster:
     def _running(self, text: str) -> LabServer:
         server_id = self._known(text)
         if server_id not in self.servers:
-            raise LabError(f"server {server_id} is not running; type restart {server_id}")
+            raise LabError(f"server {server_id} is not running; run `restart {server_id}` first")
         return self.servers[server_id]
 
     def _start(self, server_id: int) -> None:

@@ -1,4 +1,4 @@
-"""The scripts of the laboratory: text files with commands to a small cluster, and their output.
+"""The scripts of the lab: text files with commands to a small cluster, and their output.
 
 A script consists of blocks, separated by empty lines. A block has comments (`#`), commands, a line
 `---`, and the output of the commands.
@@ -28,7 +28,7 @@ def read(name: str) -> str:
                 return Path(name).read_text(encoding="utf-8-sig").strip() + "\n"
             except (UnicodeDecodeError, OSError) as error:
                 raise LabError(f"cannot read {name}: {error}") from error
-        raise LabError(f"no script or file {name!r}{suggest(name, known)}; type list to see all")
+        raise LabError(f"no script or file {name!r}{suggest(name, known)}; see `list`")
     return (_SCRIPTS / f"{name}.txt").read_text(encoding="utf-8")
 
 

@@ -1,4 +1,4 @@
-"""The prompt of the laboratory, and its command line."""
+"""The prompt of the lab, and its command line."""
 
 import os
 import sys
@@ -21,13 +21,13 @@ except ImportError:  # some builds of Python do not have it
 PROMPT: Final = "raft> "
 _HISTORY: Final = Path.home() / ".raft_lab_history"
 _WELCOME: Final = """\
-A cluster of Raft servers that do only what you type. Try these lines:
+Step a cluster of Raft servers through the protocol by hand. Try these commands:
 
     cluster voters=1,2,3
     campaign 1
     deliver 1 2
 
-Tab completes words. `list` shows scripts to run, `help` all commands, and `quit` leaves.
+Tab completes words. Use `list` for example scripts, `help` for all commands, and `quit` to exit.
 """
 
 

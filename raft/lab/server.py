@@ -1,4 +1,4 @@
-"""One server of the laboratory: a core with its driver, disk and state machine in memory.
+"""One server of the lab: a core with its driver, disk and state machine in memory.
 
 Nothing happens by itself: each method is one input of the core, does all work that follows from it,
 and returns the messages that the server sends. The state machine is the list of the applied

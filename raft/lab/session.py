@@ -1,4 +1,4 @@
-"""The commands of the laboratory: those of the cluster, and those for scripts and rules.
+"""The commands of the lab: those of the cluster, and those for scripts and rules.
 
 The prompt, the command line and the tests all use `Session.execute`.
 """
@@ -57,18 +57,18 @@ class Session:
         # The last drawing, which is not repeated if nothing has changed.
         self._drawn: list[str] = []
         tools = (
-            Command("list", "list the scripts", self._list),
+            Command("list", "list the example scripts", self._list),
             Command("show SCRIPT", "show a script with all its messages", self._show),
-            Command(f"run SCRIPT [{_WITHOUT}RULE]", "run a script and draw its steps", self._run),
-            Command(f"step SCRIPT [{_WITHOUT}RULE]", "run a script command by command", self._step),
-            Command("rules", f"list the rules that {_WITHOUT} can remove", self._rules),
+            Command(f"run SCRIPT [{_WITHOUT}RULE]", "run a script and show each step", self._run),
             Command(
-                f"simulate [{_WITHOUT}RULE]", "search for damage with random faults", self._find
+                f"step SCRIPT [{_WITHOUT}RULE]", "run a script one command at a time", self._step
             ),
-            Command("new FILE", "write a skeleton for your own Raft", self._new),
-            Command("check FILE", "judge your own Raft", self._check),
+            Command("rules", f"list the rules that {_WITHOUT} can remove", self._rules),
+            Command(f"simulate [{_WITHOUT}RULE]", "inject random faults to find a bug", self._find),
+            Command("new FILE", "create a skeleton for your own Raft", self._new),
+            Command("check FILE", "test your own Raft implementation", self._check),
             Command("undo", "undo the last command", self._undo),
-            Command("help [COMMAND]", "explain the commands", self._help),
+            Command("help [COMMAND]", "describe the commands", self._help),
         )
         self.tools: Final[dict[str, Command]] = {tool.usage.split()[0]: tool for tool in tools}
 
@@ -91,7 +91,7 @@ class Session:
                 yield from self._command(" ".join([name, *words]))
             elif not name.startswith("#"):
                 raise LabError(
-                    f"no command {name!r}{suggest(name, [*COMMANDS, *self.tools])}; type help"
+                    f"unknown command {name!r}{suggest(name, [*COMMANDS, *self.tools])}; see `help`"
                 )
         yield from self._draw()
 
@@ -176,7 +176,7 @@ class Session:
         simulate = SIMULATIONS[rule.simulation] if rule else next(iter(SIMULATIONS.values()))
         seed, outcome = find_failure(simulate, _SECONDS if rule else _SECONDS_WITH_ALL_RULES)
         if outcome is None:
-            yield f"{seed} clusters with random faults: no damage"
+            yield f"{seed} clusters with random faults: no violations found"
             return
         trace: deque[str] = deque(maxlen=_LAST_LINES)
         simulate(seed, trace.append)
@@ -186,22 +186,22 @@ class Session:
         problem = outcome.problem.strip().splitlines()[-1]
         yield f"{outcome.verdict.name} after {outcome.simulated_seconds:.1f} seconds: {problem}"
         if rule:
-            yield f"The removed rule: {rule.rule}."
+            yield f"Removed rule: {rule.rule}."
 
     def _new(self, file: str) -> Iterator[str]:
         path = Path(file)
         if path.exists():
-            raise LabError(f"{file} exists already; choose another name")
+            raise LabError(f"{file} already exists; choose another name")
         if path.suffix != ".py":
-            raise LabError(f"a Python file ends with .py; type: new {path.stem or 'mine'}.py")
+            raise LabError(f"the file name must end in .py; try: new {path.stem or 'mine'}.py")
         if path.stem in {"raft", *sys.stdlib_module_names}:
             # `python -m raft.lab` in the same directory would import it instead.
-            raise LabError(f"{file} would hide the module {path.stem}; type: new my_{path.name}")
+            raise LabError(f"{file} would shadow the module {path.stem}; try: new my_{path.name}")
         try:
             path.write_text(SKELETON.read_text(encoding="utf-8"), encoding="utf-8")
         except OSError as error:
             raise LabError(f"cannot write {file}: {error.strerror}") from error
-        yield f"{file} has the skeleton. Fill it in, and run: python -m raft.lab check {file}"
+        yield f"Created {file}. Fill it in, then run: python -m raft.lab check {file}"
 
     def _check(self, file: str) -> Iterator[str]:
         yield from check(file, self.paper)
@@ -210,7 +210,7 @@ class Session:
         known = COMMANDS | self.tools
         if command:
             if command not in known:
-                raise LabError(f"no command {command!r}{suggest(command, known)}")
+                raise LabError(f"unknown command {command!r}{suggest(command, known)}")
             yield known[command].usage
             yield f"    {known[command].help}"
             return
@@ -219,8 +219,8 @@ class Session:
                 yield from wrap(f"{name:12}{it.help}", self.paper.width, subsequent_indent=" " * 12)
             yield ""
         yield from wrap(
-            "S, FROM and TO are numbers of servers. `help deliver` shows the words that `deliver`"
-            " takes. A `;` separates commands. Entries are written as index@term, T2 is term 2.",
+            "S, FROM and TO are server IDs. `help COMMAND` shows a command's arguments, and `;`"
+            " separates commands. Entries are shown as index@term, and T2 means term 2.",
             self.paper.width,
         )
 
@@ -235,9 +235,9 @@ class Session:
             if f"{option}=" == _CORE:
                 make_core = load_core(name)
             elif f"{option}=" != _WITHOUT:
-                raise LabError(f"cannot read {word!r}; possible are {_WITHOUT}RULE, {_CORE}FILE")
+                raise LabError(f"invalid option {word!r}; expected {_WITHOUT}RULE or {_CORE}FILE")
             elif name not in MUTANTS:
-                raise LabError(f"no rule {name!r}{suggest(name, MUTANTS)}; type rules to see all")
+                raise LabError(f"unknown rule {name!r}{suggest(name, MUTANTS)}; see `rules`")
             else:
                 rule = MUTANTS[name]
         self._replacements.undo()

@@ -12,7 +12,7 @@ MAX_TICKS: Final = 100_000
 
 
 class LabError(Exception):
-    """The laboratory cannot carry out a command; the text says what to type instead."""
+    """The lab cannot carry out a command; the message says how to fix it."""
 
 
 class Unexpected(LabError):
@@ -36,7 +36,7 @@ def _accepts(method: Callable[..., object], count: int) -> bool:
 def require_words(method: Callable[..., object], usage: str, *words: object) -> None:
     """Raise LabError with the usage if these are too few or too many words for a method."""
     if not _accepts(method, len(words)):
-        raise LabError(f"type: {usage}")
+        raise LabError(f"usage: {usage}")
 
 
 def suggest(word: str, known: Iterable[str]) -> str:
@@ -57,7 +57,7 @@ def read_number(text: str, limit: int = MAX_NUMBER) -> int:
 def read_id(text: str) -> int:
     """Return the number of a server. Raises LabError."""
     if not text.isdecimal() or not text.strip("0"):
-        raise LabError(f"{text!r} is not the number of a server")
+        raise LabError(f"{text!r} is not a valid server ID")
     return read_number(text)
 
 
@@ -72,7 +72,7 @@ def read_pairs(words: Iterable[str], names: Collection[str]) -> dict[str, str]:
     for word in words:
         name, equals, value = word.partition("=")
         if name not in names or not equals:
-            close = suggest(name, names) or f"; possible are {', '.join(f'{it}=' for it in names)}"
-            raise LabError(f"cannot read {word!r}{close}")
+            close = suggest(name, names) or f"; expected {', '.join(f'{it}=' for it in names)}"
+            raise LabError(f"invalid option {word!r}{close}")
         values[name] = value
     return values

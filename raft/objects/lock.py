@@ -55,9 +55,7 @@ class Lock(Handle[S_co]):
     def __init__(self, server: S_co, name: str, seconds: float = 30) -> None:
         super().__init__(server, name)
         if check_number(seconds, "seconds") < 1:
-            raise InvalidRequest(
-                f"a lock lasts at least one second without its owner, not {seconds}"
-            )
+            raise InvalidRequest(f"seconds must be at least 1, not {seconds}")
         self._seconds = seconds
         # Empty while this object does not have the lock, and does not wait for it.
         self._owner = ""
@@ -79,7 +77,7 @@ class Lock(Handle[S_co]):
     def acquire(self, timeout: float | None = None) -> Call[int]:
         """Wait for the lock, and return the fencing token.
 
-        Raises TimedOut after `timeout`, whether another owner keeps the lock or there is no quorum.
+        Raises TimedOut after `timeout`, whether another owner holds the lock or there is no quorum.
         """
         check_timeout(timeout)
         return self._acquire(timeout)
@@ -136,7 +134,7 @@ class Lock(Handle[S_co]):
             retry_at = self._clock() + _RETRY_SECONDS
             while self._clock() < retry_at:
                 if deadline is not None and self._clock() >= deadline:
-                    raise TimedOut(f"another owner keeps the lock {self._name!r}")
+                    raise TimedOut(f"another owner holds the lock {self._name!r}")
                 await asyncio.sleep(_POLL_SECONDS)
                 if self._peek() is None:
                     break
@@ -189,7 +187,8 @@ class Lock(Handle[S_co]):
         if not was_held and not quietly:
             raise TimedOut(
                 f"the lock {self._name!r} expired before its owner released it, because it could"
-                f" not be renewed for {self._seconds:g} s. Others may have had it since then"
+                f" not be renewed for {self._seconds:g} s. Another owner may have acquired it"
+                " since then"
             )
 
     def _give_up(self) -> str:

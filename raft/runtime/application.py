@@ -149,8 +149,8 @@ class Runner(Generic[R_co]):
         if use.is_used:
             if use.first_state is None:
                 raise InvalidRequest(
-                    "an earlier server has changed this application, and its first state is "
-                    "unknown, because capture failed: create a new application object"
+                    "a previous server modified this application, and its initial state is"
+                    " unknown because capture failed: create a new application object"
                 )
             self.application.restore(iter(use.first_state))
         else:
@@ -168,7 +168,7 @@ class Runner(Generic[R_co]):
         """Return the command as bytes. Raises TypeError or InvalidRequest."""
         if type(command) is not bytes:
             if not isinstance(command, bytes | bytearray | memoryview):
-                raise TypeError(f"a command is bytes, not {type(command).__name__}")
+                raise TypeError(f"a command must be bytes, not {type(command).__name__}")
             command = bytes(command)
         if len(command) > MAX_COMMAND_BYTES:
             raise InvalidRequest(
@@ -215,8 +215,8 @@ class Runner(Generic[R_co]):
             raise  # The file cannot be read.
         except Exception as error:
             raise RaftError(
-                f"restore raised {error!r}, perhaps because another program has saved the "
-                "snapshot. Start the program that the other servers run, or correct this one"
+                f"restore raised {error!r}, perhaps because a different program saved the"
+                " snapshot. Run the same program as the other servers, or fix this one"
             ) from error
 
 

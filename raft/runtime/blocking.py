@@ -43,7 +43,7 @@ class BlockingServer(Generic[R]):
         self._check()
         with self._lock:
             if self._thread is not None:
-                raise InvalidRequest(f"server {self.server.server_id} was started before")
+                raise InvalidRequest(f"server {self.server.server_id} is already running")
             started: Future[asyncio.AbstractEventLoop] = Future()
             caller = threading.get_native_id()
             # A daemon, because otherwise a program that forgets `stop` would never end.
@@ -122,8 +122,8 @@ class BlockingServer(Generic[R]):
         """Raise Stopped after a fork, and InvalidRequest if a wait would block an event loop."""
         if self._is_forked():
             raise Stopped(
-                "the server runs in the process that has started it, and not in this fork. Start "
-                "it after the fork, in one process, and use threads there"
+                "the server runs in the process that started it, not in this fork. Start it after"
+                " the fork, in a single process, and use threads for concurrency"
             )
         try:
             asyncio.get_running_loop()

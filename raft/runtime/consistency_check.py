@@ -42,13 +42,13 @@ _PAUSE: Final = 10_000_000_000
 ADVICE: Final = (
     "If you have changed the program, pass a higher `version` to raft.Server, and see 'Change your "
     "program' in docs/raft-library.md. Otherwise, `apply` uses a clock, random numbers, files or "
-    "the order of a set, or a computer is damaged. Keep all directories until you know which state "
+    "the order of a set, or a machine is faulty. Keep all directories until you know which state "
     "is right"
 )
 STATES_DIFFER: Final = f"the states of the servers differ. {ADVICE}"
 INCOMPLETE_CAPTURE: Final = (
     "`apply` returns different results on the servers, although `capture` returns the same. If "
-    "that is not intended, `capture` lacks a part of the state"
+    "that is not intended, `capture` omits part of the state"
 )
 
 log = logging.getLogger(__name__)
@@ -151,7 +151,7 @@ class ConsistencyCheck:
             summary = self._application.state_digest()
         except Exception as error:
             # Otherwise, a mistake in this method would end all servers, at each start again.
-            self._warn(f"state_digest raised {error!r}, so the servers compare less")
+            self._warn(f"state_digest raised {error!r}, so its value is not compared")
             summary = None
         return first, crc32(self._encode(summary), second)
 
@@ -191,8 +191,8 @@ class ConsistencyCheck:
             self._answer(entry.index, is_state=True, digests=digests)
         elif not differs and len({it.digests[0] for it in known} - {None}) > 1:
             self._warn(
-                "two versions of the program return different results for the same commands. Let "
-                "`apply` do what it did before, unless `context.version` is the new version"
+                "two versions of the program return different results for the same commands."
+                " `apply` must keep its old behaviour until `context.version` is the new version"
             )
 
     def _compare_states(self, question: int, digests: Counter[int], voters: int) -> None:
@@ -200,7 +200,7 @@ class ConsistencyCheck:
         # What this server has answered before a restart may come from another program.
         if 2 * count > voters and self._own.get(question, most) != most:
             raise StatesDiffer(
-                f"the state of this server after entry {question} is not that of most servers. "
+                f"the state of this server after entry {question} differs from the majority's. "
                 f"{ADVICE}"
             )
 

@@ -37,10 +37,10 @@ class KnownDirectories:
             return ""
         if server_id in self._known:
             return (
-                f"server {server_id} {LOST}, or was started with another one, so it has forgotten "
-                "its votes and commands. Stop it, remove it from the cluster, and add a server "
-                "with a new ID and an empty directory. If a majority has lost its directories, "
-                "first call raft.force_new_cluster for a directory that is left"
+                f"server {server_id} {LOST}, or was started with another one, so it has forgotten"
+                " its votes and commands. Stop it, remove it from the cluster, and add a server"
+                " with a new ID and an empty directory. If quorum is lost, first call"
+                " raft.force_new_cluster on a surviving directory"
             )
         self._known[server_id] = directory_id
         try:

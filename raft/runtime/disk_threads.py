@@ -247,7 +247,7 @@ class ThreadedStorage:
         if self._loop.time() >= self._next_complaint and not self._stopping:
             self._next_complaint = self._loop.time() + COMPLAINT_SECONDS
             lacking, advice = describe_full(path)
-            text = "no %s left for %s in %s: %s until there is room; %s"
+            text = "no %s left for %s in %s: %s until space is freed; %s"
             log.error(text, lacking, what, path, consequence, advice)
 
     def _look_for_room(self) -> None:

@@ -155,7 +155,7 @@ class Driver:
         """Write no new entries while the disk has no room for them."""
         self.core.report_disk_full(full=full)
         if not full:
-            self._log.warning("there is room for the log again: entries are written")
+            self._log.warning("disk space is available again: resuming log writes")
 
     def write_refused(self, write: Write) -> None:
         """Start another write, because the disk had no room for this one."""
@@ -348,8 +348,8 @@ class Driver:
         self._saving = None
         if not self._has_given_up:
             self._log.warning(
-                "gave up the snapshot at index %d, because the disk is full or the state could not "
-                "be captured",
+                "abandoned the snapshot at index %d, because the disk is full or the state could"
+                " not be captured",
                 meta.index,
             )
             self._has_given_up = True

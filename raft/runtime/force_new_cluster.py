@@ -1,4 +1,4 @@
-"""Makes a stopped `Server` the only one of its cluster, after the others are lost forever."""
+"""Turns a stopped `Server` into a single-server cluster after a permanent loss of quorum."""
 
 import os
 from collections.abc import Callable
@@ -34,7 +34,7 @@ def force_new_cluster(directory: str | os.PathLike[str], files: Files | None = N
     """
     config = StorageConfig(Path(directory))
     if not DiskStorage.exists(config, files):
-        raise InvalidRequest(f"{directory} has no data of a server")
+        raise InvalidRequest(f"{directory} does not contain a server's data")
     DiskStorage.clear_outdated(config, files)
     disk, recovered = DiskStorage.open(config, files)
     try:
@@ -51,10 +51,10 @@ def force_new_cluster(directory: str | os.PathLike[str], files: Files | None = N
 def remove_others(
     recovered: Recovered, server_id: int, context_of: Callable[[Change], bytes]
 ) -> tuple[list[int], Write | None]:
-    """Return the IDs of all other servers, and the write that removes them, if it is needed.
+    """Return the IDs of all other servers, and the write that removes them, if one is needed.
 
-    `context_of` returns the context of a change. Raises InvalidRequest if the log does not contain
-    this server.
+    `context_of` returns the context to store with a change. Raises InvalidRequest if this server is
+    not in the log's configuration.
     """
     configuration, changes = _last_configuration(recovered), []
     if configuration.voters_outgoing:

@@ -111,16 +111,16 @@ def find_objection(
     if theirs == _INVITATION and not is_empty and hello.sender not in urls:
         return (
             "it already has the state of another cluster, perhaps because it was started with "
-            "`founders`. Start it with another, empty directory, and without `founders`"
+            "`founders`. Start it with a new, empty directory and without `founders`"
         )
     directory_id, their_founders = _split(theirs)
     founders = _split(introduction)[1]
     if their_founders and founders and their_founders != founders:
         return (
-            f"server {hello.sender} was started with the {their_founders}, but this one with the "
-            f"{founders}. All servers of a new cluster need the same `founders`, `version` and "
-            "`backup`, and a server that joins later has no founders. Start the wrong one again, "
-            "with another, empty directory"
+            f"server {hello.sender} was started with the {their_founders}, but this one with the"
+            f" {founders}. All servers of a new cluster need the same `founders`, `version` and"
+            " `backup`, and a server that joins later has no founders. Restart the misconfigured"
+            " server with a new, empty directory"
         )
     return directories.find_objection(hello.sender, directory_id) if hello.sender in urls else ""
 
@@ -165,7 +165,8 @@ class Members:
         if server_id in configuration.voters:
             if not votes:
                 raise InvalidRequest(
-                    f"server {server_id} has a vote: remove it, and add a server with a new ID"
+                    f"server {server_id} is already a voter: remove it, and add a server with a"
+                    " new ID"
                 )
             # At most its URL changes. Only a stopped server may start there later.
             if self._transport.is_connected(server_id) and self._state.urls[server_id] != url:
@@ -176,16 +177,16 @@ class Members:
             await self._ask(server_id, url, timeout)
         if self._state.urls.get(server_id) != url:
             await self._change(Change(ADD_LEARNER, server_id), {server_id: url}, timeout)
-        log.info("server %d at %s receives the state", server_id, url)
+        log.info("server %d at %s is catching up", server_id, url)
         try:
             async with asyncio.timeout(timeout):
                 await self._wait_for_state(server_id, url, votes, on_progress)
         except TimeoutError:
             raise TimedOut(
-                f"server {server_id} does not have the state after {timeout:g} s. It is still"
-                " copying it. Call add_server again to wait for it"
+                f"server {server_id} has not caught up after {timeout:g} s and is still copying"
+                " the state. Call add_server again to wait for it"
             ) from None
-        log.info("server %d has the state%s", server_id, " and votes" if votes else "")
+        log.info("server %d has caught up%s", server_id, " and is now a voter" if votes else "")
 
     async def move(self, server_id: int, url: str) -> None:
         """Store the URL that a server has named, if it does not answer at the known one any more.
@@ -218,7 +219,7 @@ class Members:
             left = apply_change(configuration, ConfigChange((change,))).voters
         except ImpossibleChange as error:
             raise InvalidRequest(
-                f"server {server_id} is the last one with a vote, so it cannot be removed: {error}"
+                f"server {server_id} is the last voter, so it cannot be removed: {error}"
             ) from error
         own = self._node.core.server_id
         silent = [it for it in left if it != own and not self._transport.is_connected(it)]
@@ -261,7 +262,7 @@ class Members:
             version = transport.command_version(server_id) if transport.hears(server_id) else 0
             if 0 < version < needed:
                 reason = explain_version(version, needed)
-                raise InvalidRequest(f"server {server_id} cannot take part: {reason}")
+                raise InvalidRequest(f"server {server_id} cannot join: {reason}")
             try:
                 if version < needed or not votes:
                     await asyncio.sleep(_RETRY_SECONDS)  # Perhaps it has not connected yet.
@@ -282,7 +283,7 @@ class Members:
                     heard_at = loop.time()
             if loop.time() - heard_at > self._timeout_seconds:
                 raise ProposalDropped(
-                    f"server {server_id} at {url} stopped responding before it had the state. It"
+                    f"server {server_id} at {url} stopped responding before it had caught up. It"
                     " does not count towards the quorum. Start it and call add_server again, or"
                     " remove it"
                 )

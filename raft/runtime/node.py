@@ -35,7 +35,7 @@ log = logging.getLogger(__name__)
 
 @dataclass(slots=True)
 class Leadership:
-    """The present term and leader, as far as this server knows."""
+    """The current term and leader, as far as this server knows."""
 
     term: int
     leader: int  # 0 without a leader
@@ -59,10 +59,10 @@ class _StopOnBug:
 
 
 class Node:
-    """One server of the cluster.
+    """One server of a cluster, driven by callbacks instead of futures.
 
-    `propose` returns nothing. The state machine sees each committed entry, and must itself find the
-    client that waits for it. `raft.runtime.server` does this for simple programs.
+    Unlike `Server.propose`, `propose` returns no result. The state machine receives every committed
+    entry, and is responsible for matching it to the waiting client.
     """
 
     def __init__(
@@ -82,12 +82,15 @@ class Node:
         start_worker: StartWorker = DiskThread,
         catch_up_entries: int = CATCH_UP_ENTRIES,
     ) -> None:
-        """After a failed write or a bug, the node stops and calls `on_failure` from any thread.
+        """Create a node without starting it.
 
-        A leader calls `check_proposal` with the kind and the data of each proposal from another
-        server. It raises ValueError to keep a proposal out of the log. Cluster time follows
-        `clock`, which returns nanoseconds. `start_worker` starts the thread that writes the log.
-        After a snapshot, `catch_up_entries` entries stay in memory for servers that are behind.
+        After a failed write or an internal error, the node stops and calls `on_failure`, possibly
+        from another thread. On the leader, `check_proposal` receives the kind and data of each
+        proposal from another server, and can raise ValueError to keep it out of the log.
+
+        `clock` returns nanoseconds and is used to measure cluster time. `start_worker` starts the
+        thread that writes the log. After a snapshot, `catch_up_entries` entries are kept in memory
+        for lagging followers.
         """
         self._loop = asyncio.get_running_loop()
         self._storage = ThreadedStorage(disk, self._loop, self._fail, self._enter, start_worker)
@@ -128,9 +131,9 @@ class Node:
         self._snapshot_waits: dict[int, tuple[asyncio.TimerHandle, float]] = {}
 
     def start(self) -> None:
-        """Apply the entries that are known to be committed, then start the ticks.
+        """Apply the entries that are known to be committed, then start the timer.
 
-        Restore the state machine from the newest snapshot before.
+        The state machine must already have been restored from the newest snapshot.
         """
         self._storage.start()
         self._pump()
@@ -143,7 +146,7 @@ class Node:
     def propose(self, data: bytes) -> None:
         """Ask the leader to append `data` to the log. Raises ProposalDropped or Stopped.
 
-        The leader can refuse later. Then `StateMachine.reject` is called.
+        If the leader rejects the proposal later, `StateMachine.reject` is called.
         """
         if self._stopped:
             raise Stopped("the node is stopped")
@@ -153,7 +156,7 @@ class Node:
         self._arm()
 
     def propose_config(self, change: ConfigChange) -> None:
-        """Ask the leader to append a membership change. Raises as `propose` does."""
+        """Ask the leader to append a membership change. Raises the same errors as `propose`."""
         if self._stopped:
             raise Stopped("the node is stopped")
         with self._guard:
@@ -161,25 +164,25 @@ class Node:
         self._arm()
 
     def read_index(self, done: ReadDone) -> None:
-        """Call `done` when all entries that are committed now are applied (thesis 6.4)."""
+        """Call `done` once all entries committed so far have been applied (thesis 6.4)."""
         if self._stopped:
             raise Stopped("the node is stopped")
         self._driver.read_index(done)
         self._arm()
 
     def save_snapshot(self, given_up: Job = lambda: None) -> bool:
-        """Start to save the present state.
+        """Start saving a snapshot of the current state.
 
-        Returns False if there is nothing new, or while another snapshot is being written. Calls
-        `given_up` if the disk has no room.
+        Returns False if nothing has changed or another snapshot is being written. Calls `given_up`
+        if the disk is full.
         """
         with self._guard:
             return not self._stopped and self._driver.save_snapshot(given_up)
 
     def limit_log(self, max_bytes: int) -> None:
-        """Drop some old entries from memory if the log is larger than this; they stay on disk.
+        """Evict old entries from memory if the log exceeds this size. They remain on disk.
 
-        Whoever calls this must save a snapshot when `core.needs_snapshot`.
+        The caller must then save a snapshot whenever `core.needs_snapshot` is true.
         """
         with self._guard:
             self._driver.limit_log(max_bytes)
@@ -203,9 +206,9 @@ class Node:
             await asyncio.sleep(self._tick_seconds / 10)
 
     async def stop(self) -> None:
-        """Stop the ticks, finish the writes in flight and close the disk.
+        """Stop the timer, finish pending writes and close the disk.
 
-        Stop the transport before this.
+        The transport must be stopped first.
         """
         self._stopped = True
         if self._timer is not None:
@@ -217,8 +220,9 @@ class Node:
     def receive(self, envelopes: list[Envelope]) -> None:
         """Handle messages from other servers.
 
-        Calls `on_failure` if they show that this server has lost a part of its log. The answers
-        leave at once, except while a batch of proposals waits. Then they leave with the batch.
+        Calls `on_failure` if they reveal that this server has lost part of its log. Responses are
+        sent immediately, unless a batch of proposals is pending, in which case they are sent with
+        it.
         """
         if self._stopped:
             return
@@ -237,7 +241,7 @@ class Node:
         self._report(partial(self.core.report_unreachable, server_id))
 
     def report_reachable(self, server_id: int) -> None:
-        """Report a new connection to a server, so that the leader writes to it at once."""
+        """Report a new connection to a server, so that the leader sends to it immediately."""
         if server_id in self._snapshot_waits:
             timer, _ = self._snapshot_waits.pop(server_id)
             if timer.when() > self._loop.time():
@@ -246,7 +250,7 @@ class Node:
         self._report(partial(self.core.report_reachable, server_id))
 
     def report_receiving(self, server_id: int) -> None:
-        """Report that a part of a large message has arrived, which is a sign of life."""
+        """Report that part of a large message has arrived, which counts as a heartbeat."""
         self._report(partial(self.core.report_receiving, server_id))
 
     def report_leader_lost(self) -> None:
@@ -254,13 +258,13 @@ class Node:
         self._report(self.core.report_leader_lost)
 
     def campaign(self) -> None:
-        """Start an election now. The other servers refuse it while they have a leader."""
+        """Start an election now. The other servers deny their votes while they have a leader."""
         self._report(self.core.campaign)
 
     def report_snapshot(self, server_id: int, delivered: bool) -> None:
         """Report whether a follower has received the snapshot that was sent to it.
 
-        After each failure, the next try waits longer.
+        Failed transfers are retried with increasing delays.
         """
         _, seconds = self._snapshot_waits.pop(server_id, (None, _FIRST_WAIT_SECONDS))
         if delivered:
@@ -280,7 +284,7 @@ class Node:
         return self._storage.durations
 
     def wait_for_log(self, done: Callable[[], None]) -> None:
-        """Call `done` when the disk has answered. A hanging disk never does."""
+        """Call `done` once the disk responds, which may be never if it hangs."""
         self._storage.wait_for_log(done)
 
     # ------------------------------------------------------------------------------- the loop

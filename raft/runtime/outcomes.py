@@ -134,8 +134,8 @@ class Outcomes:
         if self.have_raised(command_index):
             return (
                 f"command {command_index} raised an exception on most servers, but not on this"
-                " one, perhaps because it runs another program. Start this server again: then the"
-                " command has no effect here either, although its caller may have received a"
+                " one, perhaps because it runs another program. Restart this server, after which"
+                " the command has no effect here either, although its caller may have received a"
                 " result"
             )
         return ""

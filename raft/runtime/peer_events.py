@@ -10,7 +10,7 @@ log = logging.getLogger(__name__)
 
 
 class PeerEvents:
-    """Implements `raft.transport.Events`."""
+    """Forwards a transport's events to a `Node`. Implements `raft.transport.Events`."""
 
     # Set this before the transport starts. The node needs the transport, so it is created later.
     node: Node

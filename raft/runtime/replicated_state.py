@@ -307,7 +307,7 @@ class ReplicatedState:
                     result = self._apply(entry, command)
                 except Exception as error:
                     if entry.index not in self.repaired:
-                        log.exception("apply has raised an exception for command %d", entry.index)
+                        log.exception("apply raised an exception for command %d", entry.index)
                     self._failure = error
                     self.has_advanced.clear()
                     self._outcomes.report(entry.index, has_raised=True)
@@ -323,7 +323,7 @@ class ReplicatedState:
             if not self._outcomes.has_failed_before(entry.index):
                 return result
             self.repaired.add(entry.index)
-        raise CommandFailed("it has failed when it was first applied")
+        raise CommandFailed("it failed when it was first applied")
 
     def _end_capture(self) -> None:
         self._capture = None
@@ -358,9 +358,9 @@ class ReplicatedState:
         have_raised = self._outcomes.have_raised(command_index)
         if have_raised is False:
             raise RaftError(
-                f"apply raised {failure!r} for command {command_index} on this server, but not on "
-                "the others. Correct the cause, for example by running the same code on all "
-                "servers, and start this server again"
+                f"apply raised {failure!r} for command {command_index} on this server, but not on"
+                " the others. Fix the cause, for example by running the same code on all servers,"
+                " and restart this server"
             ) from failure
         return bool(have_raised)
 

@@ -140,7 +140,7 @@ class Run:
     def check(self) -> None:
         """Raise Stopped if the run has ended."""
         if self.closed.done():
-            raise Stopped("the server has ended") from self.closed.exception()
+            raise Stopped("the server has stopped") from self.closed.exception()
         self.check_loop()
 
     def check_loop(self) -> None:
@@ -433,11 +433,11 @@ class Run:
 
     def _fail(self, error: BaseException) -> None:
         if not self.closed.done():
-            log.error("server %d has ended: %r", self._settings.server_id, error)
+            log.error("server %d has stopped: %r", self._settings.server_id, error)
             self.closed.set_exception(error)
             # Without this call, asyncio logs an error if the program does not call `wait_closed`.
             self.closed.exception()
-            self._end_calls(f"the server has ended: {error!r}")
+            self._end_calls(f"the server has stopped: {error!r}")
 
     def _end_calls(self, reason: str) -> None:
         self._set_leader(0)
@@ -491,7 +491,7 @@ def _open_disk(settings: Settings) -> tuple[DiskStorage, Recovered]:
         if settings.backup is not None and len(known) < 4:
             raise InvalidRequest(
                 f"{config.directory} has a state that did not begin with a backup: use an empty "
-                "directory, or leave out `backup`"
+                "directory, or omit `backup`"
             )
         # The directory is also empty if the first start has crashed here.
         if not settings.founders or recovered != Recovered(recovered.metadata):

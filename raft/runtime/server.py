@@ -175,12 +175,12 @@ class Server(Generic[R]):
         if self._is_stopped:
             await self._wait_for_killed_process()
         if not self._is_stopped:
-            raise InvalidRequest(f"server {self.server_id} was started before: stop it first")
+            raise InvalidRequest(f"server {self.server_id} is already running: stop it first")
         # Commands that had failed, and would not fail with the present program.
         repaired: set[int] = set()
         while not await self._try_to_start(repaired):
             log.warning(
-                "commands that had failed with an earlier program stay without effect: %s",
+                "commands that failed under an earlier version of the program are skipped: %s",
                 ", ".join(map(str, sorted(repaired))),
             )
 
@@ -344,7 +344,9 @@ class Server(Generic[R]):
         try:
             await run.node.transfer_leadership(check_id(server_id), seconds)
         except TimeoutError:
-            raise TimedOut(f"server {server_id} does not lead after {seconds:g} s") from None
+            raise TimedOut(
+                f"server {server_id} has not become the leader after {seconds:g} s"
+            ) from None
 
     async def save_snapshot(self, copy_to: str | os.PathLike[str] | None = None) -> int:
         """Save a snapshot of the current state, and return the index of its last entry.

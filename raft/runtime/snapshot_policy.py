@@ -24,7 +24,7 @@ class SnapshotNode(Protocol):
 
 
 class SnapshotPolicy(ABC):
-    """Saves a snapshot when the log is long, or when it has filled the disk."""
+    """Saves a snapshot when the log has grown too long or has filled the disk."""
 
     def __init__(self, node: SnapshotNode) -> None:
         self._loop = asyncio.get_running_loop()
@@ -40,24 +40,24 @@ class SnapshotPolicy(ABC):
         """Return whether the log has grown enough since the last snapshot."""
 
     def start(self) -> None:
-        """Try again every few seconds, also if nothing is applied."""
+        """Check every few seconds whether a snapshot is due, even if nothing is applied."""
         if self._timer is not None:
             self._timer.cancel()
         self._timer = self._loop.call_later(RETRY_SECONDS, self._look)
 
     def stop(self) -> None:
-        """Begin no more snapshots."""
+        """Stop saving snapshots."""
         if self._timer is not None:
             self._timer.cancel()
         self._is_stopped = True
 
     def on_applied(self) -> None:
-        """Begin a snapshot if it is due."""
+        """Start a snapshot if one is due."""
         # Later, because `core.applied_index` changes after this call.
         self._loop.call_soon(self._save_if_due)
 
     def on_given_up(self) -> None:
-        """Wait before the next try, because the last one has failed."""
+        """Delay the next attempt after a snapshot has failed."""
         if not self._is_stopped:
             self._next_try = self._loop.time() + RETRY_SECONDS
             self.start()

@@ -218,7 +218,7 @@ class StateCheck:
             or all(digests_differ((it.results, own.results)) for it in majority)
         ):
             raise StatesDiffer(
-                f"the state of this server after entry {own.question} is not that of most servers. "
+                f"the state of this server after entry {own.question} differs from the majority's. "
                 f"{ADVICE}"
             )
         self._log_once(

@@ -1,4 +1,4 @@
-"""What a `Server` tells about itself and the others."""
+"""The status that a `Server` reports about itself and its peers."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass

@@ -1,4 +1,4 @@
-"""Describes messages, entries and configurations, in the laboratory and in simulations."""
+"""Describes messages, entries and configurations, in the lab and in simulations."""
 
 from raft.messages import (
     Append,

@@ -68,7 +68,7 @@ class StorageConfig:
     max_old_snapshot_bytes: int = 0
 
     def make_absolute(self) -> None:
-        """Keep the directories if the program changes its working directory from now on."""
+        """Make the paths absolute, so that changing the working directory does not affect them."""
         self.directory = self.directory.absolute()
         if self.wal_directory is not None:
             self.wal_directory = self.wal_directory.absolute()
@@ -96,7 +96,7 @@ class DiskStorage:
         newest: SnapshotMeta | None = None,
         files: Files | None = None,
     ) -> None:
-        """For `create` and `open` only."""
+        """Use `create` or `open` instead of calling this directly."""
         self._files = files
         self._config = config
         self._locks = locks
@@ -120,7 +120,7 @@ class DiskStorage:
     def create(
         cls, config: StorageConfig, metadata: bytes, files: Files | None = None
     ) -> "DiskStorage":
-        """Create the files of a new server. After a crash they exist completely or not at all.
+        """Create the files of a new server, atomically with respect to crashes.
 
         Raises DirectoryInUse, DirectoryNotNew or OSError.
         """
@@ -205,8 +205,8 @@ class DiskStorage:
     def write_blocking(self, write: Write) -> None:
         """Make `write` durable.
 
-        Raises NoRoom if the disk is full; the same write may be tried again later. After any other
-        OSError the log accepts no write.
+        Raises NoRoom if the disk is full, in which case the write can be retried later. After any
+        other OSError, the log rejects all further writes.
         """
         batch = Batch(write.snapshot, write.entries, write.hard_state)
         try:
@@ -236,13 +236,13 @@ class DiskStorage:
 
     @property
     def is_short(self) -> bool:
-        """Whether the server must write no new entries until `make_room` succeeds."""
+        """Whether the disk is too full for new entries until `make_room` succeeds."""
         return self._wal.is_short
 
     def make_room(self) -> bool:
         """Reserve disk space for the next log file.
 
-        Returns False if the server must write no new entries. Raises OSError if the disk fails.
+        Returns False if the disk is too full for new entries. Raises OSError if the disk fails.
         """
         has_room = self._wal.make_room()
         if self._wal.wants_room:
@@ -251,7 +251,7 @@ class DiskStorage:
         return has_room
 
     def begin_snapshot(self, meta: SnapshotMeta) -> SnapshotWriter:
-        """Begin to write a snapshot of this server's state. Raises OSError."""
+        """Start writing a snapshot of this server's state. Raises OSError."""
         return self._snapshots.begin(meta)
 
     def read_snapshot(self, meta: SnapshotMeta) -> Iterator[bytes]:
@@ -259,11 +259,11 @@ class DiskStorage:
         return self._snapshots.read(meta)
 
     def open_snapshot(self, meta: SnapshotMeta) -> Iterator[bytes]:
-        """Return the bytes of a snapshot's file for another server. Raises OSError."""
+        """Return the contents of a snapshot file, to send to another server. Raises OSError."""
         return self._snapshots.open_raw(meta)
 
     def receive_snapshot(self, meta: SnapshotMeta) -> SnapshotReceiver:
-        """Begin to receive a snapshot from another server. Raises OSError."""
+        """Start receiving a snapshot from another server. Raises OSError."""
         return self._snapshots.receive(meta)
 
     def release(self, meta: SnapshotMeta) -> None:
@@ -296,9 +296,9 @@ class DiskStorage:
 
 
 def bootstrap(disk: DiskStorage, voters: Iterable[int], context: bytes = b"") -> Recovered:
-    """Write the first entry of a new cluster, which names the voters, and return the state.
+    """Write the first entry of a new cluster, which lists the voters, and return the state.
 
-    The entry must be the same on all servers. So it is committed without a leader.
+    The entry is committed without a leader, so it must be the same on all servers.
     """
     change = ConfigChange(tuple(Change(ADD_VOTER, voter) for voter in voters), context)
     entries = [Entry(1, 1, CONFIG, encode_change(change))]

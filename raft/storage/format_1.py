@@ -25,9 +25,9 @@ _SNAPSHOT_MAGIC: Final = SNAPSHOT_MAGIC[:-1] + b"\1"
 
 
 def read_storage_1(config: StorageConfig) -> tuple[Recovered, Iterator[bytes]] | None:
-    """Return the state of a server, and the chunks of its snapshot; None for another format.
+    """Read a directory in format 1, and return the server's state and its snapshot's chunks.
 
-    Raises CorruptRecord, Unrecoverable or OSError.
+    Returns None for any other format. Raises CorruptRecord, Unrecoverable or OSError.
     """
     files = _Files()
     segments = list_segments(files, config.wal_path)
@@ -41,9 +41,10 @@ def read_storage_1(config: StorageConfig) -> tuple[Recovered, Iterator[bytes]] |
 
 
 def read_snapshot_1(path: Path) -> tuple[SnapshotMeta, Iterator[bytes]] | None:
-    """Return the metadata and the chunks of a snapshot's file; None for another format.
+    """Read a snapshot file in format 1, and return its metadata and chunks.
 
-    Raises CorruptRecord or OSError, and so does the iterator.
+    Returns None for any other format. Both the call and the iterator can raise CorruptRecord or
+    OSError.
     """
     if not _begins_with(path, _SNAPSHOT_MAGIC):
         return None

@@ -99,9 +99,9 @@ def lock_storage(
 
 
 def is_locked_by_killed_process(config: StorageConfig) -> bool:
-    """Return whether a killed process locks the directories, because its last write has not ended.
+    """Return whether a killed process still holds the lock because its last write is in progress.
 
-    Also returns True for a running process in another container, because this one cannot see it.
+    Also returns True for a running process in another container, which is not visible from here.
     """
     return any(
         _is_locked(directory) and not _is_owner_running(directory)
@@ -115,10 +115,10 @@ def read_newest_snapshot(config: StorageConfig, meta: SnapshotMeta) -> Iterator[
 
 
 def truncate_log(config: StorageConfig, damage: CorruptRecord, backup: Path) -> list[Path]:
-    """End the log before the damage. Call this inside `lock_storage`.
+    """Truncate the log just before the corruption. Call this inside `lock_storage`.
 
-    First copies the damaged and all later files to `backup`, a new directory, and returns the
-    copies. Raises OSError, or CorruptRecord if nothing of the log would be left.
+    The corrupt file and all later ones are first copied to `backup`, a new directory, and the
+    copies are returned. Raises OSError, or CorruptRecord if nothing would be left of the log.
     """
     files = DiskFiles()
     segments = list_segments(files, config.wal_path)

@@ -26,9 +26,9 @@ class _File:
 
 
 class MemoryFiles:
-    """Implements `raft.storage.filesystem.Files`.
+    """An in-memory implementation of `raft.storage.filesystem.Files`.
 
-    The files are lost with this object. Until then, a server can stop and start again with them.
+    The files last as long as this object, so a server can be restarted from them.
     """
 
     def __init__(self) -> None:

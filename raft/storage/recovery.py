@@ -14,7 +14,7 @@ from raft.types import NO_ENTRY, NO_HARD_STATE, Entry, EntryID, HardState, Snaps
 
 
 class Unrecoverable(RaftError):
-    """The files lack a part of the state, or contradict each other."""
+    """The files are incomplete or inconsistent, so the state cannot be recovered from them."""
 
 
 @dataclass(slots=True)

@@ -268,7 +268,7 @@ class _NewFile:
 
 
 def encode_snapshot(meta: SnapshotMeta, chunks: Iterable[bytes]) -> Iterator[bytes]:
-    """Return the bytes of a snapshot's file without writing it."""
+    """Return the contents of a snapshot file without writing it."""
     crc, frame = _frame(0, encode_meta(meta))
     yield MAGIC + frame
     for chunk in chunks:
@@ -280,10 +280,10 @@ def encode_snapshot(meta: SnapshotMeta, chunks: Iterable[bytes]) -> Iterator[byt
 
 
 def read_snapshot(path: Path) -> tuple[SnapshotMeta, Iterator[bytes]]:
-    """Return the metadata and the chunks of a snapshot's file in any directory.
+    """Return the metadata and the chunks of a snapshot file in any directory.
 
-    Raises CorruptRecord or OSError, and so does the iterator. The snapshot is complete if the
-    iterator ends without an error.
+    Both the call and the iterator can raise CorruptRecord or OSError, so the snapshot is known to
+    be intact only once the iterator is exhausted.
     """
     return _read_file(path.open("rb"), str(path))
 

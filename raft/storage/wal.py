@@ -288,7 +288,7 @@ class Wal:
                 self._files.close(descriptor)
                 self._files.remove(path)
             raise NoRoom(
-                error.errno, f"no room for a log file of {size} bytes", str(path)
+                error.errno, f"no space for a log file of {size} bytes", str(path)
             ) from error
         return descriptor
 

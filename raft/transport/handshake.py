@@ -150,9 +150,9 @@ def check_answer(data: bytes, *, peer_id: int, url: str) -> str:
             case (int(answer), bytes(data)):
                 text = data.decode("utf-8", "replace")
             case _:
-                raise DecodeError("not an answer")
+                raise DecodeError("not a handshake response")
     except DecodeError as error:
-        raise OSError(f"{peer}: malformed answer: {error}") from None
+        raise OSError(f"{peer}: malformed response: {error}") from None
     if answer == UNAVAILABLE:
         raise OSError(f"{peer}: {text}")
     if answer == REMOVED:

@@ -46,7 +46,7 @@ async def send_snapshot(local: Local, url: str, envelope: Envelope, meta: Snapsh
         finally:
             if isinstance(chunks, Generator):
                 thread.submit(chunks.close)
-        async with limit(tuning.commit_seconds, "wait for the answer"):
+        async with limit(tuning.commit_seconds, "wait for the response"):
             await connection.read_answer(peer_id=peer_id, url=url)
     finally:
         thread.shutdown(wait=False)

@@ -124,5 +124,5 @@ def _decode_envelope(hello: Hello) -> tuple[Envelope, SnapshotMeta]:
     message = envelope.message
     ids = (envelope.sender, envelope.recipient)
     if not isinstance(message, InstallSnapshot) or ids != (hello.sender, hello.recipient):
-        raise Refusal("the announcement is no InstallSnapshot from sender to recipient")
+        raise Refusal("the announcement is not an InstallSnapshot from sender to recipient")
     return envelope, message.meta

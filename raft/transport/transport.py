@@ -161,7 +161,7 @@ class Transport:
     def add_peer(self, peer_id: int, urls: list[str]) -> None:
         """Exchange messages with this member from now on, or change the URLs of a known one."""
         if peer_id in self._removed:
-            log.error("%s was removed and cannot come back", name_server(peer_id))
+            log.error("%s was removed and cannot rejoin", name_server(peer_id))
             return
         peer = self._peers.get(peer_id)
         if peer is None:
@@ -291,8 +291,8 @@ class Transport:
         noun = noun_for(hello.sender)
         return (
             f"{name_server(hello.sender)} is already running at {' '.join(peer.own_urls)}, so this"
-            f" one has a copy of its directory. Stop it at once, because two such {noun}s can lose"
-            f" writes; to get another {noun}, add it and start it with an empty directory"
+            f" one has a copy of its directory. Stop it immediately, because two such {noun}s can"
+            f" lose writes; to get another {noun}, add it and start it with an empty directory"
         )
 
     def _accept(self, hello: Hello, host: str) -> Stream:
@@ -340,7 +340,7 @@ class Transport:
         if stream is not peer.channel.incoming:
             return
         peer.channel.incoming = None
-        log.debug("the stream from %s ended: %s", show_id(peer.peer_id), reason)
+        log.debug("the stream from %s was closed: %s", show_id(peer.peer_id), reason)
         if peer.is_member:
             self._local.events.on_stream_lost(peer.peer_id)
         else:

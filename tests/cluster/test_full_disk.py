@@ -93,7 +93,7 @@ def test_member_with_full_disk_refuses_only_writes(tmp_path: Path) -> None:
         text = f"no space left for the log in {directory}: new entries stay in memory"
         # Again after half a minute
         assert member.log.count(text) >= 2
-        assert member.log.count("there is room for the log again") == 1
+        assert member.log.count("disk space is available again") == 1
         member.kill()
         member.start()
         member.wait_serving()

@@ -51,7 +51,7 @@ def test_lines_about_lost_members_are_on_the_page(tmp_path: Path) -> None:
         hanging.stop()
         dead.kill()
         alone.put("k", "v")
-        expected = "cannot accept writes: it waits for a majority of the members, and cannot reach"
+        expected = "cannot accept writes: it is waiting for a quorum and cannot reach"
         wait_for(lambda: expected in alone.log, 30, "the reason in the log")
         wait_for(
             lambda: any(
@@ -105,5 +105,5 @@ def test_lines_about_full_disk_are_on_the_page(tmp_path: Path) -> None:
         disk.fill()
         fill_log(member)
         disk.free()
-        wait_for(lambda: "there is room for the log again" in member.log, 30, "the end")
+        wait_for(lambda: "disk space is available again" in member.log, 30, "the end")
         check(cluster, f"no space left for the log in {member.data_dir}")

@@ -80,7 +80,9 @@ def test_correct_application_passes() -> None:
 
 @pytest.mark.parametrize("mistake", [OrderOfSet, Clock, Chance, LiveChunks])
 def test_mistake_fails_the_test(mistake: type[Names]) -> None:
-    with pytest.raises(AssertionError, match=r"not that of most|not equal|of a `Frozen`"):
+    with pytest.raises(
+        AssertionError, match=r"differs from the majority's|not equal|of a `Frozen`"
+    ):
         use(mistake, mistake)
 
 
@@ -89,5 +91,5 @@ def test_different_programs_fail_the_test() -> None:
         def choose(self) -> str:
             return max(self.free)
 
-    with pytest.raises(AssertionError, match=r"is not that of most|are not equal"):
+    with pytest.raises(AssertionError, match=r"differs from the majority's|are not equal"):
         use(Names, Last)

@@ -228,7 +228,7 @@ async def test_lock_ends_with_its_owner() -> None:
         began_at = loop.time()
         cluster.partition([lost.server_id])
         waiting = Lock(other, "report")
-        with pytest.raises(raft.TimedOut, match="another owner keeps"):
+        with pytest.raises(raft.TimedOut, match="another owner holds"):
             await waiting.acquire(timeout=1)
         assert await waiting.acquire() > first
         assert 9 < loop.time() - began_at < 13

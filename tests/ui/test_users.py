@@ -107,7 +107,7 @@ def test_change_whose_answer_is_cut_off_can_be_repeated(etcd, page):
     dialog.get_by_text("Type a key, or choose all keys").wait_for()
     dialog.locator("select[name=extent]").select_option("All keys")
     dialog.get_by_role("button", name="Add").click()
-    dialog.get_by_text("The answer was cut off").wait_for()
+    dialog.get_by_text("The response was cut off").wait_for()
     dialog.get_by_role("button", name="Add").click()
     dialog.wait_for(state="detached")
 

@@ -134,7 +134,7 @@ class Lease:
             self.is_left = seconds_left > 0 and str(error) != _NOT_FOUND
             if self.is_left:
                 text = "lease %x was not revoked, so its keys and locks stay for up to %d s: %s"
-                log.warning(text, self.id, self.ttl_seconds, str(error) or "no answer")
+                log.warning(text, self.id, self.ttl_seconds, str(error) or "no response")
         return seconds_left > 0
 
 

@@ -26,7 +26,7 @@ class LiveMapping(Mapping[str, bytes]):
     """
 
     def __init__(self, mirror: Mirror, on_change: OnChange | None) -> None:
-        """Follow an open mirror, and close it at the end."""
+        """Wrap an open mirror, which is closed along with this mapping."""
         # Is not garbage-collected, and so not closed, before this mapping is
         self.client: object = None
         self._mirror = mirror

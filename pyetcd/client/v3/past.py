@@ -100,8 +100,8 @@ class Past:
         revision = integer_of(answer, "revision")
         if not revision:
             since = _time_of(answer, "first_time")
-            known = f"since {since.astimezone()}" if since else "without times"
-            raise LookupError(f"the cluster knows its history {known}")
+            known = f"starts at {since.astimezone()}" if since else "has no timestamps"
+            raise LookupError(f"the cluster's history {known}")
         return revision
 
     async def revert(self, key: str, revision: int) -> Reverted:

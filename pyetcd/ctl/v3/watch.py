@@ -150,7 +150,7 @@ async def _show_progress(cluster: ClusterClient, followed: list[rpc.WatchCreateR
                 revision = await _reached(cluster, request)
             click.echo(f"progress notify: {revision}")
         except (ClientError, TimeoutError):
-            click.echo("a watch still prints old events, or no member answers", err=True)
+            click.echo("a watch is still printing old events, or no member is responding", err=True)
 
 
 async def _reached(cluster: ClusterClient, request: rpc.WatchCreateRequest) -> int:

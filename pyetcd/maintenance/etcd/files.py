@@ -123,7 +123,7 @@ def read_data_dir(directory: Path, progress: Callable[[int], None] = ignore) -> 
     log, snapshots = directory / "member" / "wal", directory / "member" / "snap"
     if not log.is_dir():
         raise ValueError(
-            f"it has no directory {log}; if etcd has a -wal-dir, run ln -s WAL-DIR {log}"
+            f"it has no directory {log}; if etcd uses --wal-dir, run ln -s WAL-DIR {log}"
         )
     _check_stopped(log)
     snapshot = _find_snapshot(snapshots)

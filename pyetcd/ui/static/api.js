@@ -17,7 +17,7 @@ export async function call(path, body = {}, { signal } = {}) {
     return await response.json();
   } catch (error) {
     if (signal?.aborted) throw error;
-    throw new ApiError("The answer was cut off. Check whether the member has made your change.", { mayBeApplied: true });
+    throw new ApiError("The response was cut off. Check whether the member has made your change.", { mayBeApplied: true });
   }
 }
 

@@ -20,36 +20,36 @@ const TEXTS = {
     "The user root and its role are needed while authentication is on.",
   "etcdserver: key is not provided": "Type a key.",
   "etcdserver: mvcc: required revision has been compacted":
-    "This revision has been compacted, so nobody can read it any more.",
+    "This revision has been compacted, so it can no longer be read.",
   "etcdserver: request is too large":
-    "The value is too large. Restart the members with a larger -max-request-bytes, or divide it.",
+    "The value is too large. Restart the members with a larger --max-request-bytes, or split it.",
   "etcdserver: rpc not supported for learner":
-    "This member is a learner, and answers few requests. Open the page of another member.",
-  "etcdserver: requested lease not found": "The lease has ended.",
+    "This member is a learner, which serves only a few requests. Open the web UI on another member.",
+  "etcdserver: requested lease not found": "The lease has expired or was revoked.",
   "etcdserver: mvcc: database space exceeded":
-    "The keys have reached the quota. Delete keys, or restart all members with a larger -quota-backend-bytes.",
+    "The keys have reached the quota. Delete keys, or restart all members with a larger --quota-backend-bytes.",
   "etcdserver: corrupt cluster":
     "The alarm CORRUPT is active, so the cluster refuses changes. End it after you have checked the data.",
   "etcdserver: given member URLs are invalid":
-    "These are no peer URLs. Type for example http://10.0.0.4:2380",
+    "Invalid peer URLs. Enter a URL such as http://10.0.0.4:2380",
   "etcdserver: Peer URLs already exists": "Another member has one of these URLs.",
   "etcdserver: member not found": "This member has been removed.",
   "etcdserver: unhealthy cluster":
-    "After this change, no majority of the members would be connected. Start the other members first.",
+    "After this change, too few members would be connected for a quorum. Start the other members first.",
   "etcdserver: re-configuration failed due to not enough started members":
-    "After this change, no majority of the members would be running. Start the other members first.",
+    "After this change, too few members would be running for a quorum. Start the other members first.",
   "etcdserver: too many learner members in cluster":
-    "The cluster has as many learners as -max-learners allows. Promote or remove one first.",
+    "The cluster has as many learners as --max-learners allows. Promote or remove one first.",
   "etcdserver: can only promote a learner member which is in sync with leader":
     "The learner does not have all data yet. Start it, or wait a moment.",
   "etcdserver: request timed out, leader transfer took too long":
     "The member did not take over in time. It may be down or behind; try again.",
-  "etcdserver: no leader": "The cluster has no leader. A majority of its members must be running.",
+  "etcdserver: no leader": "The cluster has no leader. Check that a quorum is running.",
   "etcdserver: request timed out":
-    "No majority of the members has answered in time. Are they running?",
-  [NO_MAJORITY]: "No majority of the members is connected, so nothing has changed. Are they running?",
+    "The request timed out waiting for a quorum. Are the members running?",
+  [NO_MAJORITY]: "The cluster has no quorum, so nothing was changed. Are the members running?",
   "context deadline exceeded":
-    "No majority of the members has answered in time. Are they running? The change may still happen.",
+    "The request timed out waiting for a quorum. Are the members running? The change may still happen.",
 };
 
 // No token, an expired one, and one from before a change of the users

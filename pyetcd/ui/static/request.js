@@ -40,11 +40,11 @@ export async function request(path, options, signal) {
       }
       refusal = response;
     } else if (!isRepeatable) {
-      throw new ApiError("The member did not answer in time. Check whether it has made the change.", { mayBeApplied: true });
+      throw new ApiError("The member did not respond in time. Check whether it has made the change.", { mayBeApplied: true });
     }
   }
   if (refusal) return refusal;
-  throw new ApiError("No member has answered in time. Is a majority of them running?", { mayBeApplied: true });
+  throw new ApiError("No member responded in time. Check that a quorum is running.", { mayBeApplied: true });
 }
 
 // Returns null if there is no answer in time.

@@ -93,7 +93,7 @@ function editRole(role, change) {
 function deleteRole(role, change) {
   ask({
     title: `Delete the role ${role}?`,
-    content: [h("p", {}, "Its users lose its permissions at once.")],
+    content: [h("p", {}, "Its users lose its permissions immediately.")],
     action: "Delete",
     isDangerous: true,
     submit: () => change("role/delete", { role }),

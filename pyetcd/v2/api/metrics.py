@@ -35,7 +35,7 @@ def v2_metrics(store: Store, requests: KeyRequests) -> Iterator[Metric]:
             yield counters(prefix + name, f"{text} of the store, by action.", ("action",), rows)
     for prefix in _PREFIXES:
         yield counter(prefix + "expires_total", "Expired keys.", stats["expireCount"])
-        yield counter(prefix + "watch_requests_total", "Watches since the start.", requests.watches)
+        yield counter(prefix + "watch_requests_total", "Watches since startup.", requests.watches)
         yield gauge(prefix + "watchers", "Open watches.", stats["watchers"])
     received = {
         "GET": requests.gets + requests.watches,
@@ -46,14 +46,14 @@ def v2_metrics(store: Store, requests: KeyRequests) -> Iterator[Metric]:
     }
     yield counters(
         "etcd_http_received_total",
-        "Valid and permitted requests on keys, by method.",
+        "Valid and authorized key requests, by method.",
         ("method",),
         (((method,), count) for method, count in received.items()),
     )
     refused = sorted(requests.refused.items())
     yield counters(
         "etcd_http_failed_total",
-        "Requests on keys that were answered with an error, by method and status.",
+        "Failed key requests, by method and status.",
         ("method", "code"),
         (((method, str(status)), count) for (method, status), count in refused),
     )

@@ -235,7 +235,7 @@ class V3Auth:
                     self._valid_from.clear()
                 return was_enabled
             case commands.AddToken() | commands.RenewToken():
-                raise AssertionError("tokens are no changes of users")
+                raise AssertionError("a token is not a change to a user")
             case unreachable:
                 assert_never(unreachable)
         return True

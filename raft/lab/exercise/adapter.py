@@ -1,4 +1,4 @@
-"""Gives the reader's core the attributes that the laboratory uses on the real one.
+"""Gives the reader's core the attributes that the lab uses on the real one.
 
 It also explains mistakes in the interface: a missing attribute, or a result of the wrong type.
 """
@@ -345,7 +345,7 @@ class Adapter:
             raise ProposalDropped("not the leader")
         self._call("propose", data)
 
-    propose_config = _refuse("changes of the members")
+    propose_config = _refuse("membership changes")
     read_index = _refuse("reads")
     transfer_leadership = _refuse("leadership transfers")
 
@@ -371,9 +371,9 @@ class Adapter:
         if self._ready_calls > _MAX_READY:
             if ready == Ready([], [], []):
                 raise Mistake("has_ready() is still true when ready() has no more work")
-            raise Mistake(f"ready() returns new work without end. The last is {ready!r}")
+            raise Mistake(f"ready() keeps returning new work. The last result was {ready!r}")
         if not isinstance(ready, Ready):
-            raise Mistake(f"ready() has returned {ready!r}, not a Ready")
+            raise Mistake(f"ready() returned {ready!r}, not a Ready")
         envelopes: list[object] = [*ready.messages, *(ready.write.messages if ready.write else [])]
         for it in envelopes:
             if not isinstance(it, Envelope) or it.sender != self.server_id:

@@ -87,7 +87,7 @@ class Judge(Checks):
         self._check_role(server.id, after)
         if core.leader not in (0, self._leaders.get(term)):
             raise Mistake(
-                f"server {server.id} takes {core.leader} for the leader of term {term}",
+                f"server {server.id} believes that {core.leader} is the leader of term {term}",
                 rule="A server's `leader` is the leader of its term, or 0 while that is unknown.",
             )
         if after.commit_index > after.last_index:
@@ -188,14 +188,14 @@ class Judge(Checks):
         name = f"server {after.server.id}"
         if after.term < before.term:
             raise Mistake(
-                f"{name} goes back from term {before.term} to {after.term}",
-                rule="The term of a server never falls.",
+                f"{name} moves backwards from term {before.term} to {after.term}",
+                rule="A server's term never decreases.",
             )
         if after.commit_index < before.commit_index:
             raise Mistake(
                 f"{name} lowers its commit index from {before.commit_index} to "
                 f"{after.commit_index}",
-                rule="The commit index of a server never falls.",
+                rule="A server's commit index never decreases.",
             )
         if before.term != after.term or not self._checks_logs:
             return
@@ -220,7 +220,7 @@ class Judge(Checks):
                 raise Mistake(
                     f"in the log of server {server.id}, {describe_entries([entry])} follows "
                     f"{index}@{prev_term}",
-                    rule="The indexes in a log have no gap, and the terms never fall.",
+                    rule="The indexes in a log have no gaps, and its terms never decrease.",
                 )
             seen = (entry, prev_term)
             other = self._entries.setdefault(EntryID(entry.index, entry.term), seen)

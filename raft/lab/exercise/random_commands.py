@@ -1,4 +1,4 @@
-"""Draws random laboratory commands that fit the current state of a cluster."""
+"""Draws random lab commands that fit the current state of a cluster."""
 
 import random
 from collections.abc import Iterator

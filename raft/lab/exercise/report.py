@@ -26,7 +26,7 @@ from raft.sim.describe import describe_envelope
 
 _DONE: Final = (
     f"All {len(STEPS)} steps passed: your Raft is complete. Next, docs/more-raft.md explains what "
-    "real systems add, such as reads without the log and changes of the members."
+    "real systems add, such as linearizable reads and membership changes."
 )
 
 
@@ -34,7 +34,7 @@ def load_core(name: str) -> Callable[..., Core]:
     """Return the class `Core` of a file. Raises LabError."""
     path = Path(name)
     if not path.is_file():
-        raise LabError(f"no file {name!r}; `new {name}` writes a skeleton")
+        raise LabError(f"no file {name!r}; `new {name}` creates a skeleton")
     # The name hides no other module, although the file may be called `raft.py`.
     module_name = f"core_of_reader_{path.stem}"
     spec = importlib.util.spec_from_file_location(module_name, path.resolve())
@@ -58,7 +58,7 @@ def load_core(name: str) -> Callable[..., Core]:
 def check(name: str, paper: Paper) -> Iterator[str]:
     """Check all steps, and explain the first mistake. Raises LabError if there is one."""
     make_core = load_core(name)
-    yield f"Running {name} with fixed and random faults. This takes some seconds."
+    yield f"Running {name} with fixed and random faults. This takes a few seconds."
     watchdog = Watchdog(str(Path(name).resolve()))
     with watchdog.watch():
         for number, step in enumerate(STEPS, 1):
@@ -76,7 +76,7 @@ def check(name: str, paper: Paper) -> Iterator[str]:
                 raise LabError(f"{number - 1} of {len(STEPS)} steps passed")
             yield f"{title} failed, so {number - 1} of {len(STEPS)} steps passed"
             if mistake.kind not in ("endless", "unexpected"):
-                yield "Searching for the shortest commands that show the mistake."
+                yield "Searching for the shortest sequence of commands that reproduces the bug."
                 commands = [line for line in commands if not line.startswith(("#", "expect"))]
                 with redirect_stdout(io.StringIO()):
                     commands, mistake = shorten(step, silent, commands, mistake)
@@ -136,7 +136,7 @@ def _explain(mistake: Mistake, step: Step, paper: Paper) -> Iterator[str]:
         why = f'docs/learn-raft.md, "{SECTIONS[mistake.bug]}"' if mistake.bug else step.section
         yield f"Why: {why}"
     if mistake.bug:
-        yield f"The damage without this rule: python -m raft.lab simulate without={mistake.bug}"
+        yield f"To see what this bug can cause: python -m raft.lab simulate without={mistake.bug}"
 
 
 def _trace(name: str, commands: list[str], cluster: LabCluster, paper: Paper) -> Iterator[str]:
@@ -144,7 +144,7 @@ def _trace(name: str, commands: list[str], cluster: LabCluster, paper: Paper) ->
     if not commands:
         return
     yield ""
-    yield "These commands show it. You can also type them after `python -m raft.lab`:"
+    yield "These commands reproduce it. You can also enter them in `python -m raft.lab`:"
     yield ""
     try:
         for line in commands:

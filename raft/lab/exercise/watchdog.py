@@ -58,6 +58,7 @@ class Endless(BaseException):
     def __init__(self, function: str, path: str, line: int) -> None:
         super().__init__(function, path, line)
         self.mistake = Mistake(
-            f"your code does not end: {function} still runs at {Path(path).name}:{line}",
+            f"your code does not terminate: {function} is still running at"
+            f" {Path(path).name}:{line}",
             kind="endless",
         )

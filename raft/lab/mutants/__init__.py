@@ -1,6 +1,6 @@
 """The rules of Raft, each with a bug that removes it.
 
-A mutant is a short function that replaces a method of the product. The laboratory runs scripts and
+A mutant is a short function that replaces a method of the product. The lab runs scripts and
 simulations without a rule, so that a reader sees what the rule prevents. The tests inject each bug
 to check that the simulations notice it.
 """

@@ -92,7 +92,7 @@ def replace_a_working_leader(patch: Patch) -> None:
 
 @mutant(RAFT)
 def lead_without_a_quorum(patch: Patch) -> None:
-    """A leader steps down if no quorum answers."""
+    """A leader steps down if no quorum responds."""
     patch.setattr(Leader, "_check_quorum", lambda _: True)
 
 

@@ -21,13 +21,13 @@ def read_without_a_quorum(
 def confirm_reads_by_earlier_heartbeats(
     _: Any, reads: ReadQueue, requester: int, context: int, commit_index: int
 ) -> None:
-    """Only answers to heartbeats that were sent after a read began can confirm it."""
+    """Only responses to heartbeats that were sent after a read began can confirm it."""
     reads._reads.append((reads.round, ConfirmedRead(requester, context, commit_index)))
 
 
 @replaces(RAFT, Driver, "_ask_reads")
 def reuse_the_context_of_a_read(ask_reads: Any, driver: Driver) -> None:
-    """An answer to an earlier request for a read index does not confirm later reads."""
+    """A response to an earlier request for a read index does not confirm later reads."""
     ask_reads(driver)
     driver._next_context -= 1
 

@@ -20,7 +20,7 @@ from raft.types import SnapshotMeta
 
 @mutant(RAFT)
 def write_the_log_without_flush(patch: Patch) -> None:
-    """A write to the log ends when the data is on the disk."""
+    """A log write completes only once the data is on disk."""
     _skip_flush(patch, Wal, "write_durably")
 
 
@@ -38,7 +38,7 @@ def rename_snapshots_without_flush(patch: Patch) -> None:
 
 @replaces(RAFT, Wal, "write")
 def continue_after_a_failed_write(write: Any, wal: Wal, batch: Batch) -> None:
-    """A failed write ends the server, because nobody knows what the disk holds."""
+    """A failed write stops the server, because the contents of the disk are then unknown."""
     try:
         write(wal, batch)
     except NoRoom:
@@ -49,7 +49,7 @@ def continue_after_a_failed_write(write: Any, wal: Wal, batch: Batch) -> None:
 
 @replaces(FULL, Log, "withdraw")
 def take_refused_entries_for_written(_: Any, _log: Log, _first_index: int) -> None:
-    """Entries for which the disk had no room are not on the disk."""
+    """Entries that did not fit on a full disk do not count as written."""
 
 
 @replaces(RAFT, DiskStorage, "begin_snapshot")
@@ -63,7 +63,7 @@ def purge_the_log_before_the_snapshot_is_durable(
 
 @replaces(RAFT, Reader, "find_torn")
 def discard_damaged_records(find_torn: Any, reader: Reader) -> Any:
-    """A start discards only an incomplete last write, and refuses any other damage."""
+    """Recovery discards only a torn last write, and rejects any other corruption."""
     try:
         return find_torn(reader)
     except CorruptRecord:

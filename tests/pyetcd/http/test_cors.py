@@ -117,7 +117,7 @@ def test_page_writes_through_a_name_only_if_the_server_knows_it():
     """After DNS rebinding, the name of a foreign page leads to this server."""
     host, origin = "evil.example:2379", "http://evil.example:2379"
     refused = write(host, origin, members=["http://etcd.example:2379"])
-    assert (refused.status, refused.body[-31:]) == (403, f"-cors={origin}\n".encode())
+    assert (refused.status, refused.body[-32:]) == (403, f"--cors={origin}\n".encode())
     assert write(host, origin, tls=True).status == 201
     assert write(host, origin, hosts=["*", "evil.example"]).status == 201
     assert write(host, origin, members=["http://evil.example:1"]).status == 201

@@ -51,7 +51,7 @@ from pyetcd.parsers.urls import (
             f"http://{'a' * 64}:1",
             f'"{"a" * 64}" is not a valid host name or IP address: http://{"a" * 64}:1',
         ),
-        ("http://[1.2.3.4]:1", '"1.2.3.4" is no IPv6 address: http://[1.2.3.4]:1'),
+        ("http://[1.2.3.4]:1", '"1.2.3.4" is not a valid IPv6 address: http://[1.2.3.4]:1'),
         (
             "http://[fe80::1%a b]:1",
             'parse http://[fe80::1%a b]:1: invalid character " " in host name',

@@ -191,7 +191,7 @@ def test_refusal_of_a_member_that_was_replaced_is_no_reason_to_wait():
     cluster.isolate(member)
     member.server.on_rejected(77, PeerRejected("77 refuses this member: member ID mismatch"))
     cluster.run(PATIENCE_SECONDS + 0.1)
-    assert "it waits for a majority of the members" in member.server.start_problem
+    assert "it is waiting for a quorum" in member.server.start_problem
 
 
 def test_health_service_tells_whether_a_member_has_caught_up():

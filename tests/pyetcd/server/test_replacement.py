@@ -133,7 +133,7 @@ def test_member_of_cluster_without_majority_is_not_replaced():
         cluster.kill(member)
     cluster.run(5)
     for member in lost:
-        assert ask(rest, member).startswith("later: there is no leader: it waits for a majority")
+        assert ask(rest, member).startswith("later: there is no leader: it is waiting for a quorum")
 
 
 def test_two_of_five_lost_members_are_replaced_at_the_same_time():

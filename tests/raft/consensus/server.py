@@ -1,4 +1,4 @@
-"""Servers of the laboratory in the states that tests need: followers and leaders."""
+"""Servers of the lab in the states that tests need: followers and leaders."""
 
 import logging
 from typing import Any

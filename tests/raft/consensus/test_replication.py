@@ -294,7 +294,7 @@ def test_leader_returns_only_the_forwarded_proposals_that_it_rejects() -> None:
     proposals = [(NORMAL, b"a"), (NOOP, b""), (CONFIG, b"?"), (NORMAL, b"bad"), (NORMAL, b"b")]
     sent = [it.message for it in leader.receive(3, Propose(proposals))]
     assert [it for it in sent if isinstance(it, ProposeReject)] == [
-        ProposeReject("0 is no kind of proposal", [(NOOP, b"")]),
+        ProposeReject("0 is not a valid proposal kind", [(NOOP, b"")]),
         ProposeReject("not a configuration change", [(CONFIG, b"?")]),
         ProposeReject("kind 1 cannot be applied", [(NORMAL, b"bad")]),
     ]

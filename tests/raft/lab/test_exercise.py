@@ -283,7 +283,7 @@ BROKEN = {
     "returns to an older snapshot": (
         "elif meta.index > self.commit_index:\n            self.log",
         "else:\n            self.log",
-        "The commit index of a server never falls",
+        "A server's commit index never decreases",
         22,
     ),
     "restores a snapshot before it is written": (
@@ -295,7 +295,7 @@ BROKEN = {
     "does not end": (
         "self.ticks += 1",
         "while True: pass",
-        "your code does not end",
+        "your code does not terminate",
         2,
     ),
     "raises an exception": (
@@ -348,7 +348,7 @@ def test_skeleton_names_the_first_step(tmp_path: Path, monkeypatch: pytest.Monke
     monkeypatch.chdir(tmp_path)
     session = Session(Paper(io.StringIO()))
     assert list(session.execute("new mine.py"))
-    with pytest.raises(LabError, match=r"mine\.py exists already"):
+    with pytest.raises(LabError, match=r"mine\.py already exists"):
         list(session.execute("new mine.py"))
     report = judge(tmp_path / "mine.py", (tmp_path / "mine.py").read_text())
     assert "\n1 elections    not written yet: tick and step" in report
@@ -357,9 +357,9 @@ def test_skeleton_names_the_first_step(tmp_path: Path, monkeypatch: pytest.Monke
 @pytest.mark.parametrize(
     ("name", "error"),
     [
-        ("raft.py", "would hide the module raft; type: new my_raft.py"),
-        ("random.py", "would hide the module random"),
-        ("mine", "ends with .py; type: new mine.py"),
+        ("raft.py", "would shadow the module raft; try: new my_raft.py"),
+        ("random.py", "would shadow the module random"),
+        ("mine", "must end in .py; try: new mine.py"),
         ("no/mine.py", "cannot write no/mine.py: No such file or directory"),
     ],
 )
@@ -377,7 +377,7 @@ def test_unsuitable_name_of_a_new_file_is_refused(
         ("class Core", "cannot import mine.py: SyntaxError"),
         ("class Raft: pass", "mine.py has no class Core"),
         ("class Core:\n    def __init__(self, *_): pass", "your Core has no attribute 'snapshot'"),
-        (SOLUTION.replace("return ready\n", "return None\n"), "ready() has returned None"),
+        (SOLUTION.replace("return ready\n", "return None\n"), "ready() returned None"),
         (SOLUTION.replace('"leader", self.id', '"boss", self.id'), "role is 'boss', not one of"),
         (SOLUTION.replace("list(recovered.entries)", "None"), "log is None, not a list of Entry"),
         (SOLUTION.replace('"leader", self.id', '"leader", None'), "leader is None, not a number"),
@@ -387,7 +387,7 @@ def test_unsuitable_name_of_a_new_file_is_refused(
         ),
         (
             SOLUTION.replace("self.messages_after_write, self.new_snapshot = [], None", "pass"),
-            "ready() returns new work without end. The last is Ready(messages=[], ",
+            "ready() keeps returning new work. The last result was Ready(messages=[], ",
         ),
     ],
 )

@@ -29,7 +29,7 @@ def test_harmless_mutants_still_exist(all_mutants: dict[str, str]) -> None:
         ("start_election: last = self.commit_index", "A candidate sends"),
         ("enter_term: self.term, self.vote = term, 0", "is the leader of its term"),
         ("install_snapshot: self.send(leader, AppendResponse(meta.index))", "on disk"),
-        ("install_snapshot: self.commit_index = (meta.index)", "never falls"),
+        ("install_snapshot: self.commit_index = (meta.index)", "never decreases"),
     ],
 )
 def test_mutant_is_rejected_with_its_rule(all_mutants: dict[str, str], name: str, rule: str):

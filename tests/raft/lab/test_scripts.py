@@ -1,4 +1,4 @@
-"""The scripts of the laboratory: commands to a small cluster, and what follows from them."""
+"""The scripts of the lab: commands to a small cluster, and what follows from them."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""The commands of the laboratory, its drawing and its errors."""
+"""The commands of the lab, its drawing and its errors."""
 
 import io
 import os
@@ -71,22 +71,22 @@ def test_mistake_changes_nothing(session: Session, mistake: str) -> None:
 @pytest.mark.parametrize(
     ("line", "error"),
     [
-        ("delver 1 2", "no command 'delver'; did you mean deliver?; type help"),
+        ("delver 1 2", "unknown command 'delver'; did you mean deliver?; see `help`"),
         ("deliver 7", "no server 7; the servers are 1, 2, 3"),
-        ("crash 1; tick 1", "server 1 is not running; type restart 1"),
-        ("tick one", "'one' is not the number of a server"),
+        ("crash 1; tick 1", "server 1 is not running; run `restart 1` first"),
+        ("tick one", "'one' is not a valid server ID"),
         ("tick 1 x", "'x' is not a number"),
-        ("propose 1", "type: propose S TEXT ..."),
-        ("list all", "type: list"),
-        ("run figure37", "no script or file 'figure37'; did you mean figure_3_7?; type list"),
-        ("cluster voter=1,2", "cannot read 'voter=1,2'; did you mean voters?"),
+        ("propose 1", "usage: propose S TEXT ..."),
+        ("list all", "usage: list"),
+        ("run figure37", "no script or file 'figure37'; did you mean figure_3_7?; see `list`"),
+        ("cluster voter=1,2", "invalid option 'voter=1,2'; did you mean voters?"),
         ("cluster election_ticks=1", "election_ticks 1 must exceed heartbeat_ticks 1"),
-        ("cluster without=vote", "no rule 'vote'"),
-        ("cluster voters=", "name each server once, for example: cluster voters=1,2,3"),
-        ("cluster voters=1,1", "name each server once"),
+        ("cluster without=vote", "unknown rule 'vote'"),
+        ("cluster voters=", "list each server once, for example: cluster voters=1,2,3"),
+        ("cluster voters=1,1", "list each server once"),
         (f"cluster voters={1 << 80}", f"{1 << 80} is too large; the limit is 1000000000"),
         ("wait 100001", "100001 is too large; the limit is 100000"),
-        ("compact 1 5", "no snapshot of 1 has entry 5; type snapshot 1"),
+        ("compact 1 5", "no snapshot of 1 has entry 5; run `snapshot 1` first"),
         ("expect 1 role=leader", "role of server 1 is follower, not leader"),
     ],
 )
@@ -98,7 +98,7 @@ def test_mistake_is_explained(session: Session, line: str, error: str) -> None:
 
 
 def test_command_before_cluster_says_how_to_create_it(session: Session) -> None:
-    with pytest.raises(LabError, match="type: cluster voters=1,2,3"):
+    with pytest.raises(LabError, match="create one with: cluster voters=1,2,3"):
         run(session, "campaign 1")
 
 
@@ -122,7 +122,7 @@ def test_simulation_without_a_rule_shows_the_last_events(session: Session) -> No
     output = run(session, "simulate without=vote_twice_in_a_term")
     assert " cast Vote for " in output
     assert re.search(r" -> . T\d+ VoteResponse (granted|refused) ", output)
-    assert output.endswith(f"The removed rule: {MUTANTS['vote_twice_in_a_term'].rule}.")
+    assert output.endswith(f"Removed rule: {MUTANTS['vote_twice_in_a_term'].rule}.")
 
 
 def lab(*arguments: str, text: str = "", **environment: str) -> subprocess.CompletedProcess[str]:
@@ -140,7 +140,7 @@ def test_program_reads_commands_from_a_pipe() -> None:
     done = lab(text="cluster\nlead 1\ncrush 1\n", COLUMNS="40", LANG="C")
     assert done.stdout.startswith("raft> cluster\n")
     assert "1 leader        T2   [1]  [2]\n" in done.stdout
-    assert done.stderr == "error: no command 'crush'; did you mean crash?; type help\n"
+    assert done.stderr == "error: unknown command 'crush'; did you mean crash?; see `help`\n"
     assert done.returncode == 1
 
 

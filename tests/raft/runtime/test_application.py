@@ -76,7 +76,7 @@ def test_chunks_of_any_size_are_restored_as_they_were(
 
 
 def test_snapshot_of_another_program_is_named() -> None:
-    with pytest.raises(RaftError, match=r"restore raised ValueError.* Start the program"):
+    with pytest.raises(RaftError, match=r"restore raised ValueError.* Run the same program"):
         Runner(Counter()).restore([b"a new format"])
 
 
@@ -132,7 +132,7 @@ def test_wrong_commands_are_refused_before_the_log() -> None:
         runner.check(b"five")
     with pytest.raises(InvalidRequest, match="the limit is"):
         runner.check(bytes(MAX_COMMAND_BYTES + 1))
-    with pytest.raises(TypeError, match="a command is bytes, not str"):
+    with pytest.raises(TypeError, match="a command must be bytes, not str"):
         runner.check("5")  # type: ignore[arg-type]
 
 

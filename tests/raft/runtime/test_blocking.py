@@ -29,7 +29,7 @@ def test_threads_share_one_server(tmp_path: Path) -> None:
         results = list(threads.map(server.propose, [b"1"] * 20))
         assert sorted(results) == list(range(1, 21))
         assert server.read(lambda: server.server.application.total) == 20
-        with pytest.raises(raft.InvalidRequest, match="was started before"):
+        with pytest.raises(raft.InvalidRequest, match="is already running"):
             server.start()
         with pytest.raises(raft.InvalidRequest, match="only `async` methods"):
             server.run(server.server.status())  # type: ignore[arg-type]

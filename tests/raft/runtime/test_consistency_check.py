@@ -51,7 +51,7 @@ async def test_changed_program_without_a_version_ends_its_server() -> None:
             await cluster.servers[1].propose(b"10")
         await cluster.stop(1)
         changed = await cluster.start(1, Doubled)
-        with pytest.raises(RaftError, match="not that of most servers"):
+        with pytest.raises(RaftError, match="differs from the majority's"):
             await changed.wait_closed()
         await cluster.stop(1)
         assert await cluster.servers[2].propose(b"1") == 51
@@ -71,7 +71,7 @@ async def test_changed_program_is_also_noticed_beside_release_1_1(
         await cluster.servers[1].propose(b"10")
         await cluster.stop(1)
         changed = await cluster.start(1, Doubled)
-        with pytest.raises(RaftError, match="not that of most servers"):
+        with pytest.raises(RaftError, match="differs from the majority's"):
             await asyncio.wait_for(changed.wait_closed(), 10)
         await cluster.stop(1)
 
@@ -104,7 +104,7 @@ async def test_leader_compares_the_states_with_a_command_after_ten_seconds() -> 
         changed = await cluster.start(1, DoubledSeven)
         await asyncio.sleep(12)
         assert await cluster.servers[2].propose(b"7") == 17
-        with pytest.raises(RaftError, match="not that of most servers"):
+        with pytest.raises(RaftError, match="differs from the majority's"):
             await changed.wait_closed()
         await cluster.stop(1)
 
@@ -122,7 +122,7 @@ async def test_results_may_differ_while_the_states_are_equal(
         await asyncio.sleep(1)
         assert {it.total for it in cluster.applications.values()} == {6}
         assert "the states of the servers differ" not in caplog.text
-        assert "`capture` lacks a part of the state" in caplog.text
+        assert "`capture` omits part of the state" in caplog.text
 
 
 @virtual_time
@@ -155,7 +155,7 @@ async def test_program_without_results_can_return_a_digest_of_its_state() -> Non
         await cluster.servers[1].propose(b"10")
         await cluster.stop(1)
         changed = await cluster.start(1, Twice)
-        with pytest.raises(RaftError, match="not that of most servers"):
+        with pytest.raises(RaftError, match="differs from the majority's"):
             await changed.wait_closed()
         await cluster.stop(1)
 

@@ -104,7 +104,7 @@ async def test_server_that_alone_does_not_raise_ends() -> None:
     async with Cluster(numbered(2, 0)) as cluster:
         with pytest.raises(CommandFailed):
             await cluster.servers[1].propose(b"7")
-        with pytest.raises(RaftError, match="Start this server again"):
+        with pytest.raises(RaftError, match="Restart this server"):
             await cluster.servers[2].wait_closed()
         assert await cluster.servers[3].propose(b"1") == 1
         await cluster.stop(2)

@@ -87,7 +87,7 @@ async def test_server_that_stops_while_it_joins_counts_in_no_majority() -> None:
         assert 2 in cluster.servers[1].urls
         cluster.crash(2, lose_power=True)
         assert await cluster.servers[1].propose(b"1") == 41
-        with pytest.raises(ProposalDropped, match="stopped responding before it had the state"):
+        with pytest.raises(ProposalDropped, match="stopped responding before it had caught up"):
             await joining
         cluster.heal()
         new = await cluster.start(2)
@@ -107,7 +107,7 @@ async def test_server_with_founders_of_its_own_is_not_added() -> None:
         ) as other:
             assert await other.propose(b"100") == 100
             with pytest.raises(
-                InvalidRequest, match="another, empty directory, and without `founders`"
+                InvalidRequest, match="a new, empty directory and without `founders`"
             ):
                 await cluster.servers[1].add_server(4, url)
         assert await cluster.servers[1].propose(b"1") == 2
@@ -167,7 +167,7 @@ async def test_impossible_removals_are_refused_at_once() -> None:
             await leader.remove_server(followers[1])
         await leader.remove_server(followers[0])
         await leader.remove_server(followers[1])
-        with pytest.raises(InvalidRequest, match="is the last one with a vote"):
+        with pytest.raises(InvalidRequest, match="is the last voter"):
             await leader.remove_server(leader.server_id)
         assert await leader.propose(b"1") == 1
 
@@ -281,7 +281,7 @@ async def test_server_without_a_vote_has_the_state_and_counts_in_no_majority() -
         await reader.read_barrier()
         with pytest.raises(ProposalDropped, match="vote"):
             await (await cluster.leader()).transfer_leadership(4)
-        with pytest.raises(InvalidRequest, match="server 2 has a vote"):
+        with pytest.raises(InvalidRequest, match="server 2 is already a voter"):
             await first.add_server(2, cluster.url(2), votes=False)
         # It stays without a vote, and a majority needs two of the others.
         cluster.crash(4)

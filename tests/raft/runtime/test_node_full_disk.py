@@ -82,7 +82,7 @@ async def test_log_names_the_full_directory_while_it_is_full(
     told: list[int] = []
     world.node.save_snapshot(lambda: told.append(1))
     await world.until(lambda: told == [1])
-    advice = "until there is room; free some elsewhere on this disk (see df)"
+    advice = "until space is freed; free some elsewhere on this disk (see df)"
     text = f"no space left for a snapshot in {snapshots}: the log grows {advice}"
     assert caplog.messages[-2] == text
     # Clients notice this one, so it is logged at once.

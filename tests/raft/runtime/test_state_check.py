@@ -74,7 +74,7 @@ async def test_difference_is_found_without_results(
         assert caplog.text.count(DIFFER) == 4
         assert cluster.servers[1].status().states_differ
         if stops:
-            with pytest.raises(RaftError, match="not that of most servers"):
+            with pytest.raises(RaftError, match="differs from the majority's"):
                 await wrong.wait_closed()
         else:
             assert f"server {changed} is the one whose state differs" in caplog.text
@@ -96,7 +96,7 @@ async def test_server_without_a_vote_stops_if_its_results_differ_too() -> None:
     async with Cluster(Counter) as cluster:
         await add_reader(cluster, Doubled)
         await cluster.servers[1].propose(b"1")
-        with pytest.raises(RaftError, match="not that of most servers"):
+        with pytest.raises(RaftError, match="differs from the majority's"):
             await asyncio.wait_for(cluster.servers[4].wait_closed(), 12)
         await cluster.stop(4)
 
@@ -110,7 +110,7 @@ async def test_servers_without_a_vote_cannot_outvote_a_voter() -> None:
             await voter.add_server(server_id, cluster.url(server_id), votes=False)
         await voter.propose(b"abc")
         for server_id in (2, 3):
-            with pytest.raises(RaftError, match="not that of most servers"):
+            with pytest.raises(RaftError, match="differs from the majority's"):
                 await asyncio.wait_for(cluster.servers[server_id].wait_closed(), 12)
         await voter.propose(b"still runs")
         await stop_all(cluster)

@@ -48,7 +48,7 @@ async def call(url: str) -> Connection:
         ([MAGIC[:4]], OSError, "closed by peer"),
         ([answer()[:-1]], OSError, "closed by peer"),
         ([MAGIC + b"\xff" * 4], OSError, "a frame of 4294967295 bytes"),
-        ([MAGIC, frame(b"?")], OSError, "malformed answer"),
+        ([MAGIC, frame(b"?")], OSError, "malformed response"),
         ([b"HTTP/1.1 400 Bad Request\r\n\r\n"], PeerRejected, "is it the URL of a raft.Server"),
     ],
 )

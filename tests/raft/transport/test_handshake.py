@@ -147,8 +147,8 @@ def test_hello_with_many_urls_is_cut_to_eight() -> None:
         (encode_answer(REMOVED, "x"), MemberRemoved, "has been permanently removed"),
         (encode_answer(REJECTED, "why"), PeerRejected, "at http://h:1 refuses this member: why"),
         (encode_answer(UNAVAILABLE, "busy"), OSError, "member ab00000000 at http://h:1: busy"),
-        (b"\xff", OSError, "malformed answer"),
-        (pack([0]), OSError, "malformed answer"),
+        (b"\xff", OSError, "malformed response"),
+        (pack([0]), OSError, "malformed response"),
         (encode_answer(REJECTED, "\udcff" * 5000), PeerRejected, "refuses this member: ????"),
     ],
 )

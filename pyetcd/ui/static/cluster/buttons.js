@@ -4,7 +4,7 @@ import { h } from "../dom.js";
 import { encode } from "../api.js";
 
 const COMMANDS = {
-  kill: ["Kill", "End the process, as a crash does"],
+  kill: ["Kill", "Kill the process, as in a crash"],
   pause: ["Pause", "Stop the process, as an overloaded machine does"],
   isolate: ["Isolate", "Unplug the cable to the other members"],
   start: ["Start", "Undo Kill, Pause or Isolate"],

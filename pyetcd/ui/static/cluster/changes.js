@@ -101,7 +101,7 @@ const urls = (form) => form.get("urls").split(",").map((url) => url.trim());
 function promote({ id, name }) {
   ask({
     title: `Give ${name} a vote?`,
-    content: [h("p", {}, "It then counts for the majority, and can become the leader.")],
+    content: [h("p", {}, "It then counts towards the quorum and can become the leader.")],
     action: "Promote",
     submit: () => call("/v3/cluster/member/promote", { ID: toNumber(id) }),
   });
@@ -127,7 +127,7 @@ function removeMember(member, live) {
   const isSilent = (it) => describe(live, it, null).role === "silent";
   const silent = live.sorted.filter(isSilent).map((it) => it.name);
   const isWrong = silent.length > 0 && name !== NEW_MEMBER && !isSilent(member);
-  const warning = `${name} runs. The member without an answer is ${silent.join(", ")}.`;
+  const warning = `${name} is running. The member that is not responding is ${silent.join(", ")}.`;
   const confirmation = [
     h("p", { className: "error" }, warning),
     field(`Type ${name} to remove it all the same`, { name: "confirmed", required: true }),

@@ -147,7 +147,7 @@ export class Elections {
   #show({ member, kind, answers }, roles) {
     if (kind === "ask" || kind === "campaign") roles.set(member, "candidate");
     if (kind === "win") roles.set(member, "leader");
-    for (const [id, role] of roles) this.#picture.draw(id, { role, label: role === "silent" ? "no answer" : role });
+    for (const [id, role] of roles) this.#picture.draw(id, { role, label: role === "silent" ? "no response" : role });
     const fly = (from, to, kind, isLost) =>
       this.#picture.fly(from, to, { kind, isLost, milliseconds: FLIGHT_MILLISECONDS });
     for (const { voter, granted } of answers) fly(voter, member, granted ? "yes" : "no", false);

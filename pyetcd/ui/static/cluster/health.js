@@ -14,7 +14,7 @@ export function describe(live, member, buttons) {
     if (!live.isSettled) return { role: "connecting", label: "connecting" };
     return live.isConnected(member)
       ? { role: "unknown", label: "not reached" }
-      : { role: "silent", label: "no answer" };
+      : { role: "silent", label: "no response" };
   }
   const role = state.role === "pre_candidate" ? "candidate" : state.role;
   return { role, label: member.isLearner ? "learner" : role };

@@ -59,7 +59,7 @@ export function showSlowRequests({ live, signal }) {
       const text = isHidden ? ONLY_ROOT : empty;
       place.replaceChildren(...(rows.length ? rows : [h("li", { className: "muted" }, text)]));
     };
-    fill(leaders, changes.slice(0, SHOWN).map((it) => drawLeader(it, live)), "No member has answered.");
+    fill(leaders, changes.slice(0, SHOWN).map((it) => drawLeader(it, live)), "No member has responded.");
     fill(list, requests.slice(0, SHOWN).map(drawRequest), "None since the members have started.");
   }
 

@@ -22,7 +22,7 @@ export function whyNotEditable(value) {
   if (!isText || readable(value).about) return "is binary";
   // A text area has only one form of line ends.
   const isMixed = new Set(text.match(/\r\n|\r|\n/g)).size > 1 || /\r(?!\n)/.test(text);
-  return isMixed ? "has several forms of line ends" : "";
+  return isMixed ? "has mixed line endings" : "";
 }
 
 // `entry` is the version that the user has seen. Without a key, the user types a new one, which can
@@ -113,7 +113,7 @@ export function showEditor(root, { source, key = null, entry = null, folder = ""
     const column = (title, kinds) =>
       h("div", {}, h("h3", {}, title), drawDiff(theirs, mine, kinds));
     let text = "This key was deleted while you edited it. Do you want to keep it?";
-    if (entry?.ttl !== undefined) text += " It would no longer end by itself.";
+    if (entry?.ttl !== undefined) text += " It would no longer expire.";
     if (seen) text = "Somebody else has changed this key. Which version do you want to keep?";
     if (key === null) text = "This key exists. Which version do you want to keep?";
     const conflict = h(

@@ -12,7 +12,7 @@ const STEP = 50;
 const SHOWN_KEYS = 5;
 const EMPTY =
   "There are no leases. A program attaches keys to a lease, and renews it while it runs. When the" +
-  " lease ends, its keys are deleted.";
+  " lease expires, its keys are deleted.";
 
 export function show(root, { signal }) {
   let limit = STEP;
@@ -106,7 +106,7 @@ class Item {
 function revoke(id, onRevoked) {
   ask({
     title: "Revoke this lease?",
-    content: [h("p", {}, "Its keys are deleted at once.")],
+    content: [h("p", {}, "Its keys are deleted immediately.")],
     action: "Revoke",
     isDangerous: true,
     async submit() {

@@ -14,7 +14,7 @@ const EMPTY =
   "Nobody owns a lock, leads an election or waits for it. This view shows locks and elections of all" +
   " clients that name their keys as etcd's own ones do.";
 const ABOUT_NEXT = "The next program in the queue then gets the lock.";
-const ABOUT_DELETION = `Without a lease, this key never ends by itself. ${ABOUT_NEXT}`;
+const ABOUT_DELETION = `Without a lease, this key never expires. ${ABOUT_NEXT}`;
 const ABOUT_RELEASE = `${ABOUT_NEXT} Make sure that its owner has stopped, because it may not notice the loss.`;
 const ABOUT_HIDDEN = "There are no locks or elections with keys that you may read.";
 
@@ -85,7 +85,7 @@ function drawCandidate({ name, key, value, client, seconds }, isOwner, onChange)
 function drawBlocker({ key, lease }, onChange) {
   const remove = () => deleteButton({ action: "Delete", name: key, key, about: ABOUT_DELETION, onChange });
   const place = h("strong", { className: "bad" }, "blocks");
-  const end = lease ? "until its lease ends" : "has no lease";
+  const end = lease ? "until its lease expires" : "has no lease";
   return drawPlace(place, key, toLabel(atob(key)), h("small", { className: "muted" }, end), lease ? "" : remove());
 }
 

@@ -117,7 +117,7 @@ async def test_read_answered_with_5xx_is_retried_on_next_endpoint() -> None:
     ("status", "reason"),
     [
         (400, "rpc not supported for learner"),
-        (500, "member 1 does not serve clients yet: it waits for the election of a leader"),
+        (500, "member 1 does not serve clients yet: it is waiting for a leader election"),
         (429, "no space left on the disk of member 1"),
         (500, "no space left on the disk of member 1"),
         (503, "no leader"),

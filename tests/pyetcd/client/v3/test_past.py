@@ -39,5 +39,5 @@ def test_keys_go_back_to_a_moment(etcd: Server) -> None:
     assert etcd.client.get_value("f/a") == b"1"
     etcd.client.revert("f/b", done.revision - 1)
     assert etcd.client.get_value("f/b") == b"2"
-    with pytest.raises(LookupError, match="knows its history since"):
+    with pytest.raises(LookupError, match="history starts at"):
         etcd.client.revision_at(datetime(2020, 1, 1, tzinfo=UTC))

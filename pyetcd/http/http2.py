@@ -77,8 +77,8 @@ _FRAME_COST: Final = 64
 _HEAD_COST: Final = 1 << 10
 # A larger header block ends the connection. Smaller ones are decoded, also to refuse the request.
 _MAX_BLOCK_BYTES: Final = 256 << 10
-# The answer to a PING waits for those to its requests, but not longer.
-_PONG_SECONDS: Final = 0.005
+# How long the acknowledgement of a PING may wait for other output
+_PONG_SECONDS: Final = 0.02
 # The answer to a request whose headers are larger than HEADER_BYTES.
 _TOO_LARGE: Final[tuple[Field, ...]] = ((b":status", b"431"),)
 _LAST_PING: Final = b"shutdown"
@@ -154,8 +154,8 @@ class Http2Connection:
         self._waiting: deque[Stream] = deque()
         self._reading_paused = False
         self._empty_frames = 0
-        # The answer to a PING that came with a request. It is sent together with the next answer,
-        # because clients send a PING with most requests, and each write costs as much as the rest.
+        # The acknowledgement of a PING. It joins the next write if a stream is open, because gRPC
+        # clients send a PING after most messages, and a write costs more than the rest of the work.
         self._pong = b""
         self._has_pong_timer = False
         # The client knows that it should use another connection.
@@ -323,10 +323,8 @@ class Http2Connection:
     def _end_iteration(self) -> None:
         """Send what there is, and schedule another iteration if more could be done."""
         streams = self._streams
-        if self._pong and not self._can_hold_pong():
-            # Before other frames, because a client measures the time (RFC 9113 6.7).
-            streams.send_first(self._pong)
-            self._pong = b""
+        if self._pong and (streams.has_output or not self._can_hold_pong()):
+            self._send_pong()
         streams.write()
         # The limits of the next iteration begin here.
         self._started = streams.read_bytes = 0
@@ -338,9 +336,9 @@ class Http2Connection:
             self._transport.close()
 
     def _can_hold_pong(self) -> bool:
-        """Let the answer to a PING wait for those to requests, if a timer can limit that."""
+        """Let the acknowledgement wait for the open streams, if a timer can limit the delay."""
         call_later = self._shared.call_later
-        if call_later is None or not self._started or not self._streams.open:
+        if call_later is None or not self._streams.open:
             return False
         if not self._has_pong_timer:
             self._has_pong_timer = True
@@ -350,7 +348,11 @@ class Http2Connection:
     def _on_pong_timer(self) -> None:
         self._has_pong_timer = False
         if self._pong and not self._ignores_input:
-            self._streams.schedule()
+            self._send_pong()
+
+    def _send_pong(self) -> None:
+        self._streams.send(self._pong)
+        self._pong = b""
 
     def _may_start(self) -> bool:
         """Whether another request can start in this iteration."""
@@ -584,7 +586,7 @@ class Http2Connection:
         elif kind == PING:
             if not flags & ACK:
                 if self._pong:
-                    self._streams.send_first(self._pong)
+                    self._send_pong()
                 self._pong = frame(PING, ACK, CONNECTION, payload)
             elif payload == _LAST_PING:
                 self._on_last_ping()

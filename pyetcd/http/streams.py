@@ -259,6 +259,11 @@ class Streams:
         """The common name of the client's certificate; empty without a verified one."""
         return common_name(self._transport)
 
+    @property
+    def has_output(self) -> bool:
+        """Whether frames or queued data are waiting for the next write."""
+        return bool(self._frames or self._ready)
+
     def count_second(self) -> None:
         """Call the reminders when it is time."""
         self.seconds += 1
@@ -296,12 +301,6 @@ class Streams:
         if self._data_stream:
             self._frames[self._data_at] = frame_head(DATA, 0, self._data_stream, self._data_size)
             self._data_stream = b""
-
-    def send_first(self, data: bytes) -> None:
-        """Send a frame before all others of the next write."""
-        self._end_data()
-        self._frames.insert(0, data)
-        self.schedule()
 
     def add_ready(self, stream: Stream) -> None:
         """Add a stream with queued data to the round robin."""

@@ -254,7 +254,7 @@ def test_ping_is_answered_together_with_the_request_after_it() -> None:
     assert server.frames() == []
     server.app.started[0].respond()
     server.turn()
-    assert [frame.kind for frame in server.frames()] == [f.PING, f.HEADERS, f.HEADERS]
+    assert [frame.kind for frame in server.frames()] == [f.HEADERS, f.HEADERS, f.PING]
     assert len(server.transport.writes) == 3
 
 
@@ -264,7 +264,34 @@ def test_ping_with_a_request_that_waits_is_answered_within_milliseconds() -> Non
     ((seconds, call_back),) = server.timers
     call_back()
     server.turn()
-    assert (seconds < 0.01, server.frames()[0].payload) == (True, b"12345678")
+    assert (seconds < 0.05, server.frames()[0].payload) == (True, b"12345678")
+
+
+@pytest.mark.parametrize("size", [10, 3 * f.MAX_PAYLOAD], ids=["direct", "queued"])
+def test_ping_on_a_watch_connection_shares_a_write_with_the_next_event(size: int) -> None:
+    server = connected()
+    server.receive(head(1, LATER))
+    server.receive(f.frame(f.PING, 0, f.CONNECTION, b"12345678"))
+    writes = len(server.transport.writes)
+    assert server.frames() == []
+    server.app.started[0].write_data(b"x" * size)
+    server.turn()
+    assert {frame.kind for frame in server.frames()} == {f.DATA, f.PING}
+    assert len(server.transport.writes) == writes + 1
+
+
+def test_ping_without_open_streams_is_answered_at_once() -> None:
+    server = connected()
+    server.receive(f.frame(f.PING, 0, f.CONNECTION, b"12345678"))
+    assert [frame.payload for frame in server.frames()] == [b"12345678"]
+
+
+def test_waiting_pings_are_all_answered_in_order() -> None:
+    server = connected()
+    server.receive(head(1, LATER))
+    for payload in (b"first...", b"second.."):
+        server.receive(f.frame(f.PING, 0, f.CONNECTION, payload))
+    assert [frame.payload for frame in server.frames()] == [b"first...", b"second.."]
 
 
 @pytest.mark.parametrize(

@@ -4,7 +4,7 @@ A `Decoder` reads the header blocks of one client, an `Encoder` writes those for
 a table of earlier fields, so a decoder must read every block, also those of refused requests.
 """
 
-from bisect import bisect_right
+from itertools import chain
 from typing import Final, TypeAlias
 
 from mypy_extensions import i64
@@ -57,6 +57,8 @@ _STATIC_TABLE: Final[tuple[Field, ...]] = (
     ),
 )
 _STATIC_COUNT: Final = len(_STATIC_TABLE)
+# The byte that refers to the newest field of the dynamic table, whose index follows the static ones
+_NEWEST: Final = 0x80 + 62
 # Names that HTTP/2 forbids, because they belong to one connection of HTTP/1
 _FORBIDDEN: Final = frozenset(
     (b"connection", b"proxy-connection", b"keep-alive", b"transfer-encoding", b"upgrade")
@@ -89,42 +91,27 @@ _HUFFMAN: Final[dict[int, bytes]] = {
     b"\x1c\x1d\x1e\x1f\x7f\xdc\xf9",
     30: b"\n\r\x16",
 }
-_CHARACTERS: Final = [bytes([code]) for code in range(256)]
-# The longest codes that `_SHORT` has, and the longest of all.
-_SHORT_BITS: Final = 8
-_LONGEST_BITS: Final = 30
 
 
-def _huffman_tables() -> tuple[list[int], dict[int, int], list[int]]:
-    """Return `_SHORT`, `_LONG` and `_FIRST`."""
-    short = [0] * (1 << _SHORT_BITS)
-    long: dict[int, int] = {}
-    first_codes: list[int] = []
+def _huffman_codes() -> dict[int, int]:
+    """Return the characters by their code. Each code has a 1 in front, which marks its length."""
+    codes: dict[int, int] = {}
     code = length = 0
     for bits, characters in _HUFFMAN.items():
         code <<= bits - length
         length = bits
-        first_codes.append(code << (_LONGEST_BITS - bits))
         for character in characters:
-            if bits <= _SHORT_BITS:
-                first = code << (_SHORT_BITS - bits)
-                for following in range(1 << (_SHORT_BITS - bits)):
-                    short[first + following] = character << 4 | bits
-            else:
-                long[1 << bits | code] = character
+            codes[1 << bits | code] = character
             code += 1
-    return short, long, first_codes
+    return codes
 
 
-# For the next eight bits, _SHORT has character * 16 + length of its code.
-# It has 0 if the code is longer; such codes are in _LONG. They have an additional bit in front,
-# because codes of different lengths can be equal as numbers.
-_TABLES: Final = _huffman_tables()
-_SHORT: Final[list[int]] = _TABLES[0]
-_LONG: Final[dict[int, int]] = _TABLES[1]
-# The first code of each length, with zeros up to the longest length, and the lengths
-_FIRST: Final[list[int]] = _TABLES[2]
-_LENGTHS: Final = list(_HUFFMAN)
+_CODES: Final = _huffman_codes()
+# The only bits that can follow the last code: up to seven ones, again with a 1 in front
+_PADDINGS: Final = frozenset((2 << count) - 1 for count in range(8))
+_TOO_LONG: Final = 1 << max(_HUFFMAN)
+# Caches `_huffman_step`. There are 256 incomplete codes, so it never exceeds 65,536 items.
+_STEPS: Final[dict[int, tuple[bytes, int]]] = {}
 
 
 class HeaderError(Exception):
@@ -142,7 +129,7 @@ class Decoder:
         # The client has sent a name that HTTP/2 forbids. Only then, its requests are checked for
         # such names, because that takes time.
         self.has_forbidden_names = False
-        # The last block had more than HEADER_BYTES, so its headers are incomplete.
+        # The last block had more than HEADER_BYTES, so its headers were dropped.
         self.is_too_large = False
         # How many pseudo-headers the last block had, such as `:path`. -1 if one of them was
         # repeated, or came after other fields.
@@ -156,7 +143,10 @@ class Decoder:
         # Clients often send the last block again. It means the same until the table changes.
         self._last_block = b""
         self._last_headers: dict[bytes, bytes] = {}
-        # The last of these that `is_request` has accepted
+        self._has_table_changed = False
+        # The names in the last block, which stay the same when a value such as a deadline changes
+        self._last_names: list[bytes] | None = None
+        # The last `_last_headers` that `is_request` has accepted
         self._valid_headers: dict[bytes, bytes] | None = None
 
     def decode(self, block: bytes) -> dict[bytes, bytes]:
@@ -167,26 +157,52 @@ class Decoder:
         if block and block == self._last_block:
             self.new_bytes = 0
             return self._last_headers
-        headers: dict[bytes, bytes] = {}
-        total: i64 = 0
-        pseudo_fields: i64 = 0
-        is_repeatable = True
+        self._has_table_changed = False
+        fields = self._read_fields(block)
+        total = sum(map(len, chain.from_iterable(fields))) + _FIELD_OVERHEAD * len(fields)
+        self.is_too_large = total > HEADER_BYTES
+        if self.is_too_large:
+            fields, total = [], 0
+        headers = dict(fields)
+        names = list(headers)
+        if len(names) < len(fields):
+            names = [name for name, _ in fields]
+            headers.update(reversed(fields))
+        if names != self._last_names:
+            self.pseudo_fields = _count_pseudo_fields(names)
+        self.new_bytes = 2 * total + (HEADER_FIELD_BYTES - 2 * _FIELD_OVERHEAD) * len(headers)
+        # Not a large block, because every idle connection would keep it outside of its budget.
+        is_small = total <= TABLE_BYTES and len(block) <= TABLE_BYTES and not self.is_too_large
+        self._last_names = names if is_small else None
+        if is_small and not self._has_table_changed:
+            self._last_block, self._last_headers = block, headers
+        else:
+            self._last_block, self._last_headers = b"", {}
+        return headers
+
+    def _read_fields(self, block: bytes) -> list[Field]:
+        """Return all fields of a block, and update the table. Raises HeaderError."""
+        fields: list[Field] = []
+        table = self._table
         position: i64 = 0
         end: i64 = len(block)
         while position < end:
             first: i64 = block[position]
-            if first >= 0x80:  # a field of the tables
-                index: i64 = first & 0x7F
+            if _NEWEST <= first < 0xFF and first - _NEWEST < len(table):
+                # Most fields are recent ones from the table, so they avoid a call.
+                fields.append(table[_NEWEST - 1 - first])
                 position += 1
-                if index == 0x7F:
-                    index, position = _read_integer(block, position, index)
-                name, value = self._field(index)
+            elif 0x80 < first < _NEWEST:
+                fields.append(_STATIC_TABLE[first - 0x81])
+                position += 1
+            elif first >= 0x80:
+                index, position = _read_prefixed(block, position, 0x7F)
+                fields.append(self._field(index))
             elif first & 0xE0 == 0x20:  # a new size of the table
-                if headers:
+                if fields:
                     raise HeaderError("table size update after a field")
                 size, position = _read_prefixed(block, position, 0x1F)
                 self._resize(size)
-                continue
             else:  # a new field; bit 0x40 adds it to the table
                 is_added = first >= 0x40
                 index, position = _read_prefixed(block, position, 0x3F if is_added else 0x0F)
@@ -197,26 +213,10 @@ class Decoder:
                     if _is_forbidden(name):
                         self.has_forbidden_names = True
                 value, position = _read_text(block, position)
+                fields.append((name, value))
                 if is_added:
-                    is_repeatable = False
                     self._add(name, value)
-            total += len(name) + len(value) + _FIELD_OVERHEAD
-            if total > HEADER_BYTES:
-                continue  # the other fields can still change the table
-            headers.setdefault(name, value)
-            if pseudo_fields >= 0 and name.startswith(b":"):
-                pseudo_fields += 1
-                if len(headers) != pseudo_fields:
-                    pseudo_fields = -1
-        self.is_too_large = total > HEADER_BYTES
-        self.pseudo_fields = pseudo_fields
-        self.new_bytes = 2 * total + (HEADER_FIELD_BYTES - 2 * _FIELD_OVERHEAD) * len(headers)
-        # Not a large one, because every idle connection would keep it outside of its budget.
-        if is_repeatable and total <= TABLE_BYTES and end <= TABLE_BYTES:
-            self._last_block, self._last_headers = block, headers
-        else:
-            self._last_block = b""
-        return headers
+        return fields
 
     def is_request(self, headers: dict[bytes, bytes]) -> bool:
         """Tell whether the last headers are those of a valid request (RFC 9113 8.2 and 8.3)."""
@@ -255,7 +255,7 @@ class Decoder:
 
     def _shrink(self) -> None:
         """Remove the oldest fields until the others fit."""
-        self._last_block, self._last_headers = b"", {}
+        self._has_table_changed = True
         while self._table_bytes > self._limit:
             name, value = self._table.pop(0)
             self._table_bytes -= len(name) + len(value) + _FIELD_OVERHEAD
@@ -312,6 +312,13 @@ class Encoder:
         if is_repeatable:
             self._blocks[fields] = block
         return block
+
+
+def _count_pseudo_fields(names: list[bytes]) -> int:
+    """Return the number of pseudo-headers; -1 if one is repeated, or follows another field."""
+    pseudo = [name for name in names if name.startswith(b":")]
+    is_valid = names[: len(pseudo)] == pseudo and len(set(pseudo)) == len(pseudo)
+    return len(pseudo) if is_valid else -1
 
 
 def _is_forbidden(name: bytes) -> bool:
@@ -371,44 +378,27 @@ def _read_text(data: bytes, position: i64) -> tuple[bytes, i64]:
 def decode_huffman(data: bytes) -> bytes:
     """Decode a text in the code of HPACK. Raises HeaderError."""
     text: list[bytes] = []
-    bits: i64 = 0  # read, but not decoded
-    count: i64 = 0
+    pending: i64 = 1
     for byte in data:
-        bits = bits << 8 | byte
-        count += 8
-        while count >= _SHORT_BITS:
-            found: i64 = _SHORT[bits >> (count - _SHORT_BITS)]
-            if found:
-                text.append(_CHARACTERS[found >> 4])
-                count -= found & 0x0F
-            else:
-                length: i64 = _long_code(bits, count)
-                if length == 0:
-                    break
-                count -= length
-                text.append(_CHARACTERS[_LONG[1 << length | bits >> count]])
-            bits &= (1 << count) - 1
-    # The rest has short codes and less than 8 bits of padding, which are ones.
-    while 0 < count < _SHORT_BITS:
-        missing: i64 = _SHORT_BITS - count
-        found = _SHORT[(bits + 1 << missing) - 1]
-        if found == 0 or found & 0x0F > count:
-            break
-        text.append(_CHARACTERS[found >> 4])
-        count -= found & 0x0F
-        bits &= (1 << count) - 1
-    if count >= _SHORT_BITS or bits != (1 << count) - 1:
+        bits = pending << 8 | byte
+        step = _STEPS.get(bits)
+        if step is None:
+            step = _STEPS[bits] = _huffman_step(pending, byte)
+        characters, pending = step
+        text.append(characters)
+    if pending not in _PADDINGS:
         raise HeaderError("invalid Huffman code")
     return b"".join(text)
 
 
-def _long_code(bits: int, count: int) -> int:
-    """Return the length of the long code at the start of `bits`, or 0 if it is incomplete."""
-    # Longer codes are greater numbers, so the first bits tell the length.
-    first = bits << _LONGEST_BITS >> count
-    length = _LENGTHS[bisect_right(_FIRST, first) - 1]
-    if length > count:
-        return 0
-    if 1 << length | bits >> (count - length) not in _LONG:
-        raise HeaderError("invalid Huffman code")
-    return length
+def _huffman_step(pending: int, byte: int) -> tuple[bytes, int]:
+    """Continue an incomplete code with a byte; return the characters and the bits after them."""
+    characters: list[int] = []
+    for shift in range(7, -1, -1):
+        pending = pending << 1 | byte >> shift & 1
+        if pending in _CODES:
+            characters.append(_CODES[pending])
+            pending = 1
+        elif pending >= _TOO_LONG:
+            raise HeaderError("invalid Huffman code")
+    return bytes(characters), pending

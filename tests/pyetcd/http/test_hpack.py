@@ -4,10 +4,12 @@ import random
 from contextlib import suppress
 
 import hpack
+import pytest
+from hpack.huffman_table import decode_huffman as reference_huffman
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from pyetcd.http.hpack import HEADER_BYTES, Decoder, Encoder, Field, HeaderError
+from pyetcd.http.hpack import HEADER_BYTES, Decoder, Encoder, Field, HeaderError, decode_huffman
 
 VALUES = st.binary(max_size=8) | st.text("abcxyz019-_/", max_size=300).map(str.encode)
 
@@ -77,3 +79,47 @@ def test_remembered_block_does_not_inherit_the_verdict_on_a_large_one() -> None:
     for block in (b"\x83\x86\x84", b"\x83" * 3000, b"\x83\x86\x84"):
         decoder.decode(block)
     assert (decoder.is_too_large, decoder.pseudo_fields) == (False, 3)
+
+
+@settings(max_examples=500, deadline=None)
+@given(st.lists(st.sampled_from([0xFF, 0xFE, 0x07]) | st.integers(0, 255), max_size=8).map(bytes))
+def test_huffman_decoder_accepts_exactly_what_another_one_does(data: bytes) -> None:
+    try:
+        expected = reference_huffman(data)
+    except hpack.HPACKDecodingError:
+        with pytest.raises(HeaderError):
+            decode_huffman(data)
+    else:
+        assert decode_huffman(data) == expected
+
+
+def test_every_index_of_a_full_table_is_read_and_the_next_one_is_an_error() -> None:
+    encoder, decoder = hpack.Encoder(), Decoder()
+    fields = [(b"%d" % number, b"") for number in range(100)]
+    for block in (fields, fields):
+        assert decoder.decode(encoder.encode(block)) == dict(fields)
+    decoder = Decoder()
+    assert decoder.decode(b"\x40\x01a\x01b\xbe") == {b"a": b"b"}
+    for block in (b"\x80", b"\xbf"):
+        with pytest.raises(HeaderError, match="no field has the index"):
+            decoder.decode(block)
+
+
+def test_first_of_two_fields_with_one_name_counts() -> None:
+    block = hpack.Encoder().encode([(b"token", b"first"), (b"a", b"b"), (b"token", b"second")])
+    assert Decoder().decode(block) == {b"token": b"first", b"a": b"b"}
+
+
+def test_repeated_block_follows_a_table_that_has_changed_meanwhile() -> None:
+    decoder = Decoder()
+    blocks = (b"\x40\x01a\x011", b"\xbe", b"\xbe\x40\x01b\x012", b"\xbe\x40\x01b\x012", b"\xbe")
+    assert [b"".join(decoder.decode(it)) for it in blocks] == [b"a", b"a", b"ab", b"b", b"b"]
+
+
+def test_pseudo_headers_are_counted_again_when_the_names_change() -> None:
+    decoder = Decoder()
+    counts = []
+    for block in (b"\x83\x86\x84", b"\x83\x86\x84\x84", b"\x82\x86\x84", b"\x90\x83", b"\x90"):
+        decoder.decode(block)
+        counts.append(decoder.pseudo_fields)
+    assert counts == [3, -1, 3, -1, 0]

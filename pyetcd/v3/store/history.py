@@ -2,6 +2,7 @@
 
 from bisect import bisect_left
 from collections.abc import Iterator
+from itertools import chain
 from operator import attrgetter
 from typing import Final
 
@@ -13,6 +14,8 @@ _mod_revision: Final = attrgetter("mod_revision")
 # The past changes of which a watcher is notified at a time, with the content before them. Many
 # clients of gRPC refuse responses above 4 MiB.
 _NOTIFIED_BYTES: Final[StepSize] = 2 << 20
+# The changes that an iterator copies from the list at a time
+_COPIED_CHANGES: Final[StepSize] = 100
 # Takes the place of discarded versions, so that the list need not move each time
 _DISCARDED: Final = Version()
 
@@ -31,6 +34,8 @@ class History:
         self.discarded_revision = discarded_revision
         # The number of discarded versions at its beginning
         self._discarded = 0
+        # The number of discarded versions that have left the list altogether
+        self._removed = 0
 
     @property
     def last(self) -> Version | None:
@@ -52,8 +57,15 @@ class History:
 
         Later changes do not matter, as long as none of the returned ones is taken.
         """
-        positions = range(self._position(first), self._position(last + 1))
-        return map(self._versions.__getitem__, positions)
+        start, end = self._position(first), self._position(last + 1)
+        return chain.from_iterable(self._slices(self._removed + start, self._removed + end))
+
+    def _slices(self, start: int, end: int) -> Iterator[list[Version]]:
+        """Yield the changes between two positions, which count the removed versions too."""
+        for at in range(start, end, _COPIED_CHANGES):
+            removed = self._removed
+            assert at >= removed + self._discarded, "a change was discarded while it was being read"
+            yield self._versions[at - removed : min(at + _COPIED_CHANGES, end) - removed]
 
     def read(self, watcher: RangeWatcher, limit: int) -> tuple[list[Version], bool]:
         """Return the next changes that a watcher receives, and whether these are all of them.
@@ -104,8 +116,9 @@ class History:
             versions[self._discarded] = _DISCARDED
             self._discarded += 1
         if 2 * self._discarded > len(versions):
-            # A new list, because the iterators of `between` refer to positions in the old one.
-            self._versions = versions[self._discarded :]
+            # In place, because a copy would touch every version and stall all requests.
+            del versions[: self._discarded]
+            self._removed += self._discarded
             self._discarded = 0
         return taken
 

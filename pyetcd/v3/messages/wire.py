@@ -88,7 +88,11 @@ def read_field(data: bytes, at: int) -> tuple[int, int, int]:
     if behind <= end and _IS_USUAL[tag := data[at]]:
         number = data[at + 1]
         if number > 127:
-            number, behind = read_varint(data, at + 1)
+            if behind < end and data[behind] < 128:  # such as the length of most values
+                number += (data[behind] << 7) - 128
+                behind += 1
+            else:
+                number, behind = read_varint(data, at + 1)
         if tag & 7 == _VARINT:
             return tag, number, behind
         if number >= 0 and behind + number <= end:

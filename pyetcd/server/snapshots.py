@@ -26,7 +26,7 @@ MAX_COUNTS: Final = 10
 KEPT_LOG_BYTES: Final[StepSize] = 48 << 20
 KEPT_LOG_SHARE: Final = 0.05
 # The only member of a cluster keeps less, since a member that joins can start from a snapshot.
-KEPT_ALONE_BYTES: Final[StepSize] = 2 << 20
+KEPT_ALONE_BYTES: Final[StepSize] = 256 << 10
 # In a small container, neither size may exceed this share of the memory limit.
 MEMORY_SHARE: Final = 1 / 16
 # How often to check whether a follower needs a snapshot, while part of the log is only on disk

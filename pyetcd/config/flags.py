@@ -121,8 +121,8 @@ _MEMBER = read_rows(f"""
 name TEXT {DEFAULT_NAME}
     name of this member, which must be unique in the cluster
 data-dir TEXT
-    directory for this member's data (default: NAME.etcd in the current directory). The value
-    memory: keeps the data in memory only, so it is lost when the member stops
+    directory for this member's data (default: NAME.etcd), or "memory:" to keep the data only until
+    the member stops
 wal-dir TEXT
     separate directory for the write-ahead log (WAL), for example on a faster disk
 snapshot-count NUMBER 10000
@@ -137,12 +137,11 @@ heartbeat-interval NUMBER 100
     interval between the leader's heartbeats, in milliseconds. Use at least the round-trip time
     between members, and the same value on all of them
 election-timeout NUMBER 1000
-    time without a heartbeat after which a member starts an election, in milliseconds; at least five
-    heartbeat intervals and at most 50000. With a low value, brief network delays can trigger
-    elections
+    time without a heartbeat before a member starts an election, in milliseconds, from five
+    heartbeat intervals to 50000. Low values let brief network delays trigger elections
 listen-peer-urls URLS {DEFAULT_PEER_URLS}
-    URLs to listen on for traffic from other members. Use the host 0.0.0.0 for all interfaces, or
-    unix://PATH for members on the same machine
+    URLs to listen on for peer traffic. Use the host 0.0.0.0 for all interfaces, or unix://PATH for
+    a Unix socket
 listen-client-urls URLS {DEFAULT_CLIENT_URLS}
     URLs to listen on for client traffic: http, https, unix://PATH, or unixs://PATH for a socket
     with TLS. One port can serve both http and https
@@ -154,10 +153,10 @@ max-snapshots NUMBER 5
     number of snapshots to keep; 0 keeps all. Unless this flag or --max-wals is set, old snapshots
     are kept only up to a total of 128 MiB
 max-wals NUMBER 5
-    number of WAL files to retain; 0 keeps all
+    number of WAL files to keep; 0 keeps all
 backup-dir TEXT
     existing directory, or s3://bucket/prefix, for scheduled and continuous backups. If several
-    members share it, one of them saves each backup
+    members share it, only one saves each backup
 backup-interval DURATION 1h
     interval between full backups to --backup-dir
 backup-changes-interval DURATION 3s
@@ -165,9 +164,9 @@ backup-changes-interval DURATION 3s
 max-backups NUMBER 24
     number of recent full backups to keep, with their changes; 0 keeps everything
 max-daily-backups NUMBER 7
-    number of days for which the last full backup of the day is also kept
+    number of daily backups (each day's last) to keep in addition
 max-weekly-backups NUMBER 4
-    number of weeks for which the last full backup of the week is also kept
+    number of weekly backups (each week's last) to keep in addition
 cors TEXT
     comma-separated origins allowed to make cross-origin (CORS) requests; * allows all
 host-whitelist TEXT *
@@ -182,23 +181,20 @@ initial-cluster TEXT {DEFAULT_NAME}=http://localhost:2380,{DEFAULT_NAME}=http://
     all members of the cluster, as NAME=URL,NAME=URL. Ignored after the first start, except with
     --initial-cluster-state=auto, which requires it to be kept up to date
 initial-cluster-state new|existing|auto new
-    what to do with an empty data directory: new bootstraps a cluster, and existing joins a running
-    one. With auto, a member that has lost its data rejoins its cluster, and members that are all
-    new bootstrap one together
+    what to do with an empty data directory: "new" bootstraps a cluster, "existing" joins one, and
+    "auto" rejoins the member's cluster, or bootstraps one if all members are new
 initial-cluster-token TEXT etcd-cluster
-    string from which the cluster and member IDs are derived. Use the same value on all members, and
-    a different one for each cluster. Ignored after the first start, except with
-    --initial-cluster-state=auto
+    unique name, shared by all members, from which the cluster and member IDs are derived. Ignored
+    after the first start, except with --initial-cluster-state=auto
 if-backups-exist wait|restore|ignore wait
-    what members with --initial-cluster-state=auto do if all of them are empty and --backup-dir has
-    backups: wait for a decision, restore the newest one, or bootstrap an empty cluster
+    what to do with --initial-cluster-state=auto if all members are empty but --backup-dir has
+    backups: "wait" for an operator, "restore" the newest, or "ignore" them and start empty
 advertise-client-urls URLS {DEFAULT_CLIENT_URLS}
     URLs at which clients reach this member
 discovery TEXT
-    discovery URL through which the members of a new cluster find each other, instead of
-    --initial-cluster
+    discovery service URL for bootstrapping a cluster without --initial-cluster
 discovery-fallback exit|proxy proxy
-    what to do if the discovered cluster is already full: start as a proxy, or exit with an error
+    what to do if the discovered cluster is already full: "proxy" or "exit"
 discovery-proxy TEXT
     URL of an HTTP proxy for requests to the discovery service
 discovery-srv TEXT
@@ -207,8 +203,8 @@ discovery-srv TEXT
 discovery-srv-name TEXT
     suffix for the SRV service name; for example, x selects _etcd-server-x._tcp
 discovery-endpoints TEXT
-    client URLs of an existing cluster through which the members of a new one find each other (v3
-    discovery), instead of --initial-cluster. Requires --discovery-token
+    client URLs of another cluster to use for v3 discovery instead of --initial-cluster. Requires
+    --discovery-token
 discovery-token TEXT
     name of the new cluster at --discovery-endpoints, where the key
     /_etcd/registry/TOKEN/_config/size must hold the number of members
@@ -237,8 +233,7 @@ leader-priority NUMBER 0
 
 _PROXY = read_rows("""
 proxy off|readonly|on off
-    run as a proxy instead of a member: on forwards all requests to the cluster, and readonly
-    forwards only GET requests
+    run as a proxy instead of a member: "on" forwards all requests, and "readonly" only GET requests
 proxy-failure-wait NUMBER 5000
     how long the proxy avoids a member after a failure, in milliseconds
 proxy-refresh-interval NUMBER 30000
@@ -273,8 +268,7 @@ client-cert-allowed-hostname TEXT
 peer-ca-file TEXT
     deprecated alias for --peer-trusted-ca-file together with --peer-client-cert-auth
 peer-cert-file TEXT
-    certificate for connections between members, in PEM format. It is used as both the server and
-    the client certificate
+    server and client certificate for connections between members, in PEM format
 peer-key-file TEXT
     private key for the certificate, without a passphrase
 peer-client-cert-auth SWITCH false
@@ -308,15 +302,14 @@ cipher-suites TEXT
     comma-separated cipher suites, such as TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256. Does not apply to
     TLS 1.3
 auth-token TEXT simple
-    type of v3 authentication token: simple, or JWT signed with a key that all members share, such
-    as jwt,sign-method=HS256,priv-key=FILE,ttl=5m. The methods are HS256, RS256, PS256, ES256 (each
-    also with 384 and 512) and EdDSA. With pub-key instead of priv-key, a member verifies tokens but
-    does not issue them
+    type of v3 authentication token: "simple", or a JWT specification such as
+    jwt,sign-method=HS256,priv-key=FILE,ttl=5m, with the same key on all members. The methods are
+    HS256, RS256, PS256, ES256 (also with 384 and 512) and EdDSA. With only pub-key, a member
+    verifies tokens but cannot issue them
 auth-token-ttl NUMBER 300
     time after which an unused simple token expires, in seconds
 bcrypt-cost NUMBER 10
-    bcrypt cost for hashing new passwords, from 4 to 31. Each increment doubles the time that a
-    login takes
+    bcrypt cost for hashing new passwords, from 4 to 31. Each increment doubles the login time
 """)
 
 _LOGGING = read_rows("""
@@ -329,7 +322,7 @@ log-outputs TEXT default
 log-output TEXT default
     deprecated alias for --log-outputs
 log-format console|json console
-    log format: console for plain text, or json for etcd 3's structured format
+    log format: "console" for plain text, or "json" for etcd 3's structured format
 log-level TEXT info
     minimum log level: debug, info, warn, error or fatal. --log-package-levels takes precedence
 enable-log-rotation SWITCH false
@@ -350,34 +343,31 @@ experimental-warning-apply-duration DURATION 100ms
 
 _UNSAFE = read_rows("""
 force-new-cluster SWITCH false
-    start a single-member cluster from this member's data, removing all other members. Writes that
-    this member has not received are lost, even if they were acknowledged, so use it only if quorum
-    is lost for good
+    start a single-member cluster from this member's data, removing all other members. Acknowledged
+    writes that it has not received are lost, so use this only if quorum is lost for good
 """)
 
 _APIS = read_rows("""
 enable-v2 SWITCH true
     serve the v2 API. If false, only /v2/members and /v2/admin/snapshot remain
 ui off|read|edit edit
-    mode of the web UI at /ui/: edit allows the same changes as the API, read makes it read-only,
-    and off disables it
+    mode of the web UI: "edit", "read" (read-only) or "off"
 max-request-bytes NUMBER 1572864
     maximum size of a write request in bytes, up to 60 MiB. With a high limit, one large write can
     delay all others
 max-txn-ops NUMBER 128
     maximum number of operations in a transaction
 quota-backend-bytes LIMIT 0
-    storage quota in bytes for current keys, leases and users, which also determines the budget for
-    the history. 0 means 2 GiB, and -1 means no limit
+    storage quota in bytes for current keys, leases and users, which also determines the history
+    budget. 0 means 2 GiB, and -1 means no limit
 quota-connection-bytes NUMBER 536870912
     memory limit in bytes for client connections, requests, watches and unread responses. One
     connection can use three quarters of it. Must be at least 16 times --max-request-bytes
 auto-compaction-mode periodic|revision periodic
-    whether --auto-compaction-retention is a time (periodic) or a number of revisions
+    unit of --auto-compaction-retention: "periodic" for time, or "revision"
 auto-compaction-retention TEXT
-    how much history to keep, as long as it fits its budget: a number of hours, a duration such as
-    30m, or a number of revisions. 0 keeps as much as fits. Unless this flag is set, the budget is
-    smaller
+    history to retain, as hours, a duration such as 30m, or revisions; 0 keeps all that fits the
+    history budget. Setting this flag also enlarges that budget
 watch-progress-notify-interval DURATION 10m
     interval between progress notifications, which report the current revision on idle watches
 experimental-watch-progress-notify-interval DURATION 10m
@@ -503,21 +493,13 @@ SECTIONS: Final = (
     Section("clustering", _CLUSTERING),
     Section("proxy", _PROXY),
     Section("security", _SECURITY),
-    Section("APIs", _APIS, "The limits apply to the v3 API."),
+    Section("API", _APIS, "The limits apply to the v3 API."),
     Section("logging", _LOGGING),
     Section("unsafe", _UNSAFE, "These flags can cause data loss. Use them only for recovery."),
     Section("other", _OTHER),
-    Section(
-        "refused",
-        _REFUSED,
-        in_help=False,
-    ),
-    Section(
-        "ignored",
-        _WITHOUT_EFFECT,
-        in_help=False,
-    ),
-    Section("old", _OLD, "These flags come from etcd 0.4.", in_help=False),
+    Section("unsupported", _REFUSED, in_help=False),
+    Section("ignored", _WITHOUT_EFFECT, in_help=False),
+    Section("legacy", _OLD, "These flags come from etcd 0.4.", in_help=False),
 )
 
 # The flags for the log of the command `pyetcd`

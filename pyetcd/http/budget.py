@@ -5,6 +5,7 @@ whatever their handlers keep (such as watches), and for response bytes that the 
 Three rules keep the sum within the budget without letting one client lock out the others:
 
 1. A request is refused if its connection would hold over three times what is left for others.
+   The host that holds the most also gets none of the last eighth for searches and similar work.
 2. While much is unread, large responses wait, and connections that barely read are closed.
 3. If the budget is still exceeded, the largest connections of the largest host are closed.
 """
@@ -72,6 +73,8 @@ class Budget:
         self.assembler: object = None
         # The account with the most unsent bytes at the last tick
         self._largest: Account | None = None
+        # The host that holds the most; looked up at most once per tick
+        self._largest_host: str | None = None
         self._seconds = 0.0
 
     @property
@@ -90,9 +93,29 @@ class Budget:
         """Whether a client has to read everything before its next requests start."""
         return self.unsent >= self.limit // 2
 
+    @property
+    def high_water(self) -> int:
+        """All of the budget except its last eighth."""
+        return self.limit - self.limit // 8
+
+    def largest_host(self) -> str:
+        """Return the host that holds the most, as of this second."""
+        if self._largest_host is None:
+            sizes = self._sizes_by_host()
+            self._largest_host = max(sizes, key=sizes.__getitem__)
+        return self._largest_host
+
+    def _sizes_by_host(self) -> dict[str, int]:
+        sizes: dict[str, int] = {}
+        for account in self.accounts:
+            host = account.host
+            sizes[host] = sizes.get(host, 0) + account.used
+        return sizes
+
     def tick(self) -> None:
         """Apply rule 2 and the timeouts of responses; called every second."""
         self._seconds += 1
+        self._largest_host = None
         readers = [it for it in self.accounts if it.unsent or it.waiting]
         for account in readers:
             account.tick()
@@ -119,9 +142,9 @@ class Budget:
         """Apply rule 3. It frees an eighth of the budget, so that this search is rare."""
         hosts: dict[str, list[Account]] = {}
         for account in sorted(self.accounts, key=_used):
-            hosts.setdefault(account.address.rpartition(":")[0], []).append(account)
-        sizes = {host: sum(map(_used, accounts)) for host, accounts in hosts.items()}
-        while self.used > self.limit - self.limit // 8:
+            hosts.setdefault(account.host, []).append(account)
+        sizes = self._sizes_by_host()
+        while self.used > self.high_water:
             host = max(sizes, key=sizes.__getitem__)
             largest = hosts[host].pop()
             sizes[host] -= largest.used
@@ -157,6 +180,22 @@ class Account:
     def address(self) -> str:
         """The client's `host:port`, for the log."""
         return ("" if self._owner is None else self._owner.remote_address) or "(no address)"
+
+    @property
+    def host(self) -> str:
+        """The client's address without the port."""
+        return self.address.rpartition(":")[0]
+
+    def can_spare(self, size: int) -> bool:
+        """Return whether work of this size may start; otherwise log the refusal.
+
+        Many connections with one such request each would pass `admit`, and be closed by rule 3.
+        """
+        budget = self.budget
+        if budget.used + size <= budget.high_water or self.host != budget.largest_host():
+            return True
+        self.log_refusal(size)
+        return False
 
     def admit(self, size: int) -> bool:
         """Charge for something that a request needs; log and return False if rule 1 refuses it."""

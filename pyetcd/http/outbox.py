@@ -191,6 +191,10 @@ class Outbox:
             self._held_bytes += size
         return True
 
+    def can_spare(self, size: int) -> bool:
+        """See `Account.can_spare`."""
+        return self.account.can_spare(size)
+
     def release(self, size: int) -> None:
         """Give back what `hold` has charged."""
         if self.state == OPEN or self.state == ENDING:

@@ -140,6 +140,10 @@ class Pipeline:
             request.held_bytes += size
         return True
 
+    def can_spare(self, size: int) -> bool:
+        """See `Account.can_spare`."""
+        return self.account.can_spare(size)
+
     def release_for(self, request: Request, size: int) -> None:
         """Give back what `hold_for` has charged."""
         if request.held_bytes:

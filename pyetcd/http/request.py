@@ -37,6 +37,9 @@ class RequestConnection(Protocol):
     def hold_for(self, request: "Request", size: int) -> bool:
         """Do what `Request.hold` says."""
 
+    def can_spare(self, size: int) -> bool:
+        """See `Account.can_spare`."""
+
     def release_for(self, request: "Request", size: int) -> None:
         """Do what `Request.release` says."""
 
@@ -161,6 +164,10 @@ class Request:
         Returns False if that exceeds its budget; the handler then refuses the request.
         """
         return self._connection.hold_for(self, size)
+
+    def can_spare(self, size: int) -> bool:
+        """See `Account.can_spare`."""
+        return self._connection.can_spare(size)
 
     def release(self, size: int) -> None:
         """Give back what `hold` has charged."""

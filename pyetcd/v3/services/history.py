@@ -40,7 +40,7 @@ from pyetcd.v3.services.guard import Guard
 from pyetcd.v3.services.quota import Quota
 from pyetcd.v3.services.waiting import WaitingService
 from pyetcd.v3.store import Store
-from pyetcd.v3.transport.call import Call, charge
+from pyetcd.v3.transport.call import Call, charge_work
 
 # The keys that one revert changes at most. Nothing else runs meanwhile, for about half a second.
 MAX_REVERTED: Final = 100_000
@@ -102,7 +102,7 @@ class HistoryService(WaitingService):
         if not request.serializable:
             await self.catch_up(request, call)
         found = min(request.limit or MAX_ITEMS, MAX_ITEMS, self.store.history.count_since(1))
-        charge(call, ITEM_BYTES * max(found, 0))
+        charge_work(call, ITEM_BYTES * max(found, 0))
         changes = Changes(self.store, self._times, request)
         await self._read_past(request, call, changes.steps())
         return ChangesResponse(self.header(), changes.found, changes.more)
@@ -116,7 +116,7 @@ class HistoryService(WaitingService):
         first = min(
             it or self.store.revision for it in (request.from_revision, request.to_revision)
         )
-        charge(call, ITEM_BYTES * count_examined(self.store, request.key, request.range_end, first))
+        charge_work(call, ITEM_BYTES * count_examined(self.store, request.key, request.range_end, first))
         await self._read_past(request, call, comparison.steps())
         return CompareResponse(self.header(), comparison.found, comparison.count)
 
@@ -129,7 +129,7 @@ class HistoryService(WaitingService):
         examined = count_examined(self.store, command.key, command.range_end, command.revision)
         if examined > MAX_EXAMINED:
             raise _too_many("too much has changed since")
-        charge(call, ITEM_BYTES * examined)
+        charge_work(call, ITEM_BYTES * examined)
         await self._read_past(request, call, reversion.steps())
         if request.dry_run or reversion.size == 0:
             response = reversion.response()

@@ -11,7 +11,7 @@ from pyetcd.v3.messages.key_file import ParseFileRequest, ParseFileResponse
 from pyetcd.v3.messages.parts import Parts
 from pyetcd.v3.services.waiting import WaitingService
 from pyetcd.v3.store.ranges import in_pages, size_of
-from pyetcd.v3.transport.call import Call, charge
+from pyetcd.v3.transport.call import Call, charge_work
 
 # `ui/static/keys/import.js` checks the same limit before it uploads a file.
 MAX_FILE_BYTES: Final = 1536 << 10
@@ -48,7 +48,7 @@ class KeyFileService(WaitingService):
                     if len(reader.kvs) > MAX_KEYS:
                         raise _too_large(f"the file has more than {MAX_KEYS:,} keys")
                     if added >= _STEP_BYTES:
-                        charge(call, added)
+                        charge_work(call, added)
                         added = 0
                         yield
             except InvalidFile as error:

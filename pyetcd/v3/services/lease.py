@@ -32,7 +32,7 @@ from pyetcd.v3.store import Store
 from pyetcd.v3.store.keys import PAGE_KEYS
 from pyetcd.v3.store.leases import LEASE_BYTES, MAX_TTL, NANOSECONDS
 from pyetcd.v3.store.ranges import PAGE_BYTES, sort_in_steps
-from pyetcd.v3.transport.call import REFERENCE_BYTES, Call, charge
+from pyetcd.v3.transport.call import REFERENCE_BYTES, Call, charge_work
 
 # What each lease of a list counts towards its client's budget
 _LISTED_BYTES = 120
@@ -96,14 +96,14 @@ class LeaseService(WaitingService):
         if len(keys) <= PAGE_KEYS and sum(map(len, keys)) <= PAGE_BYTES:
             response.keys = sorted(keys)
             return response
-        charge(call, REFERENCE_BYTES * len(keys))
+        charge_work(call, REFERENCE_BYTES * len(keys))
         pages = sort_in_steps(keys, key=lambda key: key, size_of=len)
         return Parts("keys", chain([response], map(_with_keys, pages)))
 
     async def leases(self, request: LeaseLeasesRequest, call: Call) -> Message:
         """List all leases, the one that expires first at the beginning."""
         await self.catch_up(request, call)
-        charge(call, _LISTED_BYTES * len(self.store.leases))
+        charge_work(call, _LISTED_BYTES * len(self.store.leases))
         # A copy, so the steps can read it later.
         expirations = self.store.leases.expirations()
         pages = sort_in_steps(expirations.items(), key=itemgetter(1, 0), size_of=lambda _: 0)

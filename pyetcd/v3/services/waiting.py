@@ -16,7 +16,7 @@ from pyetcd.v3.messages import Message
 from pyetcd.v3.methods import BY_REQUEST
 from pyetcd.v3.services.coroutines import Resume, until, until_or_cancel
 from pyetcd.v3.services.service import Service
-from pyetcd.v3.transport.call import Call, charge
+from pyetcd.v3.transport.call import Call, charge_work
 
 _END: Final = object()
 # What work in steps counts towards its client's budget: a page of keys, and up to 1,000 results
@@ -50,7 +50,7 @@ class WaitingService(Service):
 
         A method whose results can outgrow STEPS_BYTES charges its client for them first.
         """
-        charge(call, STEPS_BYTES)
+        charge_work(call, STEPS_BYTES)
         readable = self.guard.readable(call)
         is_stopped = False
 

@@ -56,6 +56,9 @@ class Call(Protocol):
         Returns False if that exceeds its budget. Most methods use `charge` instead.
         """
 
+    def can_spare(self, size: int) -> bool:
+        """Return whether all clients together leave room for work; see `charge_work`."""
+
     def release(self, size: int) -> None:
         """Give back what `hold` has charged."""
 
@@ -121,3 +124,10 @@ def charge(call: Call, size: int) -> None:
     """Charge a client for memory that its call holds. Raises V3Error if that exceeds its budget."""
     if not call.hold(size):
         raise V3Error(*TOO_MANY_REQUESTS)
+
+
+def charge_work(call: Call, size: int) -> None:
+    """Like `charge`, for a search or similar work, which is refused before the budget is full."""
+    if not call.can_spare(size):
+        raise V3Error(*TOO_MANY_REQUESTS)
+    charge(call, size)

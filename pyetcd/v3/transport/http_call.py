@@ -107,6 +107,9 @@ class HttpCall:
     def hold(self, size: int) -> bool:
         return self._request.hold(size)
 
+    def can_spare(self, size: int) -> bool:
+        return self._request.can_spare(size)
+
     def release(self, size: int) -> None:
         self._request.release(size)
 

@@ -67,6 +67,9 @@ class RecordedCall:
         self.held_bytes += size
         return True
 
+    def can_spare(self, size: int) -> bool:
+        return True
+
     def release(self, size: int) -> None:
         self.held_bytes -= size
 

@@ -142,8 +142,7 @@ class V2State:
     # -------------------------------------------------------------------------------- snapshots
 
     def capture(self) -> Iterator[bytes]:
-        auth = msgpack.packb(self.auth.encode(), unicode_errors="surrogateescape")
-        return chain([auth], self.store.capture().encode())
+        return chain(self.auth.capture(), self.store.capture().encode())
 
     def restore_in_steps(self, chunks: Iterator[bytes]) -> Steps[Callable[[], None]]:
         """Decode the chunks of a capture; return a function that replaces the state.
@@ -151,7 +150,8 @@ class V2State:
         Raises ValueError.
         """
         try:
-            value = msgpack.unpackb(next(chunks, b""), unicode_errors="surrogateescape")
+            chunk = next(filter(None, chunks), b"")
+            value = msgpack.unpackb(chunk, unicode_errors="surrogateescape")
         except (ValueError, TypeError, msgpack.UnpackException) as error:
             raise BadAuth(f"no users: {error}") from error
         auth = V2Auth.decode(value)

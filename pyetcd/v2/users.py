@@ -8,11 +8,12 @@ store's index (`on_key`), the first one by four more, and no listing includes na
 "_".
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple, TypeVar, assert_never
 
 from pyetcd.server.sizes import text_size
+from pyetcd.server.tables import Table, expand, pack_in_steps
 from pyetcd.v2.commands import (
     AuthCommand,
     CreateRole,
@@ -339,13 +340,15 @@ class V2Auth:
 
     def encode(self) -> list[object]:
         """Return the state as values for msgpack. Equal states give equal values."""
-        users = [
-            [user.name, user.password_hash, user.roles] for _, user in sorted(self.users.items())
-        ]
-        roles = [
-            [role.name, role.permissions, role.grant, role.revoke]
-            for _, role in sorted(self.roles.items())
-        ]
+        return expand(self._record())
+
+    def capture(self) -> Iterator[bytes]:
+        """Capture the same values now, and pack them while the chunks are drawn."""
+        return pack_in_steps(self._record())
+
+    def _record(self) -> list[object]:
+        users = Table(self.users, lambda name, user: [name, user.password_hash, user.roles])
+        roles = Table(self.roles, lambda _, role: list(role))
         return [self.revision, self.enabled, self._is_prepared, users, roles]
 
     @staticmethod

@@ -18,7 +18,7 @@ from bisect import bisect_left
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 from functools import partial
 from heapq import merge
-from itertools import chain, starmap
+from itertools import chain
 from operator import attrgetter
 from struct import Struct
 from typing import Final, NamedTuple
@@ -29,6 +29,7 @@ from pyetcd.bbolt import Database, DatabaseWriter, Row
 from pyetcd.scheduler import finish
 from pyetcd.server.apply import SNAPSHOT_FORMAT
 from pyetcd.server.membership import Membership
+from pyetcd.server.tables import Table
 from pyetcd.step_size import StepSize
 from pyetcd.v3.machine.users import Permission, User, V3Auth
 from pyetcd.v3.messages.auth import Permission as StoredPermission
@@ -102,8 +103,6 @@ class DatabaseFile:
                 (b"authEnabled", bytes([auth.enabled])),
                 (b"authRevision", _NUMBER.pack(auth.revision)),
             ],
-            b"authUsers": list(starmap(_user_row, auth.users.items())),
-            b"authRoles": list(starmap(_role_row, auth.roles.items())),
             # etcd fills these when it starts. With a cluster version above its own, it would not.
             b"alarm": [],
             b"cluster": [],
@@ -113,6 +112,8 @@ class DatabaseFile:
         }
         # Functions, because methods would refer back to this object. The store of the v2 API keeps
         # what it deletes until nobody refers to the captures.
+        sources[b"authUsers"] = Table(auth.users, _user_row).frozen().rows
+        sources[b"authRoles"] = Table(auth.roles, _role_row).frozen().rows
         sources[b"key"] = partial(_key_rows, store, self._contents)
         sources[b"lease"] = partial(_lease_rows, store)
         if v2 is not None:
@@ -168,7 +169,8 @@ def _key_rows(store: FrozenStore, contents: list[Version]) -> Iterator[Row]:
 
 def _extra_rows(extra: Extra, captures: Iterator[Iterable[bytes]]) -> Iterator[Row]:
     """Return the rows with the next capture of the v2 API."""
-    return numbered_rows(chain([msgpack.packb(extra)], next(captures)))
+    # Without empty chunks, which earlier releases cannot read
+    return numbered_rows(chain([msgpack.packb(extra)], filter(None, next(captures))))
 
 
 def numbered_rows(pieces: Iterable[bytes]) -> Iterator[Row]:

@@ -254,9 +254,8 @@ class V3State:
         self.auth.expire(now)
 
     def capture(self) -> Iterator[bytes]:
-        auth: bytes = msgpack.packb(self.auth.encode(), unicode_errors="surrogateescape")
-        head = [auth, encode_alarms(self.alarms)]
-        return chain(self.revision_times.capture(), head, self.store.capture())
+        times, alarms = self.revision_times.capture(), [encode_alarms(self.alarms)]
+        return chain(times, self.auth.capture(), alarms, self.store.capture())
 
     def restore_in_steps(self, chunks: Iterator[bytes]) -> Steps[Callable[[], None]]:
         """Decode the chunks of a capture; return a function that replaces the state.
@@ -265,7 +264,7 @@ class V3State:
         """
         times = RevisionTimes()
         try:
-            while times.take(value := _unpack(next(chunks, b""))):
+            while times.take(value := _unpack(next(filter(None, chunks), b""))):
                 yield
         except (ValueError, TypeError, msgpack.UnpackException) as error:
             raise BadAuth(f"no users: {error}") from error

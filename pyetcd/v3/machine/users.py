@@ -5,12 +5,13 @@ the services hash and verify passwords.
 """
 
 from bisect import bisect_left
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from itertools import starmap
 from operator import attrgetter
 from typing import Final, NamedTuple, assert_never
 
 from pyetcd.server.sizes import text_size
+from pyetcd.server.tables import Table, expand, pack_in_steps
 from pyetcd.v3.errors import (
     INVALID_AUTH_CHANGE,
     NO_ROOT_ROLE,
@@ -39,6 +40,8 @@ MAX_TOKENS: Final = 10_000
 MAX_NAME_BYTES: Final = 4096
 # The memory that a user, a role, a granted role or a permission needs besides its strings
 _ITEM_BYTES: Final = 300
+# The cache of merged permissions, which has a copy of a role for each combination that includes it
+_MAX_MERGED_BYTES: Final = 64 << 20
 
 
 class BadAuth(ValueError):
@@ -97,6 +100,7 @@ class V3Auth:
         self._accesses: dict[str, Access] = {}
         # What users with some roles may read and write, since the last change
         self._ranges: dict[tuple[str, ...], tuple[KeyRanges, KeyRanges]] = {}
+        self._merged_bytes = 0
 
     # ------------------------------------------------------------------------------ questions
 
@@ -131,9 +135,16 @@ class V3Auth:
     def _compile(self, user: str) -> Access:
         roles = self.users[user].roles if user in self.users else ()
         if roles not in self._ranges:
+            size = sum([_role_size(role, self.roles.get(role, ())) for role in roles])
+            if self._merged_bytes + size > _MAX_MERGED_BYTES:
+                self._forget_accesses()
+            self._merged_bytes += size
             self._ranges[roles] = self._merge(roles)
         readable, writable = self._ranges[roles]
         return Access(user, roles, is_root=ROOT in roles, readable=readable, writable=writable)
+
+    def _forget_accesses(self) -> None:
+        self._accesses, self._ranges, self._merged_bytes = {}, {}, 0
 
     def _merge(self, roles: tuple[str, ...]) -> tuple[KeyRanges, KeyRanges]:
         """Return what some roles together may read and write."""
@@ -163,8 +174,7 @@ class V3Auth:
             case _:
                 if self._change(command):
                     self.revision += 1
-                    self._accesses.clear()
-                    self._ranges.clear()
+                    self._forget_accesses()
                 self.revision_in_force = self.revision if self.enabled else 0
 
     def _change(self, command: commands.AuthCommand) -> bool:
@@ -306,11 +316,18 @@ class V3Auth:
 
     def encode(self) -> list[object]:
         """Return the state as values for msgpack. Equal states give equal values."""
+        return expand(self._record())
+
+    def capture(self) -> Iterator[bytes]:
+        """Capture the same values now, and pack them while the chunks are drawn."""
+        return pack_in_steps(self._record())
+
+    def _record(self) -> list[object]:
         return [
             self.revision,
             self.enabled,
-            [[name, *user] for name, user in sorted(self.users.items())],
-            sorted(self.roles.items()),
+            Table(self.users, lambda name, user: [name, *user]),
+            Table(self.roles, lambda name, permissions: (name, permissions)),
             [[digest, *token] for digest, token in self.tokens.items()],
         ]
 
@@ -342,8 +359,7 @@ class V3Auth:
         self.revision_in_force = other.revision_in_force
         self._valid_from = other._valid_from
         self._all_valid_from = other._all_valid_from
-        self._accesses = {}
-        self._ranges = {}
+        self._forget_accesses()
 
     def _measure(self) -> int:
         users = sum(starmap(_user_size, self.users.items()))

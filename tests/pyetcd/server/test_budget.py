@@ -4,14 +4,16 @@ import re
 from collections.abc import Iterable
 from functools import partial
 
+import msgpack
 import pytest
 
 from pyetcd.scheduler import finish
-from pyetcd.server import apply, budget
+from pyetcd.server import apply, budget, tables
 from pyetcd.server.chunks import join, split
 from pyetcd.sim import Load
 from pyetcd.system.throttled_log import INTERVAL_SECONDS
 from pyetcd.v2 import commands as v2
+from pyetcd.v2.state import V2State
 from pyetcd.v3.errors import NO_SPACE, REQUEST_TOO_LARGE, TOO_MANY_OPERATIONS, TOO_MANY_REQUESTS
 from pyetcd.v3.machine import commands as v3
 from pyetcd.v3.machine.state import V3State
@@ -231,3 +233,28 @@ def test_writes_that_fail_give_their_space_back(little_in_flight):
     cluster.run(8)
     assert all(call.ended for call in calls)
     assert flood(client, [b"a"])[0].ended is None
+
+
+@pytest.mark.parametrize(
+    ("state_type", "add"),
+    [
+        (V2State, lambda name: v2.CreateUser(name, "hash", (), False)),
+        (V2State, lambda name: v2.CreateRole(name, ((), ()), None, None)),
+        (V3State, lambda name: v3.AddUser(name, None)),
+        (V3State, v3.AddRole),
+    ],
+)
+def test_many_users_or_roles_are_encoded_in_steps(monkeypatch, state_type, add):
+    state, copy = state_type(), state_type()
+    for number in range(50):
+        state.execute(add(f"{number * 7 % 50}"), now=0)
+    at_once, expected = list(state.capture()), state.auth.encode()
+    assert msgpack.packb(expected) in at_once
+    monkeypatch.setattr(tables, "_ROWS_AT_ONCE", 5)
+    capture = state.capture()
+    state.execute(add("later"), now=0)
+    in_steps = list(capture)
+    assert in_steps.count(b"") >= 10
+    assert list(filter(None, in_steps)) == at_once
+    finish(copy.restore_in_steps(iter(in_steps)))()
+    assert copy.auth.encode() == expected

@@ -21,7 +21,7 @@ from pyetcd.v3.machine.commands import (
     RevokePermission,
     RevokeRole,
 )
-from pyetcd.v3.machine.users import MAX_TOKENS, BadAuth, V3Auth
+from pyetcd.v3.machine.users import MAX_TOKENS, BadAuth, Permission, User, V3Auth
 from pyetcd.v3.messages.auth import Type
 from pyetcd.v3.store.leases import NANOSECONDS
 
@@ -272,3 +272,13 @@ def test_restored_state_equals_the_captured_one() -> None:
 def test_malformed_state_is_refused(value: object) -> None:
     with pytest.raises(BadAuth):
         V3Auth.decode(value)
+
+
+def test_merged_permissions_of_many_users_are_not_all_kept(monkeypatch):
+    monkeypatch.setattr("pyetcd.v3.machine.users._MAX_MERGED_BYTES", 3000)
+    auth = V3Auth()
+    auth.roles["shared"] = (Permission(bytes(1000), b"", Type.READ),)
+    for number in range(10):
+        auth.users[f"{number}"] = User(None, ("shared", f"own {number}"))
+    assert all(auth.access_of(name).readable.contain(bytes(1000)) for name in auth.users)
+    assert len(auth._ranges) == len(auth._accesses) <= 3

@@ -1,0 +1,69 @@
+"""Encodes a snapshot record that contains large dictionaries, such as all users, in short steps."""
+
+from collections.abc import Callable, Iterator
+from heapq import merge
+from itertools import islice
+from typing import Any, Final, NamedTuple
+
+import msgpack
+
+from pyetcd.step_size import StepSize
+
+# About 1 ms of work
+_ROWS_AT_ONCE: Final[StepSize] = 1000
+
+
+class Table(NamedTuple):
+    """A dictionary with immutable values, which is encoded as a list of rows sorted by name."""
+
+    items: dict[str, Any]
+    # Receives a name and its value
+    row: Callable[[str, Any], Any]
+
+    def frozen(self) -> "Table":
+        """Return a copy that later changes do not affect."""
+        return Table(self.items.copy(), self.row)
+
+    def rows(self) -> Iterator[Any]:
+        """Yield the rows. The first one takes the time for sorting."""
+        for name in sorted(self.items):
+            yield self.row(name, self.items[name])
+
+
+def expand(record: list[object]) -> list[object]:
+    """Return the record with a list in place of each table."""
+    return [list(it.rows()) if isinstance(it, Table) else it for it in record]
+
+
+def pack_in_steps(record: list[object]) -> Iterator[bytes]:
+    """Capture a record now, and encode `expand(record)` as one chunk while the result is drawn.
+
+    An empty chunk precedes it for each step. Snapshot files omit those.
+    """
+    return _pack([it.frozen() if isinstance(it, Table) else it for it in record])
+
+
+def _pack(record: list[object]) -> Iterator[bytes]:
+    packer = msgpack.Packer(unicode_errors="surrogateescape")
+    parts = [packer.pack_array_header(len(record))]
+    for field in record:
+        if not isinstance(field, Table):
+            parts.append(packer.pack(field))
+            continue
+        items = field.items
+        parts.append(packer.pack_array_header(len(items)))
+        runs = []
+        for run in _batches(iter(items)):
+            runs.append(sorted(run))
+            if len(run) == _ROWS_AT_ONCE:
+                yield b""
+        for names in _batches(iter(merge(*runs))):
+            parts.append(b"".join([packer.pack(field.row(name, items[name])) for name in names]))
+            if len(names) == _ROWS_AT_ONCE:
+                yield b""
+    yield b"".join(parts)
+
+
+def _batches(names: Iterator[str]) -> Iterator[list[str]]:
+    while batch := list(islice(names, _ROWS_AT_ONCE)):
+        yield batch

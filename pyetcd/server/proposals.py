@@ -61,6 +61,10 @@ RETRY_SECONDS: Final = 0.05
 # for a result, which a client that has closed only its own side of the connection can still read.
 MAX_ABANDONED_BYTES: Final = 16 << 20
 
+# Raft keeps a read that has timed out until it can confirm it. Beyond this number, new reads are not
+# passed on, and time out as well.
+MAX_ABANDONED_READS: Final = 100_000
+
 # What a proposal reserves besides its data: as much as a lease needs, and more than a key
 _PROPOSAL_BYTES: Final = 600
 
@@ -119,6 +123,8 @@ class Pending:
         self._cut_off_sweeps = 0
         self._timeout_sweeps = round(timeout_seconds / SWEEP_SECONDS)
         self._readers: dict[int, Waiter] = {}
+        # The number of reads that Raft has, including those that have timed out
+        self._unconfirmed_reads = 0
         self._ids = RequestIds(member_id, first_request)
         # Kept, because creating the bound method for each request costs too much.
         self._on_bug = self._answer_after_bug
@@ -210,6 +216,9 @@ class Pending:
             return
         request_id = self._ids.next()
         self._readers[request_id] = Waiter(done, self._on_bug, self.last_sweep(), client, request)
+        if self._unconfirmed_reads - len(self._readers) >= MAX_ABANDONED_READS:
+            return
+        self._unconfirmed_reads += 1
         try:
             self._node.read_index(partial(self._confirm_read, request_id))
         except Stopped:
@@ -342,6 +351,7 @@ class Pending:
         return False
 
     def _confirm_read(self, request_id: int) -> None:
+        self._unconfirmed_reads -= 1
         reader = self._readers.get(request_id)
         if reader is not None:
             reader.last_sweep = _LAST_SWEEP

@@ -380,3 +380,21 @@ def test_stopped_server_answers_all_requests():
     cluster.run(0.01)
     for (error,) in waiting + late:
         assert error.cause == "etcdserver: server stopped"
+
+
+def test_failed_reads_do_not_pile_up_while_there_is_no_leader(monkeypatch):
+    monkeypatch.setattr(proposals, "MAX_ABANDONED_READS", 10)
+    cluster = SimulatedCluster()
+    member = cluster.followers[0]
+    cluster.isolate(member)
+    cluster.run(5)
+    for _ in range(5):
+        results = [read(member) for _ in range(20)]
+        cluster.run(8)
+        assert all(results)
+    assert 10 < len(member.process.driver._new_reads) <= 30
+    cluster.heal()
+    cluster.run(3)
+    results = read(member)
+    cluster.run(1)
+    assert results == [None]

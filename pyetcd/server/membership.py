@@ -25,6 +25,8 @@ log = logging.getLogger(__name__)
 MAX_ID: Final = 2**64 - 1
 # JavaScript, and jq before 1.7, round larger numbers in JSON.
 MAX_EXACT_ID: Final = 2**53 - 1
+# The IDs of removed members are kept for ever, and this many need about 30 MB.
+MAX_REMOVED: Final = 100_000
 
 
 class MembershipError(Exception):
@@ -89,6 +91,15 @@ class LearnerNotReady(MembershipError):
     """The learner does not have the leader's log yet."""
 
     message = "etcdserver: can only promote a learner member which is in sync with leader"
+
+
+class TooManyRemoved(MembershipError):
+    """The cluster remembers `MAX_REMOVED` removed members."""
+
+    message = (
+        "etcdserver: too many members were removed from this cluster: to add another one, restore "
+        "a snapshot into a new cluster"
+    )
 
 
 class LastMember(MembershipError):

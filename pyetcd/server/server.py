@@ -40,11 +40,13 @@ from pyetcd.server.interfaces import Peers, RaftNode, RaftObserver
 from pyetcd.server.leader_changes import LeaderChanges
 from pyetcd.server.leader_priority import LeaderPriority
 from pyetcd.server.membership import (
+    MAX_REMOVED,
     IdNotFound,
     LastMember,
     Member,
     Membership,
     MembershipError,
+    TooManyRemoved,
     member_id,
 )
 from pyetcd.server.proposals import Pending, ReadDone
@@ -344,7 +346,9 @@ class MemberServer:
     ) -> Member:
         """Add a member with these peer URLs; `done` receives None or a MembershipError."""
         added_at = self.wall_clock() // 1_000_000_000
-        new_id = member_id(peer_urls, "", added_at_seconds=added_at)
+        # The time alone would repeat the ID of a member that was removed within the same second.
+        salt = f"{self.member_id:x} {self.raft_index} "
+        new_id = member_id(peer_urls, salt, added_at_seconds=added_at)
         if is_learner:
             learner = AddLearner(new_id, peer_urls, self.config.max_learners)
             self._change_members(learner, done, client)
@@ -417,6 +421,9 @@ class MemberServer:
     def _change_members(self, change: MemberChange, done: Done, client: Client | None) -> None:
         if change.member_id == 0:
             done(IdNotFound(0))  # No member has this ID, and Raft would refuse it as malformed.
+            return
+        if isinstance(change, (AddMember, AddLearner)) and len(self.cluster.removed) >= MAX_REMOVED:
+            done(TooManyRemoved(change.member_id))
             return
         if not self._is_understood(change, done):
             return

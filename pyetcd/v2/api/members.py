@@ -19,6 +19,7 @@ from pyetcd.server.membership import (
     IdRemoved,
     LastMember,
     PeerUrlExists,
+    TooManyRemoved,
 )
 from pyetcd.server.server import MemberServer
 from pyetcd.server.waiting import Result
@@ -65,7 +66,7 @@ class Members:
         def done(result: Result) -> None:
             if result is None:
                 request.respond(201, self._json_head, member.client_json() + b"\n")
-            elif isinstance(result, IdExists | PeerUrlExists):
+            elif isinstance(result, IdExists | PeerUrlExists | TooManyRemoved):
                 self._answer_message(request, 409, str(result))
             else:
                 self._fail(request, "adding member", result)

@@ -31,6 +31,7 @@ _REFUSALS: Final[dict[type[membership.MembershipError], tuple[int, str]]] = {
     membership.IdRemoved: _NOT_FOUND,
     membership.PeerUrlExists: (FAILED_PRECONDITION, "etcdserver: Peer URLs already exists"),
     membership.TooManyLearners: (FAILED_PRECONDITION, membership.TooManyLearners.message),
+    membership.TooManyRemoved: (FAILED_PRECONDITION, membership.TooManyRemoved.message),
     membership.NotLearner: (FAILED_PRECONDITION, membership.NotLearner.message),
     membership.LearnerNotReady: (FAILED_PRECONDITION, membership.LearnerNotReady.message),
     membership.NotEnoughStartedMembers: _NOT_ENOUGH_STARTED,

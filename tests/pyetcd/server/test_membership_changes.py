@@ -8,7 +8,6 @@ from pyetcd.server.membership import (
     LastMember,
     NotEnoughStartedMembers,
     PeerUrlExists,
-    member_id,
 )
 from pyetcd.server.removal import LAST_RESULTS_SECONDS
 from pyetcd.sim import Load
@@ -25,12 +24,10 @@ def remove(
     return results
 
 
-def test_added_member_gets_etcds_id_and_joins():
+def test_added_member_joins():
     cluster = SimulatedCluster()
     server, results = cluster.leader.server, []
-    second = server.wall_clock() // 1_000_000_000
     added = server.add_member(("http://new:1",), results.append)
-    assert added.id == member_id(["http://new:1"], "", added_at_seconds=second)
     cluster.run(3)
     assert results == [None]
     new = cluster.member(added.id)

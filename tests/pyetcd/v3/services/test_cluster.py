@@ -1,12 +1,16 @@
 """Members are added, promoted, changed and removed through the v3 API."""
 
+from typing import Any
+
 import pytest
 
+from pyetcd.server import server
 from pyetcd.server.membership import (
     LearnerNotReady,
     NotEnoughStartedMembers,
     NotLearner,
     TooManyLearners,
+    TooManyRemoved,
     UnhealthyCluster,
 )
 from pyetcd.sim import Load
@@ -152,3 +156,24 @@ def test_downgrade_is_refused():
         assert error == (INVALID_ARGUMENT, f"etcdserver: {reason}")
     cancel = DowngradeRequest(DowngradeAction.CANCEL)
     assert client.ask("Maintenance.Downgrade", cancel).version == "3.6"
+
+
+def add_learner(client: Client) -> Any:
+    return client.ask("Cluster.MemberAdd", MemberAddRequest([URL], isLearner=True))
+
+
+def test_url_of_a_removed_member_is_added_again_within_the_same_second():
+    cluster = SimulatedCluster(1)
+    client = Client(cluster, cluster.leader)
+    client.member.server.wall_clock = lambda: 1_700_000_000_000_000_000
+    first = add_learner(client).member.ID
+    client.ask("Cluster.MemberRemove", MemberRemoveRequest(first))
+    assert first != add_learner(client).member.ID
+
+
+def test_number_of_removed_members_is_limited(monkeypatch):
+    monkeypatch.setattr(server, "MAX_REMOVED", 1)
+    cluster = SimulatedCluster(1)
+    client = Client(cluster, cluster.leader)
+    client.ask("Cluster.MemberRemove", MemberRemoveRequest(add_learner(client).member.ID))
+    assert add_learner(client) == (FAILED_PRECONDITION, TooManyRemoved.message)

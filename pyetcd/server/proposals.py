@@ -61,8 +61,8 @@ RETRY_SECONDS: Final = 0.05
 # for a result, which a client that has closed only its own side of the connection can still read.
 MAX_ABANDONED_BYTES: Final = 16 << 20
 
-# Raft keeps a read that has timed out until it can confirm it. Beyond this number, new reads are not
-# passed on, and time out as well.
+# Raft keeps a read that has timed out until it can confirm it. Beyond this number, new reads are
+# not passed on, and time out as well.
 MAX_ABANDONED_READS: Final = 100_000
 
 # What a proposal reserves besides its data: as much as a lease needs, and more than a key

@@ -116,7 +116,9 @@ class HistoryService(WaitingService):
         first = min(
             it or self.store.revision for it in (request.from_revision, request.to_revision)
         )
-        charge_work(call, ITEM_BYTES * count_examined(self.store, request.key, request.range_end, first))
+        charge_work(
+            call, ITEM_BYTES * count_examined(self.store, request.key, request.range_end, first)
+        )
         await self._read_past(request, call, comparison.steps())
         return CompareResponse(self.header(), comparison.found, comparison.count)
 

@@ -18,7 +18,7 @@ def client() -> Client:
 
 def test_file_is_parsed_in_steps_that_are_charged_to_its_client(client, monkeypatch) -> None:
     charges: list[int] = []
-    monkeypatch.setattr(key_file, "charge", lambda _, size: charges.append(size))
+    monkeypatch.setattr(key_file, "charge_work", lambda _, size: charges.append(size))
     response = client.ask("KeyFile.Parse", ParseFileRequest(CONTENT, prefix=b"/qa"))
     assert [kv.key for kv in response.kvs] == [b"/qa/k%d" % number for number in range(1000)]
     assert len(charges) > 10

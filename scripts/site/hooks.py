@@ -62,6 +62,13 @@ def on_page_markdown(markdown: str, page: Page, **_: object) -> str:
     return LINK.sub(relocate, markdown)
 
 
+def on_page_content(html: str, page: Page, **_: object) -> str:
+    """Rank the error messages higher, since the search penalizes their long tables."""
+    if page.file.src_uri == "errors.md":
+        page.meta["search"] = {"boost": 3}
+    return html
+
+
 def linked_files() -> Iterator[Path]:
     """Yield the files outside `docs` that the manual links to, directly or through other pages."""
     pages = [*DOCS.glob("*.md")]

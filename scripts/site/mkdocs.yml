@@ -24,6 +24,8 @@ plugins:
   - search:
       # Also split at the punctuation in flags, paths and metric names.
       separator: '[\s\-_,:=/.()\[\]"`]+'
+      # With the default of 1000, any heading with one word of a query outranks an exact match in the text.
+      fields: { title: { boost: 10.0 } }
   - mkdocstrings:
       handlers:
         python:

@@ -13,6 +13,8 @@ import time
 from pathlib import Path
 from typing import BinaryIO, Final, Protocol
 
+from raft.storage.removal import remove_gradually
+
 try:
     import fcntl
 except ImportError:
@@ -204,7 +206,7 @@ class DiskFiles:
         os.rename(source, target)
 
     def remove(self, path: Path) -> None:
-        os.unlink(path)
+        remove_gradually(path, self.flush_directory)
 
     def make_directory(self, path: Path) -> None:
         os.mkdir(path, 0o700)

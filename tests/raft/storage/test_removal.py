@@ -1,0 +1,61 @@
+"""Large files are freed in pieces, unless somebody could notice."""
+
+import errno
+import os
+import sys
+
+import pytest
+
+from raft.storage.filesystem import DiskFiles
+from raft.storage.removal import PIECE_BYTES
+
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="needs file leases")
+SIZE = 3 * PIECE_BYTES + 1
+
+
+@pytest.fixture
+def large(tmp_path):
+    path = tmp_path / "large"
+    with path.open("wb") as file:
+        file.truncate(SIZE)
+    return path
+
+
+def test_large_file_is_truncated_in_pieces_once_its_removal_is_durable(large, monkeypatch):
+    events = []
+    monkeypatch.setattr(os, "fsync", lambda _: events.append(("flush", large.exists())))
+    monkeypatch.setattr(os, "ftruncate", lambda _, size: events.append(size))
+    DiskFiles().remove(large)
+    assert events == [("flush", False), 2 * PIECE_BYTES + 1, PIECE_BYTES + 1, 1]
+
+
+def test_reader_of_a_removed_file_gets_all_of_it(large):
+    files = DiskFiles()
+    with files.open_for_reading(large) as reader:
+        files.remove(large)
+        assert (large.exists(), len(reader.read())) == (False, SIZE)
+
+
+def test_hard_link_keeps_all_of_a_removed_file(large):
+    backup = large.with_name("backup")
+    backup.hardlink_to(large)
+    DiskFiles().remove(large)
+    assert (large.exists(), backup.stat().st_size) == (False, SIZE)
+
+
+def test_target_of_a_removed_symbolic_link_is_untouched(large):
+    link = large.with_name("link")
+    link.symlink_to(large)
+    DiskFiles().remove(link)
+    assert (link.is_symlink(), large.stat().st_size) == (False, SIZE)
+
+
+def test_failure_to_truncate_still_removes_and_closes_the_file(large, monkeypatch):
+    def refuse(descriptor, size):
+        raise OSError(errno.ENOSPC, "full")
+
+    descriptors = os.listdir("/proc/self/fd")
+    monkeypatch.setattr(os, "ftruncate", refuse)
+    DiskFiles().remove(large)
+    assert not large.exists()
+    assert len(os.listdir("/proc/self/fd")) <= len(descriptors)

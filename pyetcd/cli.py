@@ -30,7 +30,7 @@ from pyetcd.member import Environment, RunningMember
 from pyetcd.repairing_member import RepairingMember
 from pyetcd.server.commands import BadCommand
 from pyetcd.server.consistency_check import Diverged
-from pyetcd.system import logs
+from pyetcd.system import garbage, logs
 from pyetcd.system.log_outputs import open_outputs
 from pyetcd.system.memory import container_limit
 from pyetcd.system.process import (
@@ -57,11 +57,6 @@ _Config = TypeVar("_Config")
 # writes would wait until a large request is answered.
 SWITCH_SECONDS: Final = 0.00001
 _WAKE_SECONDS: Final = 1.0
-# Most objects live as long as a request. The rest is the store, which has no reference cycles, so
-# old objects are collected rarely. With a lower first threshold, the cycles of finished requests
-# would become old before they are found, and stay in memory for long. The second one limits a
-# collection to 40,000 objects, because all requests wait for it.
-GC_THRESHOLDS: Final = (20_000, 0, 10_000)
 
 # A start that takes longer collects garbage.
 LONG_START_SECONDS: Final = 10.0
@@ -119,7 +114,7 @@ def main() -> None:
     code = "compiled" if IS_COMPILED else hint
     log.info("Python Version: %s, pyetcd runs %s", sys.version.split()[0], code)
     sys.setswitchinterval(SWITCH_SECONDS)
-    gc.set_threshold(*GC_THRESHOLDS)
+    gc.set_threshold(*garbage.THRESHOLDS)
     sys.exit(_run_loop(run(partial(start, config))))
 
 
@@ -293,16 +288,20 @@ async def run(start_one: Callable[[Callable[[], None]], Awaitable[Running]]) -> 
         gc.freeze()
     gc.enable()
     if isinstance(running, RepairingMember):
-        reports = [_announce(running), send_signs_of_life(os.environ, running.wait_for_disk)]
+        duties = [
+            _announce(running),
+            send_signs_of_life(os.environ, running.wait_for_disk),
+            garbage.collect_while_writing(running.applied_index),
+        ]
     else:
         notify_service_manager("READY=1")
-        reports = [send_signs_of_life(os.environ, None)]
-    reporting = [asyncio.create_task(it) for it in reports]
+        duties = [send_signs_of_life(os.environ, None)]
+    tasks = [asyncio.create_task(it) for it in duties]
     while not ended.is_set():
         # On Windows, signals do not wake the event loop, so it has to wake up by itself.
         with suppress(TimeoutError):
             await asyncio.wait_for(ended.wait(), _WAKE_SECONDS)
-    for task in reporting:
+    for task in tasks:
         task.cancel()
     notify_service_manager("STOPPING=1")
     await running.stop()

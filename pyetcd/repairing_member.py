@@ -48,6 +48,10 @@ class RepairingMember:
         await self._start()
         self._supervisor = asyncio.create_task(self._supervise())
 
+    def applied_index(self) -> int:
+        """Return the index of the last applied entry; 0 during a start."""
+        return 0 if self.member is None else self.member.server.raft_index
+
     async def wait_in_service(self) -> None:
         """Return when another member can be stopped, as `RunningMember.is_in_service` defines."""
         while self.member is None or not self.member.is_in_service:  # noqa: ASYNC110

@@ -1,0 +1,33 @@
+"""Keeps the pauses of Python's garbage collector short in a member's process.
+
+Most objects live as long as a request. The rest is the store, which has no reference cycles, so old
+objects are collected rarely. All requests wait for a collection, which visits every young object.
+"""
+
+import asyncio
+import gc
+from collections.abc import Callable
+from itertools import cycle
+from typing import Final
+
+# With a lower first threshold, the objects of a few hundred concurrent requests would trigger a
+# collection for each batch. The second one limits a collection to twice the first.
+THRESHOLDS: Final = (20_000, 0, 100_000)
+CHECK_SECONDS: Final = 0.1
+# Not fewer, because cycles that survive two collections stay in memory for a long time.
+ENTRIES_PER_COLLECTION: Final = 2_500
+
+
+async def collect_while_writing(applied_index: Callable[[], int]) -> None:
+    """Collect young objects after every few thousand log entries, until cancelled.
+
+    The thresholds are not enough, because they count allocations minus deallocations. While
+    compactions free as many versions as writes create, the whole history would stay young.
+    """
+    collected_at = applied_index()
+    generations = cycle((0, 1))
+    while True:
+        await asyncio.sleep(CHECK_SECONDS)
+        if abs(applied_index() - collected_at) >= ENTRIES_PER_COLLECTION:
+            collected_at = applied_index()
+            gc.collect(next(generations))

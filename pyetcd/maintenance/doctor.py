@@ -6,6 +6,7 @@ and perhaps a vote that it has acknowledged. So in a cluster of several members,
 replace the member, and the advice says so.
 """
 
+import shlex
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from enum import Enum
@@ -195,6 +196,11 @@ def _findings(storage: raft.StorageConfig, found: raft.Inspection) -> Iterator[F
     yield from _log_findings(storage, found)
 
 
+def _repair_command(storage: raft.StorageConfig) -> str:
+    wal = [] if storage.wal_directory is None else [f"--wal-dir={storage.wal_directory}"]
+    return shlex.join(["pyetcdctl", "doctor", "--repair", *wal, str(storage.directory)])
+
+
 def _log_findings(storage: raft.StorageConfig, found: raft.Inspection) -> Iterator[Finding]:
     if found.torn is not None:
         path, start, stop = found.torn
@@ -210,8 +216,8 @@ def _log_findings(storage: raft.StorageConfig, found: raft.Inspection) -> Iterat
             _options(
                 *_replace_member(storage),
                 _RESTORE,
-                f"As a last resort, run pyetcdctl doctor --repair {storage.directory}, which"
-                " discards the log from the damaged record onwards.",
+                f"As a last resort, run {_repair_command(storage)}, which discards the log from"
+                " the damaged record onwards.",
             ),
         )
     if found.contradiction is not None:

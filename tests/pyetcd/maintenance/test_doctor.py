@@ -261,6 +261,13 @@ def test_manual_replacement_also_moves_a_separate_log(data_dir: Path, tmp_path: 
     assert f"move {data_dir} and {wal_dir} aside" in advice_for_auto(repair(data_dir, wal_dir))
 
 
+def test_suggested_repair_names_a_separate_log(data_dir: Path, tmp_path: Path) -> None:
+    spoil(data_dir, b"value-2")
+    wal_dir = (data_dir / "member" / "wal").rename(tmp_path / "my wal")
+    command = f"pyetcdctl doctor --repair '--wal-dir={wal_dir}' {data_dir},"
+    assert command in worst(examine(data_dir, wal_dir)).advice
+
+
 def test_log_of_a_newer_release_is_not_called_damaged(data_dir: Path) -> None:
     (path,) = data_dir.rglob("*.wal")
     data = path.read_bytes()

@@ -9,6 +9,15 @@ from pyetcd.v3.store.keys import is_between
 
 # It takes longer to read more changes than all candidates.
 _CHANGES: StepSize = 1000
+# All queues together keep at most this many keys more than the store has. Only nested names, such
+# as "a" and "a/b", can exceed that, because their queues contain the same keys.
+_EXTRA_KEYS: StepSize = 10_000
+
+
+class _Total:
+    """The number of keys in all queues of a store."""
+
+    keys = 0
 
 
 class CandidateQueue:
@@ -18,8 +27,11 @@ class CandidateQueue:
     what has changed since the last one.
     """
 
-    def __init__(self, store: Store, name: bytes) -> None:
+    def __init__(self, store: Store, name: bytes, total: _Total | None = None) -> None:
         self._store = store
+        self._total = total or _Total()
+        # Its part of that total
+        self._counted = 0
         # "0" follows "/".
         self._range = (name + b"/", name + b"0")
         # The revision at each creation, and the key
@@ -33,12 +45,27 @@ class CandidateQueue:
         """Return the last key that was created before a revision, and still exists."""
         self._update()
         position = bisect_left(self._order, (revision, b""))
-        return self._order[position - 1][1] if position else None
+        key = self._order[position - 1][1] if position else None
+        self._limit_memory()
+        return key
 
     def oldest(self) -> bytes | None:
         """Return the key that was created first; None if there is none."""
         self._update()
-        return self._order[0][1] if self._order else None
+        key = self._order[0][1] if self._order else None
+        self._limit_memory()
+        return key
+
+    def _limit_memory(self) -> None:
+        """Forget the keys if all queues together have too many, and read them again next time."""
+        others = self._total.keys - self._counted
+        if others + len(self._order) > self._store.key_count + _EXTRA_KEYS:
+            self._order, self._created, self._installs = [], {}, -1
+        self._counted = len(self._order)
+        self._total.keys = others + self._counted
+
+    def __del__(self) -> None:
+        self._total.keys -= self._counted
 
     def _update(self) -> None:
         store = self._store
@@ -68,10 +95,11 @@ class CandidateQueues:
     def __init__(self, store: Store) -> None:
         self._store = store
         self._queues: WeakValueDictionary[bytes, CandidateQueue] = WeakValueDictionary()
+        self._total = _Total()
 
     def get(self, name: bytes) -> CandidateQueue:
         """Return the queue with a name. The caller keeps it."""
         queue = self._queues.get(name)
         if queue is None:
-            queue = self._queues[name] = CandidateQueue(self._store, name)
+            queue = self._queues[name] = CandidateQueue(self._store, name, self._total)
         return queue

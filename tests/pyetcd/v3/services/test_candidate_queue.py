@@ -7,7 +7,8 @@ from pyetcd.v3.messages.rpc import (
     SortOrder,
     SortTarget,
 )
-from pyetcd.v3.services.candidate_queue import CandidateQueue
+from pyetcd.v3.services import candidate_queue
+from pyetcd.v3.services.candidate_queue import CandidateQueue, CandidateQueues
 from pyetcd.v3.store import Store
 
 
@@ -37,3 +38,21 @@ def test_queue_equals_a_sorted_range():
         )
         found = store.range(request).kvs if revision > 1 else []
         assert queue.newest_before(revision) == (found[0].key if found else None)
+
+
+def test_nested_names_do_not_multiply_the_memory_of_their_keys(monkeypatch):
+    monkeypatch.setattr(candidate_queue, "_EXTRA_KEYS", 100)
+    store = Store()
+    keys = [b"a/" * 20 + b"%03d" % number for number in range(100)]
+    for key in keys:
+        store.put(PutRequest(key))
+    queues = CandidateQueues(store)
+    nested = [queues.get(b"a" + b"/a" * depth) for depth in range(20)]
+    for first in (0, 1):
+        assert [queue.oldest() for queue in nested] == [keys[first]] * 20
+        assert [queue.newest_before(store.revision + 1) for queue in nested] == [keys[-1]] * 20
+        assert [bool(queue._order) for queue in nested] == [True] * 2 + [False] * 18
+        store.delete_range(DeleteRangeRequest(keys[first]))
+    del nested[:2]
+    assert nested[0].oldest() == keys[2]
+    assert len(nested[0]._order) == 98

@@ -42,6 +42,19 @@ def test_greedy_host_with_many_connections_displaces_only_itself(caplog) -> None
     assert budget.used == sum(it.used for it in budget.accounts)
 
 
+def test_last_eighth_is_denied_to_whichever_host_currently_holds_the_most() -> None:
+    budget = Budget(10 * MB)
+    first, second = (Client(budget, f"10.0.0.{host}:1").account for host in (1, 2))
+    first.charge(4 * MB)
+    second.charge(3 * MB)
+    assert first.can_spare(MB)
+    assert (first.can_spare(2 * MB), second.can_spare(2 * MB)) == (False, True)
+    first.charge(-2 * MB)
+    second.charge(2 * MB)
+    budget.tick()
+    assert (first.can_spare(2 * MB), second.can_spare(2 * MB)) == (True, False)
+
+
 def test_closed_account_counts_towards_nothing() -> None:
     budget = Budget()
     outbox = Recorded(Client(budget).account)

@@ -215,6 +215,15 @@ def test_concurrent_writes_do_not_overshoot_the_quota(little_in_flight, members,
     assert clients[0].ask("KV.Put", PutRequest(b"a")) == NO_SPACE
 
 
+def test_concurrent_writes_do_not_overshoot_the_history_budget(little_in_flight):
+    cluster = SimulatedCluster(1)
+    client = Client(cluster, cluster.leader, quota_bytes=10_000_000)
+    limits = client.member.server.budget
+    client.store.history_size = limits.history_allowance + limits.slack - 15_000
+    limits.update()
+    assert [call.ended for call in flood(client, [b"a"] * 4)] == [None] * 3 + [TOO_MANY_REQUESTS]
+
+
 def test_concurrent_overwrites_raise_no_alarm(little_in_flight):
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader, quota_bytes=40_000)

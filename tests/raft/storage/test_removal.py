@@ -51,11 +51,14 @@ def test_target_of_a_removed_symbolic_link_is_untouched(large):
 
 
 def test_failure_to_truncate_still_removes_and_closes_the_file(large, monkeypatch):
+    opened = []
+
     def refuse(descriptor, size):
+        opened.append(f"/proc/self/fd/{descriptor}")
         raise OSError(errno.ENOSPC, "full")
 
-    descriptors = os.listdir("/proc/self/fd")
     monkeypatch.setattr(os, "ftruncate", refuse)
     DiskFiles().remove(large)
     assert not large.exists()
-    assert len(os.listdir("/proc/self/fd")) <= len(descriptors)
+    (link,) = opened
+    assert not os.path.realpath(link).startswith(str(large.resolve()))

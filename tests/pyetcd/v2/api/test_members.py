@@ -12,6 +12,7 @@ from pyetcd.server.membership import (
     IdRemoved,
     NotEnoughStartedMembers,
     PeerUrlExists,
+    TooManyRemoved,
 )
 from pyetcd.v2.api.members import Members
 from tests.http import Wire, request
@@ -111,8 +112,8 @@ def test_post_adds_member():
     assert b'"clientURLs":[]' in response.body
 
 
-@pytest.mark.parametrize("error", [IdExists(0xC), PeerUrlExists(0xC)])
-def test_post_of_existing_member_is_409(error):
+@pytest.mark.parametrize("error", [IdExists(0xC), PeerUrlExists(0xC), TooManyRemoved(0xC)])
+def test_post_that_conflicts_with_the_membership_is_409(error):
     response = Client().begin("POST", "/v2/members", URLS).answer(error)
     assert message(response) == (409, str(error))
 

@@ -15,6 +15,7 @@ from pyetcd.v3.machine.database import (
     DatabaseFile,
     read_applied,
     read_auth,
+    read_extra,
     read_store,
 )
 from pyetcd.v3.machine.users import V3Auth
@@ -147,6 +148,25 @@ def test_saved_state_does_not_change_with_the_store() -> None:
         store.compact(store.revision)
         store.discard(10_000)
     assert list(opened(file.chunks()).rows(b"key")) == expected
+
+
+def test_saved_users_and_roles_do_not_change_with_later_commands() -> None:
+    auth = V3Auth()
+    file = DatabaseFile(Store().freeze(), auth, CLUSTER, 1, 1)
+    auth.execute(AddUser("later", None), NOW)
+    auth.execute(AddRole("later"), NOW)
+    list(file.prepare())
+    restored = read_auth(opened(file.chunks()))
+    assert (restored.users, restored.roles) == ({}, {})
+
+
+def test_empty_v2_chunks_are_omitted_because_earlier_releases_reject_them() -> None:
+    chunks = [b"", b"users", b"", b"keys"]
+    file = DatabaseFile(Store().freeze(), V3Auth(), CLUSTER, 1, 1, v2=(chunks, chunks))
+    list(file.prepare())
+    extra = read_extra(opened(file.chunks()))
+    assert extra is not None
+    assert list(extra[1]) == [b"users", b"keys"]
 
 
 def test_quirks_of_etcd_databases_are_understood() -> None:

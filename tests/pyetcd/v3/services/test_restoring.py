@@ -2,11 +2,14 @@
 
 import gc
 from collections.abc import Iterator
+from dataclasses import replace
 
 import pytest
 
+from pyetcd.config import parse
 from pyetcd.scheduler import finish
 from pyetcd.v3 import api
+from pyetcd.v3.compaction import AutoCompaction
 from pyetcd.v3.errors import RESTORING
 from pyetcd.v3.machine.past import Comparison
 from pyetcd.v3.messages.browse import ChildrenRequest, SearchRequest
@@ -73,6 +76,34 @@ def test_reads_fail_until_the_snapshot_is_restored(client):
     finish(steps)
     assert not any(isinstance(client.ask(*read), tuple) for read in READS)
     assert client.ask("KV.Range", ONE).kvs[0].value == OLD_VALUE
+
+
+def test_keys_are_dropped_only_if_they_and_their_history_exceed_the_threshold(client, monkeypatch):
+    monkeypatch.setattr(api, "MAX_DOUBLED_BYTES", 10_000)
+    steps = begin_restore(client)
+    assert client.ask("KV.Range", ONE).kvs[0].value == OLD_VALUE
+    finish(steps)
+    for value in (bytes(10_000), b"small"):
+        client.ask("KV.Put", PutRequest(b"k/1", value))
+    begin_restore(client)
+    assert client.ask("KV.Range", ONE) == RESTORING
+
+
+def test_automatic_compaction_resumes_after_a_restore_has_interrupted_it(client):
+    for _ in range(3):
+        client.ask("KV.Put", PutRequest(b"k/1", bytes(1000)))
+    member = client.member
+    AutoCompaction(
+        member.server, member.v3_state, replace(parse([], {}), history_bytes=500)
+    ).start()
+    member.server.budget.update()
+    steps = begin_restore(client)
+    client.cluster.run(0.1)
+    finish(steps)
+    assert client.store.compact_revision == -1
+    client.ask("KV.Put", PutRequest(b"k/1"))
+    client.cluster.run(0.1)
+    assert client.store.compact_revision > 0
 
 
 def test_reads_still_fail_after_a_corrupt_snapshot(client):

@@ -227,7 +227,7 @@ def _make_server(config: pytest.Config, *flags: str, tls: bool = False) -> Serve
     if not url:
         return Server(*flags, tls=tls, command=config.getoption("--etcd-exec"))
     if flags or tls:
-        pytest.skip("the test needs a server with other flags than that of --etcd-url")
+        pytest.skip("the test needs a server with its own flags; run it without --etcd-url")
     return Server(backend=Remote(url))
 
 

@@ -396,7 +396,8 @@ class Applier:
     def restore(self, meta: SnapshotMeta, chunks: Iterable[bytes]) -> None:
         """Replace the state by that of a snapshot.
 
-        Raises CorruptRecord or UnknownFormat, and changes nothing.
+        Raises CorruptRecord or UnknownFormat. The old state then remains, except for whatever
+        `before_restore` has freed.
         """
         finish(self.restore_in_steps(meta, chunks))
 

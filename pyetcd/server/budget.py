@@ -64,7 +64,8 @@ class Budget:
         # The size of this member's writes in flight, and how much more they may reserve
         self.in_flight = 0
         self._reservable = 0
-        self.member_count = 1
+        # The members that share the free space; learners do not accept writes
+        self.voter_count = 1
         # The largest write that is admitted; negative if none is
         self.room = 0
         self.configured_quota = quota_bytes if quota_bytes >= 0 else UNLIMITED
@@ -100,7 +101,7 @@ class Budget:
         unused = self.quota - size
         self.history_allowance = self.history_limit + max(unused, 0)
         unused_history = self.history_allowance + self.slack - history_size
-        share = min(unused, unused_history) // self.member_count
+        share = min(unused, unused_history) // self.voter_count
         self._reservable = share + _EXTRA_IN_FLIGHT_BYTES - self.in_flight
         self.room = unused if unused_history >= 0 and self._reservable >= 0 else min(unused, -1)
 

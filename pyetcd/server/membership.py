@@ -25,7 +25,7 @@ log = logging.getLogger(__name__)
 MAX_ID: Final = 2**64 - 1
 # JavaScript, and jq before 1.7, round larger numbers in JSON.
 MAX_EXACT_ID: Final = 2**53 - 1
-# The IDs of removed members are kept for ever, and this many need about 30 MB.
+# The IDs of removed members are kept forever, and this many need about 30 MB.
 MAX_REMOVED: Final = 100_000
 
 

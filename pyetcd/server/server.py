@@ -523,7 +523,7 @@ class MemberServer:
 
     def on_configured(self, configuration: Configuration) -> None:
         self.is_learner = self.member_id in configuration.learners
-        self.budget.member_count = max(len(configuration.voters), 1)
+        self.budget.voter_count = max(len(configuration.voters), 1)
 
     def on_proposal_rejected(self, rejected: Rejected) -> None:
         self.pending.on_rejected(rejected)

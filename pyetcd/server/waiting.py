@@ -112,7 +112,7 @@ class Proposal(Waiter):
         self.place = Place.QUEUED
         # The term in which it was proposed last
         self.term = 0
-        # Where it has reserved so many bytes until it is answered
+        # The budget in which it holds `reserved` bytes until it is answered
         self.budget: Budget | None = None
         self.reserved = 0
 

@@ -22,12 +22,13 @@ from pyetcd.v3.transport.call import Methods
 from pyetcd.v3.transport.gateway import Gateway
 from pyetcd.v3.transport.grpc import GrpcServer
 
-# A running member keeps serving this much data while it restores a snapshot.
+# Up to this size, a running member keeps serving its old data while it restores a snapshot, and so
+# holds two copies.
 MAX_DOUBLED_BYTES: Final = 32 << 20
 
 
 def _make_room(server: MemberServer, state: V3State) -> None:
-    """Drop the old keys before a snapshot replaces them, unless clients can use a few of them."""
+    """Free the old keys before a restore if they are large, or if no client can read them yet."""
     store = state.store
     if not server.ready.is_set() or store.size + store.history_size > MAX_DOUBLED_BYTES:
         store.drop_keys()

@@ -146,15 +146,15 @@ class AutoCompaction:
     def _compact(self) -> Work:
         """Drop the oldest revisions, until each exceeded limit is a quarter free."""
         store, budget, limit = self._store, self._budget, self._limit()
+        if store.is_dropped:
+            self._is_compacting = False
+            return
         over_budget = _excess(budget.history_size, budget.history_allowance)
         overwritten = _excess(store.history_size - store.deleted_size, limit)
         unprotected = _excess(store.history_size, limit)
         protected = self._revision_before(PROTECTED_SECONDS)
         is_early = over_budget > 0
         revision = 0
-        if store.is_dropped:
-            self._is_compacting = False
-            return
         reader = store.keep_history()
         changes = store.history.between(store.compact_revision, store.revision - 1)
         for count, version in enumerate(changes, start=1):

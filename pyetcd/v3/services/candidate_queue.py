@@ -27,9 +27,9 @@ class CandidateQueue:
     what has changed since the last one.
     """
 
-    def __init__(self, store: Store, name: bytes, total: _Total | None = None) -> None:
+    def __init__(self, store: Store, name: bytes, total: _Total) -> None:
         self._store = store
-        self._total = total or _Total()
+        self._total = total
         # Its part of that total
         self._counted = 0
         # "0" follows "/".

@@ -8,7 +8,7 @@ from pyetcd.v3.messages.rpc import (
     SortTarget,
 )
 from pyetcd.v3.services import candidate_queue
-from pyetcd.v3.services.candidate_queue import CandidateQueue, CandidateQueues
+from pyetcd.v3.services.candidate_queue import CandidateQueues
 from pyetcd.v3.store import Store
 
 
@@ -16,7 +16,7 @@ def test_queue_equals_a_sorted_range():
     """Also after compactions, snapshots and many other changes."""
     rng = Random(4)
     store = Store()
-    queue = CandidateQueue(store, b"l")
+    queue = CandidateQueues(store).get(b"l")
     for _ in range(500):
         key = rng.choice([b"k/1", b"l", *[b"l/%x" % number for number in range(12)]])
         for _ in range(rng.choice([1, 1, 3, 1500]) if key == b"l" else 1):

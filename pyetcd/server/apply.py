@@ -40,6 +40,7 @@ from pyetcd.server.commands import (
 )
 from pyetcd.server.consistency_check import ConsistencyCheck
 from pyetcd.server.membership import Member, Membership, MembershipError
+from pyetcd.server.readers import Interrupt, PastReader
 from pyetcd.server.request_ids import peek_request_id
 from pyetcd.server.waiting import PermissionsChanged, Proposal, Result
 from raft import (
@@ -105,6 +106,9 @@ class ApiState(Protocol):
 
     def expire(self, now: int, limit: int) -> None:
         """Remove at most `limit` keys that have expired, the earliest first."""
+
+    def add_reader(self, interrupt: Interrupt) -> PastReader:
+        """Register a client that reads a capture of this moment at its own pace."""
 
     def capture(self) -> Iterator[bytes]:
         """Capture the state of this moment; encode it while the chunks are drawn."""

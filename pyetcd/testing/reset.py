@@ -7,6 +7,7 @@ from typing import Final, NamedTuple
 from pyetcd.scheduler import Steps, finish
 from pyetcd.server.apply import ApiState
 from pyetcd.server.commands import Command, command
+from pyetcd.server.readers import Interrupt, PastReader
 from pyetcd.v2.state import V2State
 from pyetcd.v3.machine.state import V3State
 
@@ -77,6 +78,12 @@ class Resetting:
         return None
 
     def expire(self, now: int, limit: int) -> None:
+        pass
+
+    def add_reader(self, interrupt: Interrupt) -> PastReader:
+        return self
+
+    def release(self) -> None:
         pass
 
     def capture(self) -> Iterator[bytes]:

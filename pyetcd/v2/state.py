@@ -12,6 +12,7 @@ import msgpack
 from pyetcd.errors import EtcdError
 from pyetcd.scheduler import Steps
 from pyetcd.server.commands import BadCommand
+from pyetcd.server.readers import Interrupt, PastReader
 from pyetcd.v2.commands import (
     AuthCommand,
     CompareAndDelete,
@@ -140,6 +141,9 @@ class V2State:
         self.store.expire(now, limit)
 
     # -------------------------------------------------------------------------------- snapshots
+
+    def add_reader(self, interrupt: Interrupt) -> PastReader:
+        return self.store.add_reader(interrupt)
 
     def capture(self) -> Iterator[bytes]:
         return chain(self.auth.capture(), self.store.capture().encode())

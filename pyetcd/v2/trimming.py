@@ -3,6 +3,8 @@
 The history always covers the last 1000 indexes, however large their values are. To drop events
 early, the leader advances the index with a command that changes nothing else and that members of
 every release understand. Watchers that fall behind get the usual error for a cleared index.
+
+Old nodes that slow clients keep in memory may use the rest of that budget, on every member.
 """
 
 import logging
@@ -28,7 +30,12 @@ class EventTrimming:
 
     def start(self) -> None:
         """Check the history whenever entries were applied."""
-        self._server.budget.listeners.append(self._check)
+        self._server.budget.listeners += [self._check, self._limit_readers]
+
+    def _limit_readers(self) -> None:
+        budget = self._server.budget
+        unused = max(budget.history_allowance - budget.history_size, 0)
+        self._store.limit_readers(unused + budget.slack)
 
     def _check(self) -> None:
         server, events = self._server, self._store.events

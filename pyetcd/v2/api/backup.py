@@ -58,8 +58,8 @@ class Backups:
         cluster = applier.cluster
         index = self._store.index
         head = _HEAD % (cluster.id, raft_index, cluster.id, index, raft_index)
-        pieces = encode_snapshot(meta, applier.capture())
-        answer_in_pieces(server.scheduler, request, 200, head, self._count(pieces))
+        pieces = self._count(encode_snapshot(meta, applier.capture()))
+        answer_in_pieces(server.scheduler, request, 200, head, pieces, applier.states)
 
     def _count(self, pieces: Iterator[bytes]) -> Iterator[bytes]:
         """Yield the pieces. The backup counts until the iterator ends or is discarded."""

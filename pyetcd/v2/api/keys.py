@@ -274,7 +274,7 @@ class Keys:
         if isinstance(found, Event):
             self._send(request, 200, head, found)
         else:
-            answer_in_pieces(self._scheduler, request, 200, head, found.chunks())
+            answer_in_pieces(self._scheduler, request, 200, head, found.chunks(), [self._store])
 
     # ------------------------------------------------------------------------------ permission
 

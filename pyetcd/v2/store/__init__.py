@@ -4,6 +4,7 @@
     tree.py, node.py             the nodes, and which of them expires next
     event.py, listing.py         the results of operations, and their JSON
     watch.py, history.py         watchers, and the last 1000 events
+    readers.py                   limits the old nodes that slow clients keep in memory
     snapshot.py                  the encoded store
 
 Nothing here reads a clock or does I/O. Begin with `store.py`.

@@ -19,6 +19,7 @@ from pyetcd.v2.store.tree import Tree
 PIECE_BYTES: StepSize = 65536
 # The number of nodes that are sorted without a pause: 2 ms of work.
 _SORT_RUN: StepSize = 4096
+_SORT_RUN_BYTES = 8 * _SORT_RUN
 
 
 @dataclass(slots=True, eq=False, repr=False)
@@ -76,6 +77,7 @@ class Listing:
                     while run := sorted(islice(children, _SORT_RUN), key=_byte_order):
                         runs.append(run)
                         if len(run) == _SORT_RUN:
+                            self.tree.readers.displaced_size += _SORT_RUN_BYTES
                             yield ""
                     children = merge(*runs, key=_byte_order) if len(runs) != 1 else iter(runs[0])
                 level.children = children

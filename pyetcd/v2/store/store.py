@@ -22,6 +22,7 @@ from pyetcd.errors import (
     RootReadOnly,
 )
 from pyetcd.scheduler import Steps, finish
+from pyetcd.server.readers import Interrupt, PastReader
 from pyetcd.step_size import StepSize
 from pyetcd.v2.store.event import (
     COMPARE_AND_DELETE,
@@ -91,6 +92,16 @@ class Store:
         if node.value is not None:
             return Event(GET, self.index, path, node, None, now)
         return Listing(self.index, node, self._tree, recursive, sort, now)
+
+    def add_reader(self, interrupt: Interrupt) -> PastReader:
+        """Register a client that has begun to read a listing or a capture."""
+        return self._tree.readers.add(self._tree.size, interrupt)
+
+    def limit_readers(self, size: int) -> None:
+        """Interrupt the oldest readers whenever all of them keep more than this in memory."""
+        readers = self._tree.readers
+        readers.limit = size
+        readers.enforce_limit()
 
     def watch(
         self,
@@ -397,6 +408,8 @@ class Store:
         newer.stats.gets_fail += self.stats.gets_fail
         self.index = newer.index
         self.stats = newer.stats
+        readers = newer._tree.readers = self._tree.readers
+        readers.displaced_size += self._tree.size
         self._tree = newer._tree
         self._hub.install(newer._hub.history)
 

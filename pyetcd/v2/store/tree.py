@@ -14,6 +14,7 @@ from pyetcd.errors import EtcdError, InvalidField, KeyNotFound, NotDirectory
 from pyetcd.server.expiration_queue import ExpirationQueue
 from pyetcd.step_size import StepSize
 from pyetcd.v2.store.node import KeyNode, parent_path
+from pyetcd.v2.store.readers import Readers
 
 # Each directory stores its whole path, so memory grows with the square of the depth.
 MAX_DEPTH: Final = 256
@@ -22,6 +23,8 @@ _FILES_PER_DIRECTORY: Final = 8
 # A call of `free_removed` frees so many nodes, which is more than one command adds. All those of a
 # large directory at once would block the event loop.
 _FREED_NODES: Final[StepSize] = 1000
+# What each item adds to the copy of a dictionary
+_ITEM_BYTES: Final = 40
 
 
 class Tree:
@@ -44,6 +47,7 @@ class Tree:
         "_sizes",
         "children",
         "expirations",
+        "readers",
         "root",
         "size",
     )
@@ -58,7 +62,8 @@ class Tree:
         # The number of listings that are being rendered.
         self._loans = 0
         self._copied: set[str] = set()
-        # Nodes that are not freed yet.
+        self.readers = Readers()
+        # Nodes that are not freed yet. No loan has a dictionary with more than `_FREED_NODES`.
         self._removed: list[dict[str, KeyNode]] = []
 
     def __len__(self) -> int:
@@ -124,6 +129,8 @@ class Tree:
         assert siblings is not None, f"{path} does not exist"
         siblings[path] = new
         self.add_size(parent, new.size - old.size)
+        if self._loans:
+            self.readers.displaced_size += old.size
         if new.expiration != old.expiration:
             self.expirations.put(path, new.expiration.time if new.expiration else None)
 
@@ -151,6 +158,13 @@ class Tree:
         A directory can have a hundred thousand files, so there is no loop over these. Call
         `free_removed` later.
         """
+        size = self.size
+        lost = self._remove(path)
+        if self._loans:
+            self.readers.displaced_size += size - self.size
+        return lost
+
+    def _remove(self, path: str) -> list[dict[str, KeyNode]]:
         parent = parent_path(path)
         siblings = self._changeable(parent)
         assert siblings is not None, f"{path} does not exist"
@@ -158,6 +172,7 @@ class Tree:
         self.add_size(parent, -node.size)
         if not siblings:
             del self.children[parent], self._sizes[parent]
+            self._copied.discard(parent)
         lost = [{path: node}]
         if node.value is not None:  # the usual case
             if node.expiration is not None:
@@ -174,21 +189,22 @@ class Tree:
             directories = list(filter(children.__contains__, paths))
             self.size -= sum(map(self._sizes.pop, directories))
             level = list(map(children.pop, directories))
+            self._copied.difference_update(directories)
             lost += level
         if len(self.expirations):
             self.expirations.remove_all(chain.from_iterable(lost))
+        if self._loans:
+            lost = [it.copy() if len(it) > _FREED_NODES else it for it in lost]
         self._removed += lost
         lost.reverse()
         return lost
 
     def free_removed(self) -> None:
         """Free some of the nodes that `remove` has returned."""
-        if self._loans:
-            return  # they may have the same dictionaries
         removed, left = self._removed, _FREED_NODES
         while removed and left > 0:
             nodes = removed[-1]
-            if len(nodes) <= left:
+            if len(nodes) <= _FREED_NODES:
                 left -= len(nodes)
                 removed.pop()
             else:
@@ -204,6 +220,7 @@ class Tree:
         """
         self._loans += 1
         self._copied.clear()
+        self.readers.displaced_size += _ITEM_BYTES * len(self.children)
         return self.children.copy()
 
     def end_loan(self) -> None:
@@ -218,6 +235,7 @@ class Tree:
         if self._loans and nodes is not None and directory not in self._copied:
             nodes = self.children[directory] = nodes.copy()
             self._copied.add(directory)
+            self.readers.displaced_size += _ITEM_BYTES * len(nodes)
         return nodes
 
     def check(self) -> None:

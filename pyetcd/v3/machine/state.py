@@ -11,6 +11,7 @@ import msgpack
 
 from pyetcd.scheduler import Steps
 from pyetcd.server.commands import BadCommand, Command
+from pyetcd.server.readers import Interrupt, PastReader
 from pyetcd.step_size import StepSize
 from pyetcd.v3.errors import V3Error
 from pyetcd.v3.machine.alarms import Alarm, check_alarms, decode_alarms, encode_alarms
@@ -252,6 +253,9 @@ class V3State:
         if self.store.revision != before:
             self.revision_times.note_change(now, before, None)
         self.auth.expire(now)
+
+    def add_reader(self, interrupt: Interrupt) -> PastReader:
+        return self.store.add_reader(interrupt)
 
     def capture(self) -> Iterator[bytes]:
         times, alarms = self.revision_times.capture(), [encode_alarms(self.alarms)]

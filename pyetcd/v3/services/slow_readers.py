@@ -6,22 +6,20 @@ keeps the history, where the budget counts them, and fails when that memory is n
 
 from collections.abc import Iterator
 
+from pyetcd.server.readers import PastReader, Readable
 from pyetcd.v3.messages import Message, Parts
 from pyetcd.v3.store import Store
-from pyetcd.v3.store.readers import Reader
 from pyetcd.v3.transport.call import Call
 
 
-def keep_history_for(call: Call, store: Store) -> Reader:
+def keep_history_for(call: Call, store: Readable) -> PastReader:
     """Keep old versions until the result is released, but fail the call if they take too much."""
 
-    def interrupt() -> None:
+    def interrupt(reason: str) -> None:
         if not call.is_closed:
-            call.give_up("keeps more history in memory than --quota-backend-bytes allows")
+            call.give_up(reason)
 
-    reader = store.keep_history()
-    reader.on_interrupt(interrupt)
-    return reader
+    return store.add_reader(interrupt)
 
 
 def with_history(response: Parts, call: Call, store: Store) -> Parts:
@@ -29,6 +27,6 @@ def with_history(response: Parts, call: Call, store: Store) -> Parts:
     return Parts(response.name, _then_release(response.parts, keep_history_for(call, store)))
 
 
-def _then_release(parts: Iterator[Message | None], reader: Reader) -> Iterator[Message | None]:
+def _then_release(parts: Iterator[Message | None], reader: PastReader) -> Iterator[Message | None]:
     yield from parts
     reader.release()

@@ -47,11 +47,12 @@ class SnapshotService(WaitingService):
         if call.is_closed:
             return
         frozen = self.store.freeze()
-        history = keep_history_for(call, self.store)
+        readers = [keep_history_for(call, it) for it in self.server.applier.states]
 
         def release() -> None:
             frozen.release()
-            history.release()
+            for reader in readers:
+                reader.release()
 
         def end() -> None:
             release()

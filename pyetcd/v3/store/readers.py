@@ -4,7 +4,7 @@ Do not compile this module. A reader can end because its iterator is dropped, an
 generator does not run `finally`.
 """
 
-from collections.abc import Callable
+from pyetcd.server.readers import KEEPS_HISTORY, KEEPS_REPLACED_KEYS, Interrupt
 
 
 class Readers:
@@ -15,7 +15,7 @@ class Readers:
         # The number of readers, by the compacted revision at which they began
         self._counts: dict[int, int] = {}
         # By the ID of a reader that can be interrupted: that revision, and how to interrupt it
-        self.interruptible: dict[int, tuple[int, Callable[[], None]]] = {}
+        self.interruptible: dict[int, tuple[int, Interrupt]] = {}
 
     def oldest_needed(self, compact_revision: int) -> int:
         """Return the oldest revision that a current or future reader can need."""
@@ -26,12 +26,12 @@ class Readers:
         oldest = self.oldest_needed(compact_revision)
         for revision, interrupt in list(self.interruptible.values()):
             if revision == oldest < compact_revision:
-                interrupt()
+                interrupt(KEEPS_HISTORY)
 
     def interrupt_all(self) -> None:
-        """Ask all readers to end."""
+        """Ask all readers to end, because a snapshot replaces the keys."""
         for _, interrupt in list(self.interruptible.values()):
-            interrupt()
+            interrupt(KEEPS_REPLACED_KEYS)
 
     def add(self, revision: int, change: int) -> None:
         """Change the number of readers that began at a compacted revision."""
@@ -52,7 +52,7 @@ class Reader:
         self._revision = compact_revision
         readers.add(compact_revision, 1)
 
-    def on_interrupt(self, callback: Callable[[], None]) -> None:
+    def on_interrupt(self, callback: Interrupt) -> None:
         """Let `callback` be called if memory is short; it should soon lead to `release`."""
         if self._readers is not None:
             self._readers.interruptible[id(self)] = self._revision, callback

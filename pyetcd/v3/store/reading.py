@@ -4,6 +4,7 @@ from collections.abc import Iterable, Iterator
 from itertools import chain, islice
 from typing import Final
 
+from pyetcd.server.readers import Interrupt
 from pyetcd.step_size import StepSize
 from pyetcd.v3.errors import COMPACTED, FUTURE_REVISION, RESTORING, TOO_LARGE_RANGES, V3Error
 from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse, ResponseHeader
@@ -84,6 +85,12 @@ class ReadableStore:
     def keep_history(self) -> Reader:
         """Keep all revisions that are readable now until the result is released."""
         return Reader(self._readers, self.compact_revision)
+
+    def add_reader(self, interrupt: Interrupt) -> Reader:
+        """Like `keep_history`, for a client that is interrupted if memory is short."""
+        reader = self.keep_history()
+        reader.on_interrupt(interrupt)
+        return reader
 
     def interrupt_readers(self) -> None:
         """Ask the readers that keep the oldest compacted versions to end; see `on_interrupt`."""

@@ -103,6 +103,8 @@ class HttpCall:
     def give_up(self, reason: str) -> None:
         if self._stream is not None:
             self._stream.give_up(reason)
+        else:
+            self._stop(V3Error(UNAVAILABLE, f"the client {reason}"))
 
     def hold(self, size: int) -> bool:
         return self._request.hold(size)

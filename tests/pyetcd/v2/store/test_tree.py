@@ -2,6 +2,8 @@
 
 from time import process_time
 
+import pytest
+
 from pyetcd.v2.store.node import KeyNode
 from pyetcd.v2.store.tree import Tree
 from tests.cpu_time import assert_below
@@ -100,13 +102,9 @@ def test_many_files_are_removed_without_a_look_at_each():
         ended = process_time()
         assert sum(map(len, removed)) == len(listed) - 1
         assert len(tree) == 0
-        # They are freed later, and not while a listing needs them.
-        tree.lend()
+        # They are freed later, in steps.
         tree.free_removed()
-        assert sum(map(len, removed)) == 20_003
-        tree.end_loan()
-        tree.free_removed()
-        assert sum(map(len, removed)) < 20_000
+        assert 18_000 < sum(map(len, removed)) < 20_000
         for _ in range(20):
             tree.free_removed()
         assert not tree._removed
@@ -114,3 +112,18 @@ def test_many_files_are_removed_without_a_look_at_each():
         return (ended - seen) / (seen - began)
 
     assert_below(1, ratio)
+
+
+@pytest.mark.parametrize("count", [3, 900, 2500])
+def test_freeing_removed_nodes_leaves_loans_intact(count):
+    tree = Tree()
+    for directory in ("/d/a", "/d/b"):
+        tree.make_directories(directory, 1)
+        for number in range(count):
+            tree.add(KeyNode(f"{directory}/{number}", "x", 1, 1, None))
+    lent = tree.lend()
+    tree.remove("/d")
+    for _ in range(10):
+        tree.free_removed()
+    assert not tree._removed
+    assert len(lent["/d/a"]) == len(lent["/d/b"]) == count

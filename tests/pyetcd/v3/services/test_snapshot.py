@@ -74,7 +74,7 @@ def test_client_that_leaves_or_reads_nothing_keeps_no_memory() -> None:
 
 
 def test_client_that_leaves_lends_no_keys_of_the_v2_api() -> None:
-    """The store frees no deleted key before the end of the loan, and the collector runs rarely."""
+    """A loan keeps old nodes in memory, and the collector runs rarely."""
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader)
     tree = client.member.applier.states[0].store._tree

@@ -143,6 +143,13 @@ def test_slow_client_that_is_dropped_keeps_no_watch(wire, service, counts):
     assert counts["Watch.Watch"].ended == {OK: 0, CANCELED: 1}
 
 
+def test_call_can_be_given_up_before_its_response_begins(wire, service):
+    wire.send(request("POST", "/v3/watch"))
+    service.call.give_up("keeps too much")
+    assert service.log == ["end", "cancel"]
+    assert wire.settle().response().status == 503
+
+
 @pytest.mark.parametrize("path", ["/v3/kv/put", "/v3beta/kv/put"])
 def test_gateway_answers_request_with_json(wire, path):
     response = post(wire, path, '{"key": "Zm9v", "value": "YmFy"}')

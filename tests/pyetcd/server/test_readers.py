@@ -1,0 +1,108 @@
+"""A stalled client of a listing or a download keeps only a limited amount of old data in memory."""
+
+import gc
+
+import pytest
+
+from pyetcd.scheduler import finish
+from pyetcd.server import budget
+from pyetcd.v2.commands import Delete
+from pyetcd.v2.store.node import KeyNode
+from pyetcd.v2.trimming import EventTrimming
+from pyetcd.v3.messages.rpc import PutRequest
+from raft import SnapshotMeta
+from tests.http import Wire, never, request
+from tests.pyetcd.server.cluster import SimulatedCluster, propose, put
+from tests.pyetcd.v3.services.clients import set_quota
+from tests.pyetcd.v3.test_compaction import start
+
+VALUE_BYTES = 100_000
+KEYS = 12
+QUOTA = 2 * KEYS * VALUE_BYTES
+LISTING = request("GET", "/v2/keys/?recursive=true")
+V2_SNAPSHOT = request("GET", "/v2/admin/snapshot")
+V3_SNAPSHOT = request("POST", "/v3/maintenance/snapshot", b"{}")
+READS = {"listing": LISTING, "v2 snapshot": V2_SNAPSHOT, "v3 snapshot": V3_SNAPSHOT}
+
+
+@pytest.fixture
+def cluster(monkeypatch: pytest.MonkeyPatch) -> SimulatedCluster:
+    """Return a member whose readers may keep one and a half copies of its v2 keys."""
+    monkeypatch.setattr(budget, "MIN_HISTORY_BYTES", 0)
+    monkeypatch.setattr(budget, "MIN_SLACK_BYTES", QUOTA * 3 // 4)
+    # So that the events take all of the history's allowance
+    monkeypatch.setattr(EventTrimming, "_check", lambda _: None)
+    cluster = SimulatedCluster(1, start_seconds=1.5)
+    set_quota(cluster.leader, QUOTA)
+    rewrite(cluster)
+    return cluster
+
+
+def rewrite(cluster: SimulatedCluster) -> None:
+    for number in range(KEYS):
+        propose(cluster.leader, put(f"/keys/{number}", "x" * VALUE_BYTES))
+    cluster.run(0.1)
+
+
+def stall(cluster: SimulatedCluster, data: bytes) -> Wire:
+    wire = Wire(never, listener=cluster.leader._listener)
+    wire.transport.blocked = True
+    wire.send(data)
+    cluster.run(0.3)
+    assert wire.transport.buffer.startswith(b"HTTP/1.1 200")
+    return wire
+
+
+def nodes_below(prefix: str) -> int:
+    return sum(type(it) is KeyNode and it.path.startswith(prefix) for it in gc.get_objects())
+
+
+@pytest.mark.parametrize("read", READS)
+def test_oldest_clients_are_cut_off_when_their_old_nodes_exceed_the_budget(cluster, read):
+    wires = []
+    for _ in range(3):
+        wires.append(stall(cluster, READS[read]))
+        rewrite(cluster)
+        cluster.run(0.3)
+    assert [wire.transport.aborted for wire in wires] == [True, True, False]
+
+
+def test_single_client_is_not_cut_off_for_more_than_the_store_had(cluster):
+    wire = stall(cluster, LISTING)
+    for _ in range(3):
+        rewrite(cluster)
+    wire.transport.blocked = False
+    wire.transport.take(QUOTA)
+    cluster.run(1)
+    assert wire.response().body.count(b'"value"') == KEYS
+
+
+def test_clients_are_cut_off_when_a_snapshot_replaces_their_nodes(cluster):
+    wires = []
+    applier, core = cluster.leader.applier, cluster.leader.server.node.core
+    for _ in range(3):
+        wires.append(stall(cluster, LISTING))
+        meta = SnapshotMeta(applier.raft_index, core.term, core.configuration, applier.time)
+        finish(applier.restore_in_steps(meta, list(applier.capture())))
+    assert [wire.transport.aborted for wire in wires] == [True, True, False]
+
+
+def test_removed_directories_are_freed_during_a_listing(cluster):
+    stall(cluster, LISTING)
+    store = cluster.leader.state.store
+    for number in range(10):
+        propose(cluster.leader, put(f"/job{number}/data"))
+        propose(cluster.leader, Delete(f"/job{number}", True, True))
+    cluster.run(0.1)
+    for _ in range(1000):  # The events refer to the nodes too.
+        store.advance_index()
+    assert nodes_below("/job") <= 2
+
+
+def test_download_through_the_v2_api_does_not_block_v3_writes(cluster):
+    client = start(cluster, QUOTA)
+    wire = stall(cluster, V2_SNAPSHOT)
+    for _ in range(60):
+        assert not isinstance(client.ask("KV.Put", PutRequest(b"a", bytes(VALUE_BYTES))), tuple)
+        cluster.run(0.1)
+    assert wire.transport.aborted

@@ -110,8 +110,9 @@ def methods(
         if row.method.client_streams:
             served[name] = checked_stream(server, row, function)
         else:
-            method = as_callback(function) if iscoroutinefunction(function) else function
-            served[name] = checked(server, leader_check, guard, row, method)
+            if iscoroutinefunction(function):
+                function = as_callback(function, kv.answer)
+            served[name] = checked(server, leader_check, guard, row, function)
     return served
 
 

@@ -43,7 +43,7 @@ class BrowseService(WaitingService):
         """Return what takes the space in a folder."""
         usage = browse.Usage(self.guard.readable(call), request.folder)
         await self.in_steps(request, call, iter(lambda: usage.step(self.store.keys), False))
-        return usage.response
+        return divided_listing(usage.response, "largest")
 
     async def search(self, request: SearchRequest, call: Call) -> Message:
         """Return the keys that contain a text."""

@@ -19,6 +19,8 @@ from pyetcd.v3.transport.call import Call, UnaryMethod, charge
 Resume: TypeAlias = Callable[..., None]
 # Returning None means that the method has handed the call to something else, which will end it.
 Running: TypeAlias = Coroutine[Any, Any, Message | None]
+# Ends a call with the response of its method
+Answer: TypeAlias = Callable[[Call, Message], None]
 # What a suspended method, such as a waiting lock, counts towards its client's budget
 METHOD_BYTES: Final = 4000
 
@@ -27,12 +29,16 @@ class ClientLeft(BaseException):
     """Stops a method whose client has left. The method may clean up, but must not wait again."""
 
 
-def as_callback(method: Callable[[Any, Call], Running]) -> UnaryMethod:
+def _answer(call: Call, response: Message) -> None:
+    call.answer(response)
+
+
+def as_callback(method: Callable[[Any, Call], Running], answer: Answer = _answer) -> UnaryMethod:
     """Return a coroutine method in the form that the transports call."""
 
     def start(request: Any, call: Call) -> None:
         charge(call, METHOD_BYTES)
-        _Runner(method(request, call), call).advance(None)
+        _Runner(method(request, call), call, answer).advance(None)
 
     return start
 
@@ -82,8 +88,9 @@ class _Wait:
 class _Runner:
     """Advances one method from wait to wait, and sends its response."""
 
-    def __init__(self, method: Running, call: Call) -> None:
+    def __init__(self, method: Running, call: Call, answer: Answer) -> None:
         self._method = method
+        self._answer = answer
         self._call = call
         # The only wait that may resume the method; None while it runs, and after its end
         self._wait: _Wait | None = None
@@ -94,7 +101,7 @@ class _Runner:
         """Run the method until it has to wait, or ends."""
         try:
             if (response := self._run(result)) is not None:
-                self._call.answer(response)
+                self._answer(self._call, response)
         except ClientLeft:
             # The transport counts the call as running until it ends.
             self._call.fail(V3Error(CANCELED, "context canceled"))

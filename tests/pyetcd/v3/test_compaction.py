@@ -10,6 +10,8 @@ from pyetcd.v3.compaction import CHECK_SECONDS, PROTECTED_SECONDS, AutoCompactio
 from pyetcd.v3.errors import NO_SPACE, RESOURCE_EXHAUSTED, UNAVAILABLE
 from pyetcd.v3.machine.commands import Compact
 from pyetcd.v3.messages import Message
+from pyetcd.v3.messages.browse import ChildrenRequest, SearchRequest, UsageRequest
+from pyetcd.v3.messages.lease import LeaseGrantRequest, LeaseTimeToLiveRequest
 from pyetcd.v3.messages.maintenance import SnapshotRequest
 from pyetcd.v3.messages.rpc import (
     DeleteRangeRequest,
@@ -167,6 +169,7 @@ LARGE_RESPONSES = [
     ("KV.RangeStream", RangeRequest(b"f/", b"f0", serializable=True)),
     ("KV.Txn", TxnRequest(success=[RequestOp(LISTING), RequestOp(None, PutRequest(b"b"))])),
     ("KV.DeleteRange", DeleteRangeRequest(b"f/", b"f0", prev_kv=True)),
+    ("Lease.LeaseTimeToLive", LeaseTimeToLiveRequest(7, keys=True)),
 ]
 
 
@@ -175,8 +178,9 @@ def test_stalled_client_is_cut_off_before_writes_fail(name, request_):
     cluster = SimulatedCluster(1)
     client = start(cluster, QUOTA)
     client.member.server.budget.slack = QUOTA
+    client.ask("Lease.LeaseGrant", LeaseGrantRequest(1000, 7))
     for number in range(300):
-        client.store.put(PutRequest(b"f/%d" % number))
+        client.store.put(PutRequest(b"f/%d" % number, lease=7))
     call = StalledCall(client, name, request_)
     assert not rewrite(client, 25)
     assert client.store.compact_revision > 0
@@ -186,6 +190,24 @@ def test_stalled_client_is_cut_off_before_writes_fail(name, request_):
         cluster.run(0.1)
     assert call.ended == (UNAVAILABLE, "the client reads too slowly")
     assert client.store.reader_count == 0
+
+
+@pytest.mark.parametrize(
+    ("name", "request_"),
+    [
+        ("Browse.Children", ChildrenRequest(b"f/")),
+        ("Browse.Search", SearchRequest(b"f/")),
+        ("Browse.Usage", UsageRequest(b"f/")),
+    ],
+)
+def test_stalled_listing_of_long_keys_can_be_cut_off(name, request_):
+    client = start(SimulatedCluster(1, start_seconds=1.5))
+    for number in range(3):
+        client.ask("KV.Put", PutRequest(b"f/%d" % number + b"x" * 500_000))
+    call = StalledCall(client, name, request_)
+    client.store.compact(client.store.revision)
+    client.store.interrupt_readers()
+    assert call.ended == (UNAVAILABLE, "the client reads too slowly")
 
 
 def test_client_is_not_cut_off_for_history_that_an_older_reader_keeps():

@@ -96,7 +96,7 @@ class Contention:
         while (older := queue.newest_before(create_revision)) is not None:
             await until_or_cancel(partial(self._watch_for_deletion, older, call))
             # If this member lags behind, the lease may have expired, and another may own the lock.
-            while await until(server.read_index) is not None:
+            while await until(server.read_index) is not None or self.kv.store.is_dropped:
                 await until(partial(server.call_later, _RETRY_SECONDS))
 
     def _watch_for_deletion(self, key: bytes, call: Call, resume: Resume) -> Callable[[], None]:

@@ -3,7 +3,7 @@
 from functools import partial
 from typing import Final
 
-from pyetcd.v3.errors import RESTORING, UNKNOWN, V3Error
+from pyetcd.v3.errors import UNKNOWN, V3Error
 from pyetcd.v3.messages import election as api
 from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse
 from pyetcd.v3.services.candidate_queue import CandidateQueues
@@ -106,10 +106,8 @@ class _Observer:
         except V3Error as error:
             self._call.fail(V3Error(UNKNOWN, error.message))
             return
-        if store.is_dropped:
-            self._call.fail(V3Error(*RESTORING))
-            return
-        leader = self._queue.oldest()
+        # During a restore, the watcher waits for the new keys.
+        leader = None if store.is_dropped else self._queue.oldest()
         found = [] if leader is None else store.range(RangeRequest(leader)).kvs
         key, range_end = (
             (found[0].key, b"") if found else (self._oldest.key, self._oldest.range_end)

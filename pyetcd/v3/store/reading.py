@@ -47,6 +47,8 @@ class ReadableStore:
         self._readers = Readers()
         # Whether keys and history were freed to make room for a snapshot
         self.is_dropped = False
+        # The number of keys at that time
+        self._dropped_count = 0
         # How many snapshots have replaced them
         self.installs = 0
 
@@ -75,7 +77,7 @@ class ReadableStore:
     @property
     def key_count(self) -> int:
         """The number of keys."""
-        return len(self._keys)
+        return self._dropped_count if self.is_dropped else len(self._keys)
 
     @property
     def reader_count(self) -> int:
@@ -156,6 +158,8 @@ class ReadableStore:
             return  # There is no need to read them.
         overhead = 0 if at_once else OVERHEAD_BYTES
         for request in requests:
+            if 0 < request.revision < self.compact_revision:
+                continue  # It was compacted during the earlier steps.
             steps = self._range_in_steps(request)
             for response in steps or [self._range(request)]:
                 if response is not None:

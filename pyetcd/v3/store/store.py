@@ -501,7 +501,7 @@ class Store(ReadableStore):
 
     def drop_keys(self) -> None:
         """Free the keys and their history. Until the next `install`, reads raise V3Error."""
-        size = self.size
+        size, self._dropped_count = self.size, self.key_count
         self._keys, self._history, self._notified = Keys(), History([]), []
         # The quota must not admit writes as if the store were empty.
         self._keys.size = size

@@ -8,6 +8,7 @@ import pytest
 
 from pyetcd.config import parse
 from pyetcd.scheduler import finish
+from pyetcd.server.proposals import ReadDone
 from pyetcd.v3 import api
 from pyetcd.v3.compaction import AutoCompaction
 from pyetcd.v3.errors import RESTORING
@@ -15,9 +16,12 @@ from pyetcd.v3.machine.past import Comparison
 from pyetcd.v3.messages.browse import ChildrenRequest, SearchRequest
 from pyetcd.v3.messages.election import LeaderRequest
 from pyetcd.v3.messages.history import ChangesRequest, CompareRequest
+from pyetcd.v3.messages.lease import LeaseGrantRequest
+from pyetcd.v3.messages.lock import LockRequest
 from pyetcd.v3.messages.maintenance import HashKVRequest, HashRequest
 from pyetcd.v3.messages.rpc import (
     Compare,
+    DeleteRangeRequest,
     PutRequest,
     RangeRequest,
     RequestOp,
@@ -144,6 +148,37 @@ def test_neither_a_paused_reader_nor_an_observer_keeps_the_old_keys(client):
     client.ask("KV.Put", PutRequest(b"k/0", b"new"))
     client.cluster.run(0.1)
     assert [it.kv.value for it in observer.take()] == [OLD_VALUE, b"new"]
+
+
+def test_waiting_lock_outlasts_a_restore_that_begins_as_it_wakes_up(client, monkeypatch):
+    client.ask("Lease.LeaseGrant", LeaseGrantRequest(1000, 7))
+    call = client.begin("Lock.Lock", LockRequest(b"k", 7))
+    client.cluster.run(0.1)
+    confirmations: list[ReadDone] = []
+    with monkeypatch.context() as patch:
+        patch.setattr(client.member.server, "read_index", confirmations.append)
+        client.ask("KV.DeleteRange", DeleteRangeRequest(b"k/0", b"k/2"))
+    steps = begin_restore(client)
+    confirmations.pop()(None)
+    finish(steps)
+    client.cluster.run(2)
+    assert call.ended == "OK"
+
+
+def test_observer_outlasts_a_restore_that_begins_as_it_wakes_up(client):
+    observer = client.begin("Election.Observe", LeaderRequest(b"k"))
+    client.cluster.run(0.1)
+    client.store.put(PutRequest(b"k/0", b"new"))
+    steps = begin_restore(client)
+    client.cluster.run(0.1)
+    finish(steps)
+    client.cluster.run(0.1)
+    assert [it.kv.value for it in observer.take()] == [OLD_VALUE, b"new"]
+
+
+def test_metrics_keep_the_number_of_dropped_keys(client):
+    begin_restore(client)
+    assert client.store.key_count == 2
 
 
 def test_dropped_keys_still_count_towards_the_quota(client):

@@ -211,6 +211,23 @@ def test_ranges_after_the_limit_are_not_read():
     assert_below(1 / 2, last_share)
 
 
+def test_range_that_is_compacted_during_the_check_is_not_read():
+    store = Store()
+    for number in range(300):
+        store.put(PutRequest(b"k%04d" % number))
+    past = RangeRequest(b"k", b"l", revision=store.revision)
+    large = bytes(1 << 20)
+    for value in [large] * 20 + [b""] * 6000:
+        store.put(PutRequest(b"other", value))
+    steps = store.check_ranges([RangeRequest(b"k", b"l"), past, past], at_once=False)
+    next(steps)
+    store.compact(store.revision)
+    for _ in steps:
+        store.discard(10_000 if store.reader_count and store.can_discard else 0)
+    with pytest.raises(V3Error, match="compacted"):
+        store.range(past)
+
+
 def test_single_keys_of_a_transaction_are_not_read_to_measure_them():
     store = Store()
     requests = [RangeRequest(b"k%d" % number) for number in range(120)]

@@ -20,8 +20,5 @@ class PastReader(Protocol):
         """Tell the store that the response has ended. A second call does nothing."""
 
 
-class Readable(Protocol):
-    """A store, or the state that contains it."""
-
-    def add_reader(self, interrupt: Interrupt) -> PastReader:
-        """Register a response that shows the state of this moment."""
+# Registers a response with a store, whose state of this moment it shows
+AddReader: TypeAlias = Callable[[Interrupt], PastReader]

@@ -13,12 +13,15 @@ from typing import Final, Protocol
 
 from pyetcd.errors import EtcdError, RaftInternal, Unauthorized
 from pyetcd.http import Handler, Request
+from pyetcd.http import error as respond_with_error
 from pyetcd.http.json_body import JSON_HEAD
 from pyetcd.http.long_form import decode_first, is_long
+from pyetcd.http.response import TOO_MANY_REQUESTS
 from pyetcd.scheduler import Client, Scheduler
 from pyetcd.server.budget import Budget
 from pyetcd.server.commands import Command
 from pyetcd.server.proposals import ReadDone
+from pyetcd.server.sizes import text_size
 from pyetcd.server.waiting import Done, PermissionsChanged, Result
 from pyetcd.step_size import StepSize
 from pyetcd.v2.api.authentication import Guard
@@ -274,7 +277,8 @@ class Keys:
         if isinstance(found, Event):
             self._send(request, 200, head, found)
         else:
-            answer_in_pieces(self._scheduler, request, 200, head, found.chunks(), [self._store])
+            sources = [self._store.add_reader]
+            answer_in_pieces(self._scheduler, request, 200, head, found.chunks(), sources)
 
     # ------------------------------------------------------------------------------ permission
 
@@ -304,8 +308,13 @@ class Keys:
     def _send(self, request: Request, status: int, head: bytes, answer: Event | EtcdError) -> None:
         if answer.is_small:
             request.respond(status, head, answer.body())
-        else:
+        elif isinstance(answer, Event):
+            source = partial(self._store.add_event_reader, answer)
+            answer_in_pieces(self._scheduler, request, status, head, answer.chunks(), [source])
+        elif request.hold(text_size(answer.cause)):  # It has a copy of the value.
             answer_in_pieces(self._scheduler, request, status, head, answer.chunks())
+        else:
+            respond_with_error(request, 429, TOO_MANY_REQUESTS)
 
     def _refuse(self, request: Request, error: EtcdError) -> None:
         self.requests.count_refused(request.method, error.status)

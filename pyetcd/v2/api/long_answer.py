@@ -6,7 +6,7 @@ from weakref import ref
 
 from pyetcd.http import Request, Stream
 from pyetcd.scheduler import Scheduler, in_pieces
-from pyetcd.server.readers import PastReader, Readable
+from pyetcd.server.readers import AddReader, PastReader
 
 
 def answer_in_pieces(
@@ -15,20 +15,31 @@ def answer_in_pieces(
     status: int,
     head: bytes,
     pieces: Iterator[bytes],
-    sources: Sequence[Readable] = (),
+    sources: Sequence[AddReader] = (),
 ) -> None:
-    """Send two pieces now, and the others in later time slices.
-
-    If the pieces show the current state of some `sources`, each of these can break off the answer.
-    """
+    """Send two pieces now, and the others as `send_pieces` does."""
     first, second = next(pieces, b""), next(pieces, None)
     if second is None:
         request.respond(status, head, first)
         return
     stream = request.start_stream(status, head)
     stream.write(first)
+    send_pieces(scheduler, request, stream, chain((second,), pieces), sources)
+
+
+def send_pieces(
+    scheduler: Scheduler,
+    request: Request,
+    stream: Stream,
+    pieces: Iterator[bytes],
+    sources: Sequence[AddReader] = (),
+) -> None:
+    """Send pieces in later time slices, and then end the answer.
+
+    `sources` register it with the stores whose data it keeps in memory, which can break it off.
+    """
     readers: list[PastReader] = []
-    rest = _then_release(chain((second,), pieces), readers)
+    rest = _then_release(pieces, readers)
     # Weak, because the stores must not keep an abandoned answer alive.
     find_rest = ref(rest)
 
@@ -38,8 +49,9 @@ def answer_in_pieces(
         if (it := find_rest()) is not None:
             it.close()
 
-    readers += [source.add_reader(interrupt) for source in sources]
-    send_pieces(scheduler, request, stream, rest)
+    readers += [add_reader(interrupt) for add_reader in sources]
+    stream.is_finite = True
+    scheduler.add(in_pieces(rest, stream, stream.write, stream.finish), request)
 
 
 def _then_release(
@@ -48,11 +60,3 @@ def _then_release(
     yield from pieces
     for reader in readers:
         reader.release()
-
-
-def send_pieces(
-    scheduler: Scheduler, request: Request, stream: Stream, pieces: Iterator[bytes]
-) -> None:
-    """Send pieces in later time slices, and then end the answer."""
-    stream.is_finite = True
-    scheduler.add(in_pieces(pieces, stream, stream.write, stream.finish), request)

@@ -95,7 +95,8 @@ class Watches:
         """Answer a poll with its event. `stream` is None if the head is not sent."""
         if not event.is_small:
             stream = stream or request.start_stream(200, head)
-            send_pieces(self.scheduler, request, stream, self.pieces(event))
+            source = partial(self._store.add_event_reader, event)
+            send_pieces(self.scheduler, request, stream, self.pieces(event), [source])
         elif stream is None:
             request.respond_in_chunks(200, head, self.frame(event) + LAST_CHUNK)
         else:

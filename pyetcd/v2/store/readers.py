@@ -1,8 +1,8 @@
 """Limits the memory that clients keep in use while they read a past state of the store.
 
-A listing or a download refers to the nodes of the moment at which it began, for as long as its
-client takes. The store does not know which of the nodes that it has replaced or removed since are
-among them, so it assumes that all are, up to the size that the store had at that moment.
+A large response refers to the nodes of the moment at which it began, for as long as its client
+takes. The store does not know which of the nodes that it has replaced or removed since are among
+them, so it assumes that all are, up to the size of the nodes that the response can show.
 """
 
 import sys
@@ -12,7 +12,7 @@ from pyetcd.server.readers import KEEPS_HISTORY, Interrupt
 
 
 class _Entry(NamedTuple):
-    # `Readers.displaced_size` and the size of the store when the reader began
+    # `Readers.displaced_size` when the reader began, and the size of its nodes
     displaced_size: int
     size: int
     interrupt: Interrupt
@@ -24,14 +24,14 @@ class Readers:
     def __init__(self) -> None:
         # How much memory they may keep in use together
         self.limit = sys.maxsize
-        # The size of everything that was replaced, removed or copied during loans; it only grows.
+        # The size of everything that was replaced, removed, or copied for a loan; it only grows.
         self.displaced_size = 0
         # By the ID of the reader, the oldest first
         self._entries: dict[int, _Entry] = {}
         self._size = 0
 
     def add(self, size: int, interrupt: Interrupt) -> "Reader":
-        """Count a client that begins to read a store of this size."""
+        """Count a client that begins to read nodes of this size."""
         self.enforce_limit()
         reader = Reader(self)
         self._entries[id(reader)] = _Entry(self.displaced_size, size, interrupt)

@@ -97,6 +97,11 @@ class Store:
         """Register a client that has begun to read a listing or a capture."""
         return self._tree.readers.add(self._tree.size, interrupt)
 
+    def add_event_reader(self, event: Event, interrupt: Interrupt) -> PastReader:
+        """Register a client that has begun to read a large event."""
+        size = sum([node.size for node in (event.node, event.prev_node) if node is not None])
+        return self._tree.readers.add(size, interrupt)
+
     def limit_readers(self, size: int) -> None:
         """Interrupt the oldest readers whenever all of them keep more than this in memory."""
         readers = self._tree.readers

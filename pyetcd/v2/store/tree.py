@@ -128,9 +128,9 @@ class Tree:
         siblings = self._changeable(parent)
         assert siblings is not None, f"{path} does not exist"
         siblings[path] = new
-        self.add_size(parent, new.size - old.size)
-        if self._loans:
-            self.readers.displaced_size += old.size
+        old_size = old.size
+        self.add_size(parent, new.size - old_size)
+        self.readers.displaced_size += old_size
         if new.expiration != old.expiration:
             self.expirations.put(path, new.expiration.time if new.expiration else None)
 
@@ -160,8 +160,7 @@ class Tree:
         """
         size = self.size
         lost = self._remove(path)
-        if self._loans:
-            self.readers.displaced_size += size - self.size
+        self.readers.displaced_size += size - self.size
         return lost
 
     def _remove(self, path: str) -> list[dict[str, KeyNode]]:

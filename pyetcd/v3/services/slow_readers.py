@@ -6,13 +6,14 @@ keeps the history, where the budget counts them, and fails when that memory is n
 
 from collections.abc import Iterator
 
-from pyetcd.server.readers import PastReader, Readable
+from pyetcd.server.apply import ApiState
+from pyetcd.server.readers import PastReader
 from pyetcd.v3.messages import Message, Parts
 from pyetcd.v3.store import Store
 from pyetcd.v3.transport.call import Call
 
 
-def keep_history_for(call: Call, store: Readable) -> PastReader:
+def keep_history_for(call: Call, store: Store | ApiState) -> PastReader:
     """Keep old versions until the result is released, but fail the call if they take too much."""
 
     def interrupt(reason: str) -> None:

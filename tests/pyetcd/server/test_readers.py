@@ -1,4 +1,4 @@
-"""A stalled client of a listing or a download keeps only a limited amount of old data in memory."""
+"""A stalled client of a large response keeps only a limited amount of old data in memory."""
 
 import gc
 
@@ -44,12 +44,12 @@ def rewrite(cluster: SimulatedCluster) -> None:
     cluster.run(0.1)
 
 
-def stall(cluster: SimulatedCluster, data: bytes) -> Wire:
+def stall(cluster: SimulatedCluster, data: bytes, status: int = 200) -> Wire:
     wire = Wire(never, listener=cluster.leader._listener)
     wire.transport.blocked = True
     wire.send(data)
     cluster.run(0.3)
-    assert wire.transport.buffer.startswith(b"HTTP/1.1 200")
+    assert wire.transport.buffer.startswith(b"HTTP/1.1 %d" % status)
     return wire
 
 
@@ -65,6 +65,27 @@ def test_oldest_clients_are_cut_off_when_their_old_nodes_exceed_the_budget(clust
         rewrite(cluster)
         cluster.run(0.3)
     assert [wire.transport.aborted for wire in wires] == [True, True, False]
+
+
+@pytest.mark.parametrize("query", ["", "?wait=true&waitIndex={index}"])
+def test_oldest_clients_of_large_values_are_cut_off(cluster, query):
+    wires = []
+    for _ in range(4):
+        results = propose(cluster.leader, put("/large", "x" * (QUOTA // 2)))
+        cluster.run(0.1)
+        target = "/v2/keys/large" + query.format(index=results[0].etcd_index)
+        wires.append(stall(cluster, request("GET", target)))
+    assert [wire.transport.aborted for wire in wires] == [True, True, False, False]
+
+
+def test_failed_comparisons_with_a_large_value_count_towards_the_connection_budget(cluster):
+    set_quota(cluster.leader, -1)
+    propose(cluster.leader, put("/large", "x" * 5_000_000))
+    cluster.run(0.1)
+    cluster.leader._listener.budget.limit = 10_000_000
+    compare = request("PUT", "/v2/keys/large?prevValue=y")
+    stall(cluster, compare, status=412)
+    stall(cluster, compare, status=429)
 
 
 def test_single_client_is_not_cut_off_for_more_than_the_store_had(cluster):

@@ -176,7 +176,7 @@ def test_observer_outlasts_a_restore_that_begins_as_it_wakes_up(client):
     assert [it.kv.value for it in observer.take()] == [OLD_VALUE, b"new"]
 
 
-def test_metrics_keep_the_number_of_dropped_keys(client):
+def test_number_of_keys_does_not_drop_to_zero(client):
     begin_restore(client)
     assert client.store.key_count == 2
 

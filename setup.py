@@ -128,6 +128,7 @@ COMPILED = {
         "pyetcd/http/budget.py",
         "pyetcd/http/outbox.py",
         "pyetcd/http/departures.py",
+        "pyetcd/http/flushes.py",
         "pyetcd/http/form.py",
         "pyetcd/http/frames.py",
         "pyetcd/http/hpack.py",

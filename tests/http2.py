@@ -17,6 +17,7 @@ import uvloop
 
 from pyetcd.http import TEXT_PLAIN, Limits, Listener, Request, bind_tcp
 from pyetcd.http import frames as f
+from pyetcd.http.flushes import Flushes
 from pyetcd.http.http2 import Http2Connection, OpenStream
 from pyetcd.http.pipeline import Handler, Shared
 from pyetcd.http.protocol import Connections
@@ -76,7 +77,9 @@ class OneConnection:
             b"",
             self.callbacks.append,
             lambda seconds, callback: timers.append((seconds, callback)),
+            flushes=Flushes(self.callbacks.append, lambda: 0.0),
         )
+        self.flushes = shared.flushes
         self.connection = Http2Connection(shared, self.connections, open_stream)
         self.transport = FakeTransport({})
         self.transport.protocol = self.connection  # type: ignore[assignment]

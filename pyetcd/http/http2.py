@@ -170,11 +170,14 @@ class Http2Connection:
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Send the settings. Some clients send nothing before they have received them."""
         self._transport = cast(asyncio.Transport, transport)
-        call_soon = self._shared.call_soon
+        call_soon, flushes = self._shared.call_soon, self._shared.flushes
         assert call_soon is not None, "HTTP/2 needs an event loop"
+        assert flushes is not None, "HTTP/2 needs an event loop"
         is_secure = transport.get_extra_info("sslcontext") is not None
         self._account = Account(self._connections.budget, self, is_secure=is_secure)
-        self._streams = Streams(self._transport, self._account, call_soon, self._on_iteration)
+        self._streams = Streams(
+            self._transport, self._account, call_soon, flushes, self._on_iteration
+        )
         self._connections.open.add(self)
         self._transport.write(GREETING)
         if self._connections.is_closed:

@@ -15,6 +15,7 @@ from typing import TypeAlias, cast
 
 from pyetcd.http.budget import Budget
 from pyetcd.http.departures import Departures
+from pyetcd.http.flushes import Flushes
 from pyetcd.http.http2 import Http2Connection, OpenStream
 from pyetcd.http.pipeline import Handler, Limits, Shared
 from pyetcd.http.protocol import Connection, Connections
@@ -111,6 +112,7 @@ class Listener:
         self._shared.call_soon = loop.call_soon
         self._shared.call_later = loop.call_later
         self._shared.departures = self._shared.departures or Departures(loop.call_soon)
+        self._shared.flushes = self._shared.flushes or Flushes(loop.call_soon, loop.time)
         connect = cast(Callable[[], asyncio.Protocol], self.connect)
         for bound in sockets:
             _listen(bound)

@@ -14,6 +14,7 @@ from typing import Final, NamedTuple, TypeAlias
 from pyetcd.certificates.tls import common_name
 from pyetcd.http.budget import DEFAULT_BUDGET_BYTES, Account, Budget
 from pyetcd.http.departures import Departures
+from pyetcd.http.flushes import Flushes
 from pyetcd.http.request import Request
 from pyetcd.http.response import BODYLESS, CONTINUE, STATUS_LINES, Stream, status_line
 from pyetcd.http.streams import peer_address
@@ -68,6 +69,8 @@ class Shared:
     call_later: Callable[[float, Callable[[], None]], object] | None = None
     # Closes connections whose clients have left; None before the listener starts.
     departures: Departures | None = None
+    # Paces the writes of HTTP/2 streams; None before the listener starts.
+    flushes: Flushes | None = None
     # Receives a connection that begins with HTTP/2, and its first data. None refuses these.
     switch_to_http2: Callable[[asyncio.Transport, bytes], None] | None = None
 

@@ -14,6 +14,7 @@ from mypy_extensions import mypyc_attr
 
 from pyetcd.certificates.tls import common_name
 from pyetcd.http.budget import Account
+from pyetcd.http.flushes import Flushes
 from pyetcd.http.frames import (
     DATA,
     DEFAULT_WINDOW,
@@ -209,12 +210,14 @@ class Streams:
         transport: asyncio.Transport,
         account: Account,
         call_soon: CallSoon,
+        flushes: Flushes,
         on_iteration: Callable[[], None],
     ) -> None:
         """`on_iteration` is called when there is something to send; it has to call `write`."""
         self._transport = transport
         self.account = account
         self._call_soon = call_soon
+        self._flushes = flushes
         self._on_iteration = on_iteration
         self.open: dict[bytes, Stream] = {}
         self.encoder = Encoder()
@@ -246,6 +249,8 @@ class Streams:
         self.direct_bytes = 0
         # `_run` is going to be called: only once, because each call does an iteration's work.
         self._is_scheduled = False
+        # `_flush` is going to be called, perhaps some iterations later.
+        self._awaits_flush = False
         # `write` is going to be called in this iteration.
         self._is_held = False
 
@@ -293,8 +298,17 @@ class Streams:
         self._data_size = size
         # Not joined, because thousands of watchers can share the data.
         self._frames.append(data)
-        if not self._is_scheduled and not self._is_held:
+        if self.direct_bytes > MAX_PAYLOAD:
+            # More must not pile up, because no budget counts it.
             self.schedule()
+        elif not (self._awaits_flush or self._is_scheduled or self._is_held):
+            self._awaits_flush = True
+            self._flushes.add(self._flush)
+
+    def _flush(self) -> None:
+        self._awaits_flush = False
+        if self._frames and not self._is_scheduled:
+            self._on_iteration()
 
     def _end_data(self) -> None:
         """Complete the frame that more data could have joined."""

@@ -14,6 +14,7 @@ from hypothesis import strategies as st
 
 from pyetcd.http import frames as f
 from pyetcd.http.budget import CONNECTION_BYTES
+from pyetcd.http.flushes import FLUSHED_PER_ITERATION
 from tests.http2 import REQUEST, Frame, OneConnection, field, head
 from tests.pyetcd.http.echo import TRAILERS, Application
 
@@ -179,6 +180,32 @@ def test_data_of_one_stream_shares_frames_within_a_turn() -> None:
     data = [(1, f.DATA, 12_000), (1, f.DATA, 6001), (3, f.DATA, 1), (1, f.DATA, 2)]
     assert sent[:-1] == data
     assert sent[-1][:2] == (1, f.HEADERS)
+
+
+@pytest.mark.parametrize(
+    ("send", "waits"),
+    [
+        (lambda stream: stream.write_data(b"b"), True),
+        (lambda stream: stream.write_data(b"b" * f.MAX_PAYLOAD), False),
+        (lambda stream: stream.finish(TRAILERS), False),
+    ],
+    ids=["small message", "much data", "end of a response"],
+)
+def test_only_small_stream_messages_wait_for_other_connections(send, waits) -> None:
+    server = connected()
+    server.receive(head(1, LATER))
+    for _ in range(FLUSHED_PER_ITERATION):
+        server.flushes.add(lambda: None)
+    (stream,) = server.app.started
+    stream.write_data(b"a")
+    send(stream)
+    writes = len(server.transport.writes)
+    for _ in range(len(server.callbacks)):
+        server.callbacks.pop(0)()
+    assert (len(server.transport.writes) == writes) == waits
+    server.turn()
+    assert len(server.transport.writes) == writes + 1
+    assert server.frames()[0].payload.startswith(b"a")
 
 
 def test_data_that_had_to_wait_shares_frames() -> None:

@@ -1,0 +1,56 @@
+"""Writes stream messages to their sockets, a few connections in each event-loop iteration.
+
+One change can produce watch events for hundreds of connections, and each write is a system call.
+Spreading them out lets other requests run in between, and events that are produced meanwhile share
+the write of those that are still waiting.
+"""
+
+from collections import deque
+from collections.abc import Callable
+from typing import Final
+
+from pyetcd.step_size import StepSize
+
+# About a tenth of a millisecond of work
+FLUSHED_PER_ITERATION: Final[StepSize] = 8
+# A connection that has waited this long is flushed anyway, since a busy loop has few iterations.
+MAX_DELAY_SECONDS: Final = 0.005
+
+
+class Flushes:
+    """The connections that wait for a write, in order.
+
+    Invariants:
+      1. While connections wait, `_on_iteration` is called in the next event-loop iteration.
+    """
+
+    def __init__(
+        self, call_soon: Callable[[Callable[[], None]], object], clock: Callable[[], float]
+    ) -> None:
+        self._call_soon = call_soon
+        self._clock = clock
+        # Each with the time at which it is overdue
+        self._waiting: deque[tuple[float, Callable[[], None]]] = deque()
+        self._is_scheduled = False
+
+    def add(self, flush: Callable[[], None]) -> None:
+        """Call `flush` in one of the next iterations."""
+        self._waiting.append((self._clock() + MAX_DELAY_SECONDS, flush))
+        self._schedule()
+
+    def _schedule(self) -> None:
+        if self._waiting and not self._is_scheduled:
+            self._is_scheduled = True
+            self._call_soon(self._on_iteration)
+
+    def _on_iteration(self) -> None:
+        waiting, now = self._waiting, self._clock()
+        count = 0
+        try:
+            while waiting and (count < FLUSHED_PER_ITERATION or waiting[0][0] <= now):
+                count += 1
+                waiting.popleft()[1]()
+        finally:
+            # Also after an exception, so that one connection does not stop the others.
+            self._is_scheduled = False
+            self._schedule()

@@ -75,7 +75,7 @@ def status(settings: Settings, args: tuple[str, ...]) -> None:
     line starts with the file name.
     """
     from pyetcd.maintenance.archive.location import open_location
-    from pyetcd.maintenance.archive.verification import check_changes
+    from pyetcd.maintenance.archive.verification import check_changes, count_changes
     from pyetcd.maintenance.backup import BackupError
     from pyetcd.maintenance.status import read_status
 
@@ -85,6 +85,7 @@ def status(settings: Settings, args: tuple[str, ...]) -> None:
     try:
         names = full_backups(source)
         problems = list(check_changes(open_location(source))) if names else []
+        change_files = count_changes(open_location(source)) if names else 0
     except (BackupError, OSError) as error:
         raise failure(text_of(error)) from error
     if not names and not isinstance(source, Path) and not is_file(source):
@@ -98,6 +99,12 @@ def status(settings: Settings, args: tuple[str, ...]) -> None:
             problems.append(text_of(error))
     if found:
         _show_status(settings, found)
+    if found and change_files:
+        click.echo(
+            "the revisions and key counts describe only the full backups; a restore also replays"
+            f" later writes (change files: {change_files})",
+            err=True,
+        )
     if problems:
         raise failure("\n".join(problems))
 

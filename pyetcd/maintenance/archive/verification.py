@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from pyetcd.maintenance.archive.catalog import Catalog
+from pyetcd.maintenance.archive.catalog import Catalog, list_files
 from pyetcd.maintenance.archive.changes import list_changes, read_changes
 from pyetcd.maintenance.archive.location import Location
 
@@ -23,3 +23,8 @@ def check_changes(location: Location) -> Iterator[str]:
                     read_changes(location, file)
                 except ValueError as error:
                     yield str(error)
+
+
+def count_changes(location: Location) -> int:
+    """Return how many change files follow the full backups. Raises OSError."""
+    return sum(len(list_changes(location, name.folder)) for name in list_files(location))

@@ -86,6 +86,22 @@ def test_automatic_restore_logs_how_recent_the_data_is(
 
 
 @pytest.mark.slow
+def test_status_says_that_changes_follow_an_empty_full_backup(
+    location: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert run(["snapshot", "status", str(location)]) == 0
+    shown = capsys.readouterr()
+    (line,) = shown.out.splitlines()
+    assert line.split(", ")[3] == "0"
+    assert "describe only the full backups" in shown.err
+    assert shown.err.endswith(f"(change files: {len([*location.rglob('*.changes')])})\n")
+
+    copy = shutil.copytree(location, tmp_path / "copy", ignore=shutil.ignore_patterns("changes"))
+    assert run(["snapshot", "status", str(copy)]) == 0
+    assert capsys.readouterr() == (shown.out, "")
+
+
+@pytest.mark.slow
 def test_gap_is_restored_only_by_an_operator_and_with_status_1(
     location: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

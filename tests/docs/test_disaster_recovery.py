@@ -43,7 +43,7 @@ def shell(text: str) -> str:
 @needs_s3
 def test_cluster_returns_from_s3_by_the_manual(reader: Reader, tmp_path: Path) -> None:  # noqa: F811
     tls, page = sections("tls.md"), sections("backups.md")
-    settings, client = blocks(tls["Start a new cluster"])
+    settings, client = blocks(tls["Start a new cluster with mutual TLS"])
     for number in range(3):
         own, _, common = settings.text.partition("ETCD_INITIAL_CLUSTER=")
         own = own.replace("infra0", f"infra{number}").replace("127.0.0.1", f"127.0.0.{number + 1}")
@@ -80,7 +80,7 @@ def test_cluster_returns_from_s3_by_the_manual(reader: Reader, tmp_path: Path) -
         for number in range(3):
             shutil.rmtree(tmp_path / f"infra{number}.etcd")
 
-        reader.read(login + page["Verify backups"] + page["Restore the cluster"])
+        reader.read(login + page["Verify backups"] + page["Restore the cluster from a backup"])
         times = map(float, acknowledged.read_text().split())
         required = [it for it in times if it < covered]
         assert required

@@ -248,7 +248,7 @@ def test_programs_do_not_notice_changes_by_the_page(reader: Reader, page: str) -
 
 @pytest.mark.slow
 def test_programs_with_users_do_not_notice_authentication(reader: Reader) -> None:
-    start, users = (ROOT / "docs" / "users.md").read_text().split("\n## The v3 API", 1)
+    start, users = (ROOT / "docs" / "users.md").read_text().split("\n## Create users", 1)
     reader.read(f"{start}\n```sh\npyetcdctl cluster-health --wait\n```\n")
     with unnoticed(reader, members=1):
         reader.read(users, alone=True)
@@ -495,13 +495,15 @@ def test_messages_quoted_in_tables_exist() -> None:
     files = [*(ROOT / "pyetcd").rglob("*.py"), *(ROOT / "raft").rglob("*.py")]
     source = "\n".join(path.read_text() for path in files)
     # Join the texts that are split over several lines.
-    source = re.sub(r'"\n\s*f?"', "", source)
+    source = re.sub(r'"\n\s*f?"', "", source).replace("\\'", "'")
     # tests/cluster/test_outage_logs.py compares that section with real logs.
     before, _, after = ERRORS.partition("\n## The log during an outage")
     tables = before + after.partition("\n## ")[2] + RECOVERY
     first_cells = re.findall(r"^\| (`[^|]+`) \|", tables, re.MULTILINE)
     messages = [message for cell in first_cells for message in re.findall(r"`([^`]+)`", cell)]
     assert len(messages) > 80
+    # This one comes from the operating system.
+    messages.remove("listen tcp …: bind: address already in use")
     for message in messages:
         parts = re.split(r"…|\b[NM]\b", message)
         assert re.search(".*".join(map(re.escape, parts)), source), message

@@ -32,6 +32,8 @@ _BYTES_PER_STEP: Final[StepSize] = 1 << 18
 # While the watches of a stream catch up, the changes that they need stay for so many steps after a
 # compaction. Not longer, because the history of a member that is always late would fill its memory.
 KEPT_STEPS: Final[StepSize] = 2000
+# How often a stream that is in the middle of a large response checks whether its client has stalled
+_STALL_CHECK_SECONDS: Final = 1.0
 
 
 class Owner(Protocol):
@@ -61,6 +63,9 @@ class Delivery:
         self._sent_bytes = 0
         # Whether a large response is being encoded. All events of the stream wait for it.
         self._is_sending = False
+        # The first revision in that response
+        self._sending_revision = 0
+        self._has_stall_timer = False
         # Follows that response if its watch is cancelled meanwhile, so that no events come later.
         self.cancellation: WatchResponse | None = None
 
@@ -90,10 +95,13 @@ class Delivery:
             self._sent_bytes += len(response.prefixed)
             self.call.send(response)
 
-    def send_large(self, responses: Iterator[Message | None], done: Callable[[], None]) -> None:
-        """Send one large response or its fragments, and call `done`."""
+    def send_large(
+        self, revision: int, responses: Iterator[Message | None], done: Callable[[], None]
+    ) -> None:
+        """Send one large response that begins at a revision, or its fragments, and call `done`."""
         if self.is_open:
-            self._is_sending = True
+            self._is_sending, self._sending_revision = True, revision
+            self._check_stall_later()
             self.call.send_in_steps(responses, partial(self._on_sent, done))
 
     def _on_sent(self, done: Callable[[], None]) -> None:
@@ -144,7 +152,31 @@ class Delivery:
                 # it has all of them, so only one watch at a time is in the middle.
                 self._late[watch] = None
                 self._late.move_to_end(watch, last=not watch.is_within_revision)
+                if watch.is_within_revision:
+                    self._check_stall_later()
                 return
+
+    def _check_stall_later(self) -> None:
+        if not self._has_stall_timer:
+            self._has_stall_timer = True
+            self.service.scheduler.call_later(_STALL_CHECK_SECONDS, self._check_stall)
+
+    def _check_stall(self) -> None:
+        """Fail a stalled stream that still has to encode changes of a compacted revision.
+
+        It refers to them and to the values that they replaced, which no budget counts any more.
+        """
+        self._has_stall_timer = False
+        revisions = [self._sending_revision] if self._is_sending else []
+        first = next(iter(self._late), None)
+        if first is not None and first.is_within_revision:
+            revisions.append(first.next_revision)
+        if not revisions or not self.is_open:
+            return
+        if self.call.is_backlogged and min(revisions) < self.service.store.compact_revision:
+            self.call.give_up("has stalled at a revision that is now compacted")
+        else:
+            self._check_stall_later()
 
 
 class OneWatch:
@@ -199,6 +231,11 @@ class OneWatch:
     def is_within_revision(self) -> bool:
         """Whether the next past event belongs to the same revision as the last one."""
         return self._watcher.examined > 0
+
+    @property
+    def next_revision(self) -> int:
+        """The first revision of which it has not received all events."""
+        return self._watcher.next_revision
 
     def start(self) -> None:
         """Send past events, if there are any, and then each new one."""
@@ -286,7 +323,8 @@ class OneWatch:
             self.is_sending = True
             self._store.suspend(self._watcher)
             header = delivery.responses.header_at(revision)
-            delivery.send_large(events.large_responses(header, changes), self._on_sent)
+            responses = events.large_responses(header, changes)
+            delivery.send_large(changes[0].kv.mod_revision, responses, self._on_sent)
         else:
             delivery.send_events(
                 delivery.responses.get(

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from pyetcd.http.outbox import AHEAD_BYTES
-from pyetcd.v3.errors import NO_LEADER
+from pyetcd.v3.errors import NO_LEADER, UNAVAILABLE
 from pyetcd.v3.messages.election import LeaderRequest
 from pyetcd.v3.messages.lock import LockRequest
 from pyetcd.v3.messages.rpc import (
@@ -59,6 +59,39 @@ def test_watch_on_follower_receives_each_change_once():
     create(requests, start_revision=4)
     put(cluster, 5)
     assert revisions(call) == [4, 5, 6, 7, 8, 9, 10, 11]
+
+
+@pytest.mark.parametrize("stalls_while", ["collecting", "encoding"])
+def test_client_that_stalls_within_a_large_revision_is_cut_off_by_a_compaction(
+    stalls_while, monkeypatch
+):
+    cluster = SimulatedCluster(1, start_seconds=1.5)
+    client = Client(cluster, cluster.leader)
+    store = client.store
+    for number in range(2 * HISTORY_LIMIT):
+        store.put(PutRequest(b"a%d" % number))
+    store.delete_range(DeleteRangeRequest(b"a", b"b"))
+    call, requests = client.open("Watch.Watch")
+    call.on_cancel(requests.on_cancel)
+    read = store.watch
+
+    def read_and_stall(*arguments: Any) -> bool:
+        call.buffered_bytes = AHEAD_BYTES + 1
+        return read(*arguments)
+
+    if stalls_while == "collecting":
+        monkeypatch.setattr(store, "watch", read_and_stall)
+    else:
+        monkeypatch.setattr(call, "send_in_steps", lambda *_: None)
+    create(requests, range_end=b"b", start_revision=store.revision)
+    cluster.run(0.1)
+    call.buffered_bytes = AHEAD_BYTES + 1
+    store.put(PutRequest(b"other"))
+    cluster.run(2)
+    assert call.ended is None
+    store.compact(store.revision)
+    cluster.run(1)
+    assert call.ended == (UNAVAILABLE, "the client reads too slowly")
 
 
 def test_long_history_is_sent_in_several_steps():

@@ -45,23 +45,27 @@ def pack_in_steps(record: list[object]) -> Iterator[bytes]:
 
 def _pack(record: list[object]) -> Iterator[bytes]:
     packer = msgpack.Packer(unicode_errors="surrogateescape")
-    parts = [packer.pack_array_header(len(record))]
+    packed = bytearray(packer.pack_array_header(len(record)))
     for field in record:
         if not isinstance(field, Table):
-            parts.append(packer.pack(field))
+            packed += packer.pack(field)
             continue
         items = field.items
-        parts.append(packer.pack_array_header(len(items)))
+        packed += packer.pack_array_header(len(items))
         runs = []
         for run in _batches(iter(items)):
             runs.append(sorted(run))
             if len(run) == _ROWS_AT_ONCE:
                 yield b""
         for names in _batches(iter(merge(*runs))):
-            parts.append(b"".join([packer.pack(field.row(name, items[name])) for name in names]))
+            for name in names:
+                packed += packer.pack(field.row(name, items[name]))
             if len(names) == _ROWS_AT_ONCE:
                 yield b""
-    yield b"".join(parts)
+    chunk = bytes(packed)
+    # Before the chunk is written, because it can take most of the quota.
+    del packed
+    yield chunk
 
 
 def _batches(names: Iterator[str]) -> Iterator[list[str]]:

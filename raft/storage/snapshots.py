@@ -155,8 +155,11 @@ class SnapshotWriter:
         self._file.abort()
 
     def _write_frame(self, data: bytes) -> None:
-        self._crc, frame = _frame(self._crc, data)
-        self._file.write(frame)
+        # In pieces, because a copy of a large chunk would double the memory that it needs.
+        self._crc = _frame_crc(self._crc, data)
+        self._file.write(_FRAME.pack(len(data), self._crc) + data[:_FLUSH_BYTES])
+        for start in range(_FLUSH_BYTES, len(data), _FLUSH_BYTES):
+            self._file.write(data[start : start + _FLUSH_BYTES])
 
 
 class SnapshotReceiver:

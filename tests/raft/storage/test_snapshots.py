@@ -1,6 +1,7 @@
 """Damaged snapshots are never used."""
 
 import struct
+import tracemalloc
 from pathlib import Path
 from zlib import crc32
 
@@ -39,6 +40,20 @@ def test_snapshot_returns_its_chunks(snapshots: Snapshots) -> None:
     assert path.name == "0000000000000010-00000000000000ff.snap"
     assert list(snapshots.read(meta(255, 16))) == CHUNKS
     assert verify(DiskFiles(), path) == meta(255, 16)
+
+
+def test_large_chunk_is_written_without_a_copy(snapshots: Snapshots) -> None:
+    chunk = bytes(range(251)) * 30_000
+    writer = snapshots.begin(meta(1))
+    tracemalloc.start()
+    try:
+        writer.write(chunk)
+        _, peak = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    writer.commit()
+    assert peak < len(chunk) / 2
+    assert list(snapshots.read(meta(1))) == [chunk]
 
 
 def test_empty_snapshot_is_valid(snapshots: Snapshots) -> None:

@@ -202,7 +202,7 @@ def test_each_call_for_users_of_other_clients_runs(etcd: Server) -> None:
         .partition("\n## Migrate from other clients")[2]
     )
     lines = re.findall(r"^\| .*`.* \| `(.*)` \|$", page, re.MULTILINE)
-    assert len(lines) == page.count("\n|") - 2 * page.count("\n|---|")
+    assert len(lines) == page.count("\n|") - 2 * page.count("\n|---|") > 0
     done = threading.Event()
 
     def write() -> None:

@@ -46,6 +46,8 @@ plugins:
             show_source: false
 
 markdown_extensions:
+  # Keeps the numbers of steps that code blocks separate
+  - sane_lists
   - pymdownx.highlight
   - pymdownx.superfences
   - toc:

@@ -112,7 +112,7 @@ def test_old_keys_make_room_for_a_snapshot_unless_clients_can_read_them(restarts
     old_count = store.key_count
     assert old_count > 0
     install = store.install
-    store.install = lambda new: (counts.append(store.key_count), install(new))
+    store.install = lambda new: (counts.append(len(store._keys)), install(new))
     cluster.heal()
     cluster.run(3)
     assert (counts, store.key_count) == ([0 if restarts else old_count], 15)

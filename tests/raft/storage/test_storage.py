@@ -135,8 +135,8 @@ def contents(directory: Path) -> dict[Path, bytes]:
 @pytest.mark.parametrize(
     ("head", "problem"),
     [
-        (b"raftwal\x01", "has format version 1, but this program reads version 2: start the"),
-        (b"raftwal\x09", "has format version 9, but this program reads version 2: start the"),
+        (b"raftwal\x01", "has format version 1, but this program reads version 2: run the"),
+        (b"raftwal\x09", "has format version 9, but this program reads version 2: run the"),
         (b"\x04\0\0\0\0\0\0\x84\x08\x04\x10\0", "holds the log of etcd: use another directory"),
         (b"another program", "was written by another program"),
     ],

@@ -152,7 +152,7 @@ async def test_write_answered_with_5xx_is_not_retried() -> None:
         assert good.asked == []
         # The next request goes to the next endpoint.
         good.tell({"errorCode": 300, "cause": "etcdserver: request timed out"}, status=500)
-        with pytest.raises(Unavailable, match="answered: etcdserver: request timed out"):
+        with pytest.raises(Unavailable, match="responded: etcdserver: request timed out"):
             await client.set("/a", "1")
     assert not caught.value.unreachable
     assert caught.value.attempts[0].reason.endswith("has no leader")

@@ -148,7 +148,9 @@ class Connection(Client):
             self._good_blocks.clear()
 
     def _control(self, kind: int, flags: int, payload: bytes) -> None:
-        if kind in (frames.RST_STREAM, frames.GOAWAY):
+        # etcd can follow a complete response with a reset without an error (RFC 9113 8.1).
+        is_reset = kind == frames.RST_STREAM and payload != frames.number(frames.NO_ERROR)
+        if is_reset or kind == frames.GOAWAY:
             raise Refused(f"the server has ended a request or the connection: {payload!r}")
         if kind in (frames.PING, frames.SETTINGS) and not flags & frames.ACK:
             answer = payload if kind == frames.PING else b""

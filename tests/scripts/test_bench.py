@@ -1,11 +1,13 @@
 """The benchmark works with real members, and notices requests that fail."""
 
+import socket
 import sys
 from itertools import islice
 from types import SimpleNamespace
 
 import pytest
 
+from pyetcd.http import frames
 from pyetcd.testing import Server
 from pyetcd.v3.messages.rpc import PutRequest
 from scripts.bench import http1, http2, large, v2, v3
@@ -98,3 +100,17 @@ def test_each_write_has_another_value(member):
     write_once(v3.API, address(member), keys, values)
     assert not set(earlier.values()) & set(values.values())
     check(v3.API, SimpleNamespace(members=[member]), values)
+
+
+def test_only_a_reset_with_an_error_fails_the_benchmark():
+    def reset(code):
+        return frames.frame(frames.RST_STREAM, 0, frames.number(1), frames.number(code))
+
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        client = http2.Connection(server.getsockname())
+        with server.accept()[0] as accepted, client.socket:
+            accepted.sendall(reset(frames.NO_ERROR))
+            assert client.read_frames() == []
+            accepted.sendall(reset(frames.INTERNAL_ERROR))
+            with pytest.raises(Refused):
+                client.read_frames()

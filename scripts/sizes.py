@@ -19,6 +19,8 @@ from scripts.bench.options import parse
 from tests.cluster.processes import COMMAND, Member
 
 SIZES: Final = (10_000, 100_000, 1_000_000)
+# The default --quota-connection-bytes allows one connection about this many.
+MAX_WATCHES: Final = 250_000
 STREAMS: Final = 64
 VALUE: Final = b"v" * 256
 GRANT: Final = "/etcdserverpb.Lease/LeaseGrant"
@@ -66,6 +68,8 @@ def main() -> None:
     print("| | memory | disk |")
     print("|---|---:|---:|")
     for part, size in itertools.product(parts, options.sizes):
+        if part == "watches" and size > MAX_WATCHES:
+            continue
         with running_cluster([*COMMAND]) as cluster:
             [member] = cluster.members
             PARTS[part](member, size)

@@ -22,6 +22,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
@@ -170,7 +171,8 @@ class Terminal:
     def close(self) -> None:
         """Kill everything that runs, and read the rest of its output."""
         for pid in self._descendants():
-            os.kill(pid, signal.SIGKILL)
+            with suppress(ProcessLookupError):  # It may have exited since it was listed.
+                os.kill(pid, signal.SIGKILL)
         self._process.kill()
         rest, _ = self._process.communicate()
         self.printed += rest.decode(errors="replace")

@@ -357,7 +357,7 @@ def test_programs_do_not_notice_new_certificates_by_the_page(
 def test_only_the_revoked_client_is_refused(reader: Reader, tmp_path: Path) -> None:
     page = (ROOT / "docs" / "tls.md").read_text()
     parts = {part.partition("\n")[0]: part for part in page.split("\n## ")}
-    create, revoke = parts["Revoke certificates"].split("\nRevoke a certificate,")
+    create, revoke = parts["Revoke certificates"].split("\nIf a certificate is compromised,")
     reader.read(parts["Create certificates"])
     reader.read(f"{create}\n```sh\nsh tls/sign.sh ca program\n```\n")
     shutil.copytree(tmp_path / "tls", tmp_path / "copy")

@@ -27,15 +27,13 @@ def holds(compare: Compare, keys: Keys) -> bool:
     else:
         version = keys.get(compare.key)
         if version is not None:
-            if target == _MOD and result == _EQUAL:  # compare-and-swap, which most transactions are
-                return version.mod_revision == (compare.mod_revision or 0)
             kvs.append(version)
     if not kvs:
         if target == _VALUE:
             return False
         # Other targets count as 0 if there is no key.
         kvs.append(KeyValue())
-    if target == _MOD:
+    if target == _MOD:  # the most frequent one first
         return _hold([it.mod_revision for it in kvs], result, compare.mod_revision or 0)
     if target == _VERSION:
         return _hold([it.version for it in kvs], result, compare.version or 0)

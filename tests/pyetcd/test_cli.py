@@ -11,6 +11,7 @@ import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import NoReturn
+from unittest.mock import create_autospec
 
 import pytest
 import uvloop
@@ -18,6 +19,8 @@ import uvloop
 from pyetcd.bootstrap import BootstrapError
 from pyetcd.cli import _on_loop_exception, _run_loop, die, run
 from pyetcd.http import ListenError
+from pyetcd.repairing_member import RepairingMember
+from pyetcd.system import garbage
 from pyetcd.version import ETCD_VERSION
 from raft import CorruptRecord, RaftError
 from raft.errors import LogLost
@@ -194,6 +197,22 @@ def test_garbage_collector_skips_what_the_start_has_loaded():
     gc.unfreeze()
     asyncio.run(run(start))
     assert frozen[0] > 1_000
+
+
+def test_running_member_collects_garbage_as_its_log_grows(monkeypatch):
+    member = create_autospec(RepairingMember, instance=True)
+    sources = []
+
+    async def start(on_end):
+        asyncio.get_running_loop().call_later(0, on_end)
+        return member
+
+    async def collect(applied_index):
+        sources.append(applied_index)
+
+    monkeypatch.setattr(garbage, "collect_while_writing", collect)
+    asyncio.run(run(start))
+    assert sources == [member.applied_index]
 
 
 def test_broken_connection_in_a_callback_is_a_warning(caplog: pytest.LogCaptureFixture):

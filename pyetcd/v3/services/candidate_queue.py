@@ -30,7 +30,7 @@ class CandidateQueue:
     def __init__(self, store: Store, name: bytes, total: _Total) -> None:
         self._store = store
         self._total = total
-        # Its part of that total
+        # The number of keys that this queue has added to the total
         self._counted = 0
         # "0" follows "/".
         self._range = (name + b"/", name + b"0")

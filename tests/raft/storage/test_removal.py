@@ -1,6 +1,7 @@
 """Large files are freed in pieces, unless somebody could notice."""
 
 import errno
+import fcntl
 import os
 import sys
 
@@ -18,6 +19,10 @@ def large(tmp_path):
     path = tmp_path / "large"
     with path.open("wb") as file:
         file.truncate(SIZE)
+        try:
+            fcntl.fcntl(file, fcntl.F_SETLEASE, fcntl.F_WRLCK)
+        except OSError:
+            pytest.skip("this file system has no leases, so files are removed in one step")
     return path
 
 

@@ -35,7 +35,7 @@ LONGEST_SECONDS: Final = 0.1
 # How often the scheduler polls blocked work: the seconds between polls, and after how many of them
 # it goes on to the next row. A fast client empties its buffer within milliseconds, whereas a
 # stalled watcher can stay for days.
-POLLS: Final = [(0.001, 8), (0.01, 100), (0.2, 0)]
+POLLS: Final = [(0.0, 2), (0.001, 8), (0.01, 100), (0.2, 0)]
 _POLLED_AT_ONCE: Final[StepSize] = 1000
 # A cancelled `Timer` stays in the event loop for at most this long.
 _TIMER_SECONDS: Final = 30.0
@@ -133,6 +133,10 @@ class Scheduler:
     def add(self, work: Work, client: Client | None = None) -> None:
         """Do long work in later time slices; `client` is None for the member's own."""
         self._continue(_Task(work, client))
+
+    def begin(self, work: Work, client: Client | None = None) -> None:
+        """Like `add`, but treat the first step as a `call`, since it is often the only one."""
+        self.call(self._step, _Task(work, client), client)
 
     def _continue(self, task: "_Task") -> None:
         self._tasks.setdefault(task.address, deque()).append(task)

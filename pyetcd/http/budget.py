@@ -4,20 +4,28 @@ Each connection has an `Account`. It is charged for the connection itself, for i
 whatever their handlers keep (such as watches), and for response bytes that the client has not read.
 Three rules keep the sum within the budget without letting one client lock out the others:
 
-1. A request is refused if its connection would hold over three times what is left for others.
-   The host that holds the most also gets none of the last eighth for searches and similar work.
-2. While much is unread, large responses wait, and connections that barely read are closed.
-3. If the budget is still exceeded, the largest connections of the largest host are closed.
+1. A connection may use three quarters of what the others leave, and further requests are refused.
+2. Responses may use the remaining quarter freely. Beyond that, the budget is *congested*: streams
+   buffer one piece instead of a window, and large responses take turns (`reservation.py`). While
+   any has to wait, stalled streams are reset.
+3. The last eighth is a reserve. While it is in use, stalled streams are reset and a client has to
+   read before it gets more. If it runs out, the largest connections of the largest host are closed.
 """
 
 import logging
 from typing import Final, Protocol
 
+from pyetcd.step_size import StepSize
 from pyetcd.system.throttled_log import ThrottledLog
 
 log = logging.getLogger(__name__)
 
 DEFAULT_BUDGET_BYTES: Final = 512 << 20
+# A producer that can wait, such as a watch or a range, does so while this much of its stream is
+# unread.
+WINDOW_BYTES: Final[StepSize] = 512 << 10
+# A client that has read nothing for this long is stalled, and is the first to go in a shortage.
+STALLED_SECONDS: Final = 3
 
 # What a connection and an open request count in addition to their data
 CONNECTION_BYTES: Final = 2500
@@ -27,11 +35,13 @@ REQUEST_BYTES: Final = 1000
 # keep decoded copies, for example of a token.
 HEADER_FIELD_BYTES: Final = 100
 
+# The keys of `Budget.refusals`
+OVER_SHARE: Final = "connection_quota"
+DISCONNECTED: Final = "connection_closed"
+TOO_SLOW: Final = "slow_reader"
+
 # Rule 1 does not apply to a connection that holds less, so that ordinary requests always work.
 _GUARANTEED_BYTES: Final = 4 << 20
-# Under rule 2, a connection is closed if it reads less than this per second for so many seconds.
-_SLOW_BYTES: Final = 16 << 10
-SLOW_SECONDS: Final = 3
 _UNLIMITED: Final = 1 << 60
 
 
@@ -49,8 +59,13 @@ class Owner(Protocol):
 class Waiter(Protocol):
     """A response that waits for its client."""
 
+    stalled_seconds: int
+
     def tick(self) -> None:
         """Count one second."""
+
+    def evict(self) -> None:
+        """Reset the stream to free its memory."""
 
 
 class Budget:
@@ -63,40 +78,44 @@ class Budget:
 
     def __init__(self, limit: int = DEFAULT_BUDGET_BYTES) -> None:
         self.limit = limit
-        self.guaranteed = min(_GUARANTEED_BYTES, limit // 8)
         self.accounts: dict[Account, None] = {}
         self.used = 0
-        # Parts of `used`: responses that wait for their clients, and those that are being encoded
+        # The part of `used` that consists of unread responses
         self.unsent = 0
-        self.assembling = 0
-        # The response that may go on encoding while the others wait; see `assembly.py`
-        self.assembler: object = None
-        # The account with the most unsent bytes at the last tick
-        self._largest: Account | None = None
+        # The responses that have reserved memory for collecting results; see `reservation.py`
+        self.collectors = 0
+        # Whether a response has had to wait for memory since the last tick
+        self.is_wanted = False
+        # Refused requests, failed responses and closed connections, by cause
+        self.refusals: dict[str, int] = {OVER_SHARE: 0, DISCONNECTED: 0, TOO_SLOW: 0}
         # The host that holds the most; looked up at most once per tick
         self._largest_host: str | None = None
         self._seconds = 0.0
 
-    @property
-    def is_tight(self) -> bool:
-        """Whether a client has to read everything before it gets more events or pieces."""
-        return self.unsent > self.limit // 16
+    def resize(self, limit: int) -> None:
+        """Change the limit, and close connections if they no longer fit."""
+        self.limit = limit
+        if self.used > limit:
+            self.shed()
 
     @property
     def is_congested(self) -> bool:
-        """Whether all large responses wait. One connection alone cannot cause that."""
-        largest = 0 if self._largest is None else self._largest.unsent
-        return self.unsent - largest > self.limit // 4
+        """Whether unread responses have used up their share; see rule 2."""
+        return 3 * self.unsent + WINDOW_BYTES > self.limit - self.used
 
     @property
-    def is_exhausted(self) -> bool:
-        """Whether a client has to read everything before its next requests start."""
-        return self.unsent >= self.limit // 2
+    def is_crowded(self) -> bool:
+        """Whether responses hold half of what everything else leaves; see rule 2."""
+        return self.unsent > self.limit - self.used
 
     @property
-    def high_water(self) -> int:
-        """All of the budget except its last eighth."""
-        return self.limit - self.limit // 8
+    def _is_short(self) -> bool:
+        return self.is_wanted or self.spare < 0
+
+    @property
+    def spare(self) -> int:
+        """What is left before the reserve of rule 3; negative if the reserve is in use."""
+        return self.limit - self.limit // 8 - self.used
 
     def largest_host(self) -> str:
         """Return the host that holds the most, as of this second."""
@@ -113,44 +132,56 @@ class Budget:
         return sizes
 
     def tick(self) -> None:
-        """Apply rule 2 and the timeouts of responses; called every second."""
+        """Apply the timeouts, and reset stalled streams in a shortage; called every second."""
         self._seconds += 1
         self._largest_host = None
-        readers = [it for it in self.accounts if it.unsent or it.waiting]
+        readers = [it for it in self.accounts if it.unsent or it.waiting or it.stalled_seconds]
         for account in readers:
             account.tick()
-        readers = sorted([it for it in readers if it in self.accounts], key=_unsent, reverse=True)
-        self._largest = readers[0] if readers else None
-        for account in readers[1:]:
-            if account.slow_seconds >= SLOW_SECONDS and self.is_congested:
-                self._evict(account, "does not read its responses")
+        stalled = [
+            (waiter, account)
+            for account in readers
+            for waiter in account.waiting
+            if waiter.stalled_seconds >= STALLED_SECONDS
+        ]
+        for waiter, account in sorted(stalled, key=lambda it: -it[0].stalled_seconds):
+            if self._is_short or self._seconds - account.refused_at <= 1:
+                waiter.evict()
+        self._close_stalled(readers)
+        self.is_wanted = False
+
+    def _close_stalled(self, accounts: list["Account"]) -> None:
+        """Close connections whose socket is stuck, for as long as memory is short."""
+        for account in accounts:
+            is_stuck = account.socket_bytes > 0 and account.stalled_seconds >= STALLED_SECONDS
+            if is_stuck and self._is_short and account in self.accounts:
+                self._disconnect(account, "does not read its responses")
 
     def remove(self, account: "Account") -> None:
         """Stop counting an account."""
         del self.accounts[account]
         self.used -= account.used
         self.unsent -= account.unsent
-        self.assembling -= account.assembling
-        if self._largest is account:
-            self._largest = None
 
     def clock(self) -> float:
         """Return the number of ticks."""
         return self._seconds
 
     def shed(self) -> None:
-        """Apply rule 3. It frees an eighth of the budget, so that this search is rare."""
+        """Close connections until the whole reserve is free, so that this search is rare."""
+        self._close_stalled([*self.accounts])
         hosts: dict[str, list[Account]] = {}
-        for account in sorted(self.accounts, key=_used):
+        for account in sorted(self.accounts, key=lambda it: (it.stalled_seconds, it.used)):
             hosts.setdefault(account.host, []).append(account)
         sizes = self._sizes_by_host()
-        while self.used > self.high_water:
+        while self.spare < 0:
             host = max(sizes, key=sizes.__getitem__)
             largest = hosts[host].pop()
             sizes[host] -= largest.used
-            self._evict(largest, "uses the most memory")
+            self._disconnect(largest, "uses the most memory")
 
-    def _evict(self, account: "Account", reason: str) -> None:
+    def _disconnect(self, account: "Account", reason: str) -> None:
+        self.refusals[DISCONNECTED] += 1
         account.warn("disconnected client %s, which %s: %s", reason, account.describe())
         account.disconnect()
 
@@ -161,17 +192,19 @@ class Account:
     def __init__(self, budget: Budget, owner: Owner, *, is_secure: bool) -> None:
         self.budget = budget
         self._owner: Owner | None = owner
-        # Everything, and its parts that belong to responses
+        # Everything, and the part that consists of unread responses
         self.used = 0
         self.unsent = 0
-        self.assembling = 0
-        # The part of `unsent` that is in the write buffer of the socket
+        # The parts of `unsent` that are in the write buffer of the socket, and that encoders need
         self.socket_bytes = 0
+        self.encoder_bytes = 0
+        self.reservations = 0
         self.waiting: dict[Waiter, None] = {}
-        # What the client has read since the last tick: in all, and from the socket's buffer
-        self.read_bytes = 0
-        self.has_socket_progress = False
-        self.slow_seconds = 0
+        # Whether the client has read anything since the last tick
+        self.has_progress = False
+        self.stalled_seconds = 0
+        # The budget's clock at the last refusal
+        self.refused_at = -1.0
         self._log: ThrottledLog | None = None
         budget.accounts[self] = None
         self.charge(TLS_CONNECTION_BYTES if is_secure else CONNECTION_BYTES)
@@ -186,33 +219,36 @@ class Account:
         """The client's address without the port."""
         return self.address.rpartition(":")[0]
 
+    @property
+    def must_read_first(self) -> bool:
+        """Whether the client gets no more responses until it has read some; see rule 3."""
+        budget = self.budget
+        return self.unsent > self.encoder_bytes and budget.spare < 0 and budget.is_congested
+
     def can_spare(self, size: int) -> bool:
-        """Return whether work of this size may start; otherwise log the refusal.
+        """Return whether a search or similar work may start; otherwise log the refusal.
 
         Many connections with one such request each would pass `admit`, and be closed by rule 3.
         """
-        budget = self.budget
-        if budget.used + size <= budget.high_water or self.host != budget.largest_host():
+        if size <= self.budget.spare or self.host != self.budget.largest_host():
             return True
-        self.log_refusal(size)
+        self._refuse(size)
         return False
 
     def admit(self, size: int) -> bool:
         """Charge for something that a request needs; log and return False if rule 1 refuses it."""
         budget = self.budget
-        if self.used + size > budget.guaranteed:
-            held = self.used - self.unsent - self.assembling + size
-            if held > budget.guaranteed and held > 3 * (budget.limit - budget.used - size):
-                self.log_refusal(size)
+        held = self.used - self.unsent + size
+        if held > 3 * (budget.limit - budget.used - size):
+            if held > min(_GUARANTEED_BYTES, budget.limit // 8):
+                self._refuse(size)
                 return False
-        self.used += size
-        budget.used += size
-        if budget.used > budget.limit:
-            budget.shed()
+        self.charge(size)
         return True
 
-    def log_refusal(self, size: int) -> None:
-        """Name the client whose request is refused because it needs `size` more bytes."""
+    def _refuse(self, size: int) -> None:
+        self.refused_at = self.budget.clock()
+        self.budget.refusals[OVER_SHARE] += 1
         self.warn(
             "refused a request of client %s for %s more bytes: %s", str(size), self.describe()
         )
@@ -249,18 +285,16 @@ class Account:
         self.budget.unsent += size
         self.charge(size)
 
-    def add_assembling(self, size: int) -> None:
-        """Count bytes of a response that is being encoded; negative for fewer."""
-        self.assembling += size
-        self.budget.assembling += size
-        self.charge(size)
+    def add_encoder(self, size: int) -> None:
+        """Count memory that a large response needs while it is sent; negative for less."""
+        self.encoder_bytes += size
+        self.add_unsent(size)
 
     def count_socket(self, size: int) -> None:
         """Note the current size of the socket's write buffer."""
         change, self.socket_bytes = size - self.socket_bytes, size
         if change < 0:
-            self.read_bytes -= change
-            self.has_socket_progress = True
+            self.has_progress = True
         if change:
             self.add_unsent(change)
 
@@ -268,10 +302,9 @@ class Account:
         """Count one second."""
         for waiter in list(self.waiting):
             waiter.tick()
-        is_slow = self.unsent > 0 and self.read_bytes < _SLOW_BYTES
-        self.slow_seconds = self.slow_seconds + 1 if is_slow else 0
-        self.read_bytes = 0
-        self.has_socket_progress = False
+        is_stalled = self.unsent > self.encoder_bytes and not self.has_progress
+        self.stalled_seconds = self.stalled_seconds + 1 if is_stalled else 0
+        self.has_progress = False
 
     def disconnect(self) -> None:
         """Drop the connection, and close the account."""
@@ -288,11 +321,3 @@ class Account:
         self.budget.remove(self)
         # Requests that still wind down count towards a budget that nobody else uses.
         self.budget = Budget(_UNLIMITED)
-
-
-def _used(account: Account) -> int:
-    return account.used
-
-
-def _unsent(account: Account) -> int:
-    return account.unsent

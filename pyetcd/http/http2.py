@@ -10,7 +10,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final, TypeAlias, cast
 
-from pyetcd.http.budget import REQUEST_BYTES, Account
+from pyetcd.http.budget import REQUEST_BYTES, WINDOW_BYTES, Account
 from pyetcd.http.frames import (
     ACK,
     COMPRESSION_ERROR,
@@ -242,9 +242,8 @@ class Http2Connection:
         return False
 
     def pause_writing(self) -> None:
-        """Read no more frames, because the client does not read the answers."""
+        """Queue data from now on, because the socket is full."""
         self._streams.is_paused = True
-        self._update_reading()
 
     def resume_writing(self) -> None:
         """Continue, because the client has read the answers."""
@@ -265,6 +264,7 @@ class Http2Connection:
             streams.schedule()
         if streams.is_paused:
             self._account.count_socket(self._transport.get_write_buffer_size())
+            streams.schedule()
         if self._ignores_input:
             limit = limits.linger_seconds
         elif not self._has_settings or self._continued:
@@ -281,7 +281,7 @@ class Http2Connection:
     def _is_stalled(self) -> bool:
         """Whether the socket is stuck, and no stream is left to decide how long to wait for it."""
         streams = self._streams
-        return streams.is_paused and not streams.open and not self._account.has_socket_progress
+        return streams.is_paused and not streams.open and not self._account.has_progress
 
     def shut_down(self) -> None:
         """Close the connection after the answers to the started requests."""
@@ -363,14 +363,8 @@ class Http2Connection:
             self._started < _REQUESTS_PER_ITERATION
             and self._streams.read_bytes < _READ_BYTES_PER_ITERATION
             and self._streams.abandoned < _MAX_ABANDONED
-            and not (self._account.unsent and self._reads_nothing)
+            and not self._account.must_read_first
         )
-
-    @property
-    def _reads_nothing(self) -> bool:
-        """Whether it has unread responses, and all clients together have too many."""
-        account = self._account
-        return account.unsent > 0 and account.budget.is_exhausted
 
     def _submit(self, stream: Stream) -> None:
         """Start a complete request in this iteration, or in one of the next."""
@@ -385,12 +379,15 @@ class Http2Connection:
             stream.on_end()
 
     def _is_held_up(self) -> bool:
-        """Whether no frames are read, because the socket is full or requests wait.
+        """Whether no frames are read, because responses pile up in the socket or requests wait.
 
-        Reading goes on if answers wait for a window, because the client has to enlarge it.
+        Large responses keep the socket full without getting this far, so they hold up no requests.
+        Reading also goes on if responses wait for a window, because the client has to enlarge it.
         """
-        streams = self._streams
-        return streams.is_paused or (bool(self._waiting) and not self._reads_nothing)
+        account = self._account
+        return account.socket_bytes > WINDOW_BYTES or (
+            bool(self._waiting) and not account.must_read_first
+        )
 
     def _update_reading(self) -> None:
         """Pause reading while earlier input waits."""

@@ -5,7 +5,7 @@ from collections.abc import Callable
 
 from pyetcd.http import request_head
 from pyetcd.http.frames import INTERNAL_ERROR, PROTOCOL_ERROR, RST_STREAM, frame, number
-from pyetcd.http.outbox import ABORTED
+from pyetcd.http.outbox import ABORTED, FOREVER
 from pyetcd.http.pipeline import Shared
 from pyetcd.http.request import Request
 from pyetcd.http.response import BODYLESS, TEXT_PLAIN, TOO_MANY_REQUESTS, refusal_text, unframed
@@ -173,6 +173,8 @@ class RequestStream(Stream):
     ) -> Answer:
         self._send_head(status, request.extra_head + head)
         has_body = request.method != b"HEAD"
+        # The inner stream decides how long to wait for the client.
+        self.patience_seconds = FOREVER
         request.stream = Answer(self, self.account, on_disconnect, chunked=False, body=has_body)
         if self.is_closed:
             request.stream.abort()

@@ -5,8 +5,8 @@ to give up on that client. It accepts data only while it is OPEN, and discards d
 ABORTED, which the client sees as a broken stream. So a client receives a prefix of the messages
 without gaps, and a final status only after all of them.
 
-All limits and timeouts for slow clients are in this module; `budget.py` limits their sum. Client
-sockets do not use `TCP_USER_TIMEOUT`, which Linux applies to paused and unreachable clients alike.
+Backpressure is per stream, and `budget.py` limits the sum of all streams. Client sockets do not use
+`TCP_USER_TIMEOUT`, which Linux applies to paused and unreachable clients alike.
 """
 
 from collections import deque
@@ -14,23 +14,14 @@ from typing import Final
 
 from mypy_extensions import mypyc_attr
 
-from pyetcd.http.budget import Account
-from pyetcd.step_size import StepSize
+from pyetcd.http.budget import STALLED_SECONDS, TOO_SLOW, WINDOW_BYTES, Account
 
-# A producer that can wait, such as a watch or a snapshot, does so while this much is unread on its
-# stream, or on its connection.
-AHEAD_BYTES: Final[StepSize] = 512 << 10
-CONNECTION_AHEAD_BYTES: Final = 16 << 20
 # A stream whose producer cannot wait, such as a v2 watch, fails when it gets this far ahead.
 MAX_BACKLOG_BYTES: Final = 16 << 20
-
-# How long a client may read nothing while a producer waits for it. The default is short, because
-# the store keeps old revisions meanwhile. A watch keeps none: it continues from the history.
-RESPONSE_SECONDS: Final = 30
-SNAPSHOT_SECONDS: Final = 600
+# How long a client may read nothing of a response. Watches have no limit, because they continue
+# from the history.
+UNREAD_SECONDS: Final = 600
 FOREVER: Final = 1 << 30
-# The same for a response that is complete, and for a connection without streams
-UNREAD_SECONDS: Final = 300
 
 # States
 OPEN: Final = 0  # accepts data
@@ -59,35 +50,46 @@ class Outbox:
 
     Invariants:
       1. `queued_bytes` is the size of `_queue` from `_position` on; 0 if `_queue` is None.
-      2. It is in `account.waiting` while it has queued data or its producer waits.
-      3. In the states DELIVERED and ABORTED, its account is charged nothing for it.
+      2. It is in `account.waiting` while it has queued data.
+      3. `_deferred` is None unless a large response is being written.
+      4. In the states DELIVERED and ABORTED, its account is charged nothing for it.
     """
 
     __slots__ = (
+        "_deferred",
+        "_deferred_bytes",
+        "_has_progress",
         "_held_bytes",
         "_is_awaited",
+        "_missing_bytes",
         "_paced_bytes",
         "_position",
         "_queue",
-        "_stalled_seconds",
         "account",
         "patience_seconds",
         "queued_bytes",
+        "stalled_seconds",
         "state",
     )
 
     def __init__(self, account: Account) -> None:
         self.account = account
         self.state = OPEN
-        self.patience_seconds = RESPONSE_SECONDS
+        self.patience_seconds = UNREAD_SECONDS
         self.queued_bytes = 0
+        self.stalled_seconds = 0
         self._queue: deque[bytes] | None = None
         self._position = 0
         # The first queued bytes, which came from a producer that had waited for the client
         self._paced_bytes = 0
         self._held_bytes = 0
+        # Whether the client has read any of this stream since the last tick
+        self._has_progress = False
         self._is_awaited = False
-        self._stalled_seconds = 0
+        # Messages that have to follow the large response, and what its current message still lacks
+        self._deferred: list[bytes] | None = None
+        self._deferred_bytes = 0
+        self._missing_bytes = 0
 
     # --- implemented by the versions of HTTP ---
 
@@ -107,16 +109,16 @@ class Outbox:
         """Call `abort`, and make sure that the client sees a broken stream."""
         raise NotImplementedError
 
+    def has_own_window(self) -> bool:
+        """Return whether the stream could send as soon as its connection can."""
+        return True
+
     def on_too_slow(self) -> None:
         """End an open stream with an error, because its client reads too slowly."""
         self.reset()
 
     def on_refused(self) -> None:
         """End the stream with an error, because its request exceeds the budget."""
-        self.reset()
-
-    def on_too_large(self) -> None:
-        """End an open stream with an error, because one of its messages exceeds the budget."""
         self.reset()
 
     # --- called by producers ---
@@ -132,56 +134,108 @@ class Outbox:
         account = self.account
         if not account.unsent or self.state != OPEN:
             return False
-        return (
-            self.queued_bytes + account.socket_bytes > AHEAD_BYTES
-            or account.unsent > CONNECTION_AHEAD_BYTES
-            or account.budget.is_tight
-        )
+        if not self.queued_bytes:
+            return account.must_read_first
+        return self.queued_bytes > WINDOW_BYTES or account.budget.is_congested
 
     @property
     def has_room(self) -> bool:
         """Whether the next piece of a large response may follow. If not, its timeout runs."""
-        if self.state != OPEN:
-            return True
         self._is_awaited = self.is_backlogged
-        if self._is_awaited:
-            self.account.waiting[self] = None
-        return not self._is_awaited and not self.account.budget.is_congested
+        return not self._is_awaited
+
+    @property
+    def is_stalled(self) -> bool:
+        """Whether the client has stopped reading this stream."""
+        return self.stalled_seconds >= STALLED_SECONDS
 
     def write_data(self, data: bytes) -> None:
-        """Send data as soon as the client can take it."""
+        """Send a whole message as soon as the client can take it."""
         if self.state != OPEN or not data:
+            return
+        if self._deferred is not None:
+            self._deferred.append(data)
+            self._deferred_bytes += len(data)
+            self.account.add_encoder(len(data))
+            if self._deferred_bytes > MAX_BACKLOG_BYTES:
+                self.give_up("has fallen too far behind")
             return
         if self._queue is None and self.write_now(data):
             return
-        if self.queued_bytes <= AHEAD_BYTES:
+        if self.queued_bytes <= WINDOW_BYTES:
             self._paced_bytes = self.queued_bytes + len(data)
         elif self.queued_bytes - self._paced_bytes > MAX_BACKLOG_BYTES:
             self.give_up("has fallen too far behind")
             return
         self._enqueue(data)
 
+    def begin_large(self) -> None:
+        """Begin a response that is written in pieces. Other messages wait for `end_large`."""
+        if self.state == OPEN:
+            assert self._deferred is None, "two large responses at once"
+            self._deferred = []
+
+    def begin_message(self, size: int) -> None:
+        """Announce the size of the next message of that response."""
+        self._missing_bytes = size
+
     def write_pieces(self, pieces: list[bytes]) -> None:
-        """Send the pieces of one message of any size. The caller has waited for `has_room`."""
+        """Send the next pieces of that message. The caller has waited for `has_room`."""
         for data in pieces:
-            if self.state == OPEN and data and not (self._queue is None and self.write_now(data)):
-                self._enqueue(data)
+            if self.state == OPEN and data:
+                self._missing_bytes -= len(data)
+                assert self._missing_bytes >= 0, "a message is longer than announced"
+                self.write_piece(data)
         self._paced_bytes = self.queued_bytes
+
+    def write_piece(self, data: bytes) -> None:
+        """Queue a piece, so that the streams of a connection take turns."""
+        self._enqueue(data)
+
+    def end_large(self) -> None:
+        """Send the messages that have waited for the large response."""
+        assert self.state != OPEN or not self._missing_bytes, "a message is shorter than announced"
+        for data in self._take_deferred():
+            self.write_data(data)
+
+    def break_off(self) -> bool:
+        """Drop the rest of a large response and what waits behind it; False if there is none.
+
+        No status can follow half of a message, so in that case the stream is reset.
+        """
+        if self._deferred is None:
+            return False
+        self._take_deferred()
+        if self._missing_bytes:
+            self.reset()
+        return True
 
     def end_output(self) -> None:
         """Accept no more data, and call `on_delivered` after the queued data."""
+        self.break_off()
         self._advance(_END_DRAINED if self._queue is None else _END)
 
     def give_up(self, reason: str) -> None:
         """Fail the stream, or reset it if its status is fixed already, and name the client."""
         if self.state == OPEN or self.state == ENDING:
-            text = "gave up on a response to client %s, which %s: %s bytes are unread"
-            self.account.warn(text, reason, str(self.account.unsent))
-            self._stalled_seconds = 0
+            self._log_failure(reason)
+            self.stalled_seconds = 0
             if self.state == OPEN:
                 self.on_too_slow()
             else:
                 self.reset()
+
+    def evict(self) -> None:
+        """Reset a stalled stream, because other clients need its memory."""
+        if self.state == OPEN or self.state == ENDING:
+            self._log_failure("has stalled while --quota-connection-bytes is nearly used up")
+            self.reset()
+
+    def _log_failure(self, reason: str) -> None:
+        account = self.account
+        account.budget.refusals[TOO_SLOW] += 1
+        text = "gave up on a response to client %s, which %s: %s bytes are unread"
+        account.warn(text, reason, str(account.unsent))
 
     def hold(self, size: int) -> bool:
         """Charge for memory until `release` or the end of the stream; False if it is refused."""
@@ -190,10 +244,6 @@ class Outbox:
                 return False
             self._held_bytes += size
         return True
-
-    def can_spare(self, size: int) -> bool:
-        """See `Account.can_spare`."""
-        return self.account.can_spare(size)
 
     def release(self, size: int) -> None:
         """Give back what `hold` has charged."""
@@ -218,8 +268,8 @@ class Outbox:
                 self._queue = None
         self.queued_bytes -= size
         self._paced_bytes = max(0, self._paced_bytes - size)
-        self._stalled_seconds = 0
-        self.account.read_bytes += size
+        self.stalled_seconds = 0
+        self._has_progress = self.account.has_progress = True
         self.account.add_unsent(-size)
         return data
 
@@ -235,16 +285,23 @@ class Outbox:
     def tick(self) -> None:
         """Count one second, and give up if the client has read nothing for too long."""
         account = self.account
-        if self._queue is None and not self._is_awaited:
+        # A stream that waits its turn on a busy connection is not stalled.
+        is_moving = self._has_progress or (account.has_progress and self.has_own_window())
+        self._has_progress = False
+        if self._queue is None:
             account.waiting.pop(self, None)
-            self._stalled_seconds = 0
-        elif account.has_socket_progress or (self._queue is None and account.read_bytes):
-            self._stalled_seconds = 0  # It waits behind other data, which the client does read.
-        elif self.state == ENDING or self._is_awaited:
-            self._stalled_seconds += 1
-            patience = self.patience_seconds if self.state == OPEN else UNREAD_SECONDS
-            if self._stalled_seconds > patience:
-                self.give_up(f"has read nothing for {patience} s")
+        self.stalled_seconds = 0 if is_moving or self._queue is None else self.stalled_seconds + 1
+        patience = self.patience_seconds if self.state == OPEN else UNREAD_SECONDS
+        if self.stalled_seconds > patience and (self._is_awaited or self.state == ENDING):
+            self.give_up(f"has read nothing for {patience} s")
+
+    def _take_deferred(self) -> list[bytes]:
+        deferred, self._deferred = self._deferred, None
+        if deferred is None:
+            return []
+        self.account.add_encoder(-self._deferred_bytes)
+        self._deferred_bytes = 0
+        return deferred
 
     def _advance(self, event: int) -> bool:
         """Change the state, and clean up in a final one; return False for an ignored event."""
@@ -255,6 +312,8 @@ class Outbox:
         if state != ENDING:
             account = self.account
             account.release(self._held_bytes)
+            if self._deferred is not None:
+                self._take_deferred()
             if account.waiting:
                 account.waiting.pop(self, None)
             if state == DELIVERED:

@@ -143,10 +143,6 @@ class Pipeline:
             request.held_bytes += size
         return True
 
-    def can_spare(self, size: int) -> bool:
-        """See `Account.can_spare`."""
-        return self.account.can_spare(size)
-
     def release_for(self, request: Request, size: int) -> None:
         """Give back what `hold_for` has charged."""
         if request.held_bytes:
@@ -218,6 +214,10 @@ class Pipeline:
             return
         self.write(data)
         self._go_on_after(request)
+
+    def has_own_window(self) -> bool:
+        """Return True, because HTTP/1.1 has no flow control besides that of the socket."""
+        return True
 
     def write(self, data: bytes) -> None:
         """Pass data to the socket, and charge for what it cannot send yet."""

@@ -6,6 +6,7 @@ A handler calls `respond`, `respond_in_chunks` or `start_stream` once, during it
 from collections.abc import Callable
 from typing import Final, Protocol
 
+from pyetcd.http.budget import Account
 from pyetcd.http.response import BODYLESS, Stream
 
 # The header with the IDs of the proxies that a request has passed, separated by commas
@@ -14,6 +15,8 @@ PROXY_HEADER: Final = b"x-etcd-proxy"
 
 class RequestConnection(Protocol):
     """The connection of a request, which knows the form of its answers."""
+
+    account: Account
 
     @property
     def remote_address(self) -> str:
@@ -36,9 +39,6 @@ class RequestConnection(Protocol):
 
     def hold_for(self, request: "Request", size: int) -> bool:
         """Do what `Request.hold` says."""
-
-    def can_spare(self, size: int) -> bool:
-        """See `Account.can_spare`."""
 
     def release_for(self, request: "Request", size: int) -> None:
         """Do what `Request.release` says."""
@@ -165,9 +165,10 @@ class Request:
         """
         return self._connection.hold_for(self, size)
 
-    def can_spare(self, size: int) -> bool:
-        """See `Account.can_spare`."""
-        return self._connection.can_spare(size)
+    @property
+    def account(self) -> Account:
+        """What the connection of this request is charged for."""
+        return self._connection.account
 
     def release(self, size: int) -> None:
         """Give back what `hold` has charged."""

@@ -69,6 +69,9 @@ class StreamConnection(Protocol):
     def write_paused(self) -> bool:
         """Whether it takes no data until it calls `Stream.resume`."""
 
+    def has_own_window(self) -> bool:
+        """See `Outbox.has_own_window`."""
+
     def write(self, data: bytes) -> None:
         """Send some bytes."""
 
@@ -121,11 +124,13 @@ class Stream(Outbox):
         if self._body:
             self.write_data(framed if self._chunked else unframed(framed))
 
-    def write_large(self, pieces: list[bytes]) -> None:
-        """Send one chunk that consists of these pieces. The caller has waited for `has_room`."""
-        if self._body:
-            head = b"%x\r\n" % sum(map(len, pieces))
-            self.write_pieces([head, *pieces, b"\r\n"] if self._chunked else pieces)
+    def framing(self, size: int) -> tuple[bytes, bytes]:
+        """Return what precedes and follows a chunk of this size that is written in pieces."""
+        return (b"%x\r\n" % size, b"\r\n") if self._chunked else (b"", b"")
+
+    def write_pieces(self, pieces: list[bytes]) -> None:
+        # Each piece would be a system call of its own.
+        super().write_pieces([b"".join(pieces)])
 
     def finish_with(self, framed: bytes) -> None:
         """Send the remaining chunks, of which the last one is LAST_CHUNK."""
@@ -169,8 +174,15 @@ class Stream(Outbox):
             return True
         return False
 
+    def write_piece(self, data: bytes) -> None:
+        if self.queued_bytes or not self.write_now(data):
+            super().write_piece(data)
+
     def on_queued(self) -> None:
         """Do nothing, because the connection is going to call `open` or `resume`."""
+
+    def has_own_window(self) -> bool:
+        return self._connection.has_own_window()
 
     def on_delivered(self) -> None:
         self._connection.end_stream(self)

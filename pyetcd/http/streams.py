@@ -37,7 +37,7 @@ from pyetcd.step_size import StepSize
 from raft.transport.addresses import address_text, host_of
 
 # Frames of waiting data in one write. After that, other connections are served.
-_FRAMES_PER_ITERATION: Final[StepSize] = 4
+_FRAMES_PER_ITERATION: Final[StepSize] = 16
 # Data beyond this size waits for the next iteration, even if the client's windows allow more.
 _BYTES_PER_ITERATION: Final[StepSize] = 16 << 20
 # Streams that are cancelled in one iteration, when a client with many of them leaves.
@@ -142,13 +142,12 @@ class Stream(Outbox):
         return True
 
     def on_queued(self) -> None:
-        if (
-            not self.is_ready
-            and self.queued_bytes
-            and self.streams.stream_window + self.window_change > 0
-        ):
+        if not self.is_ready and self.queued_bytes and self.has_own_window():
             self.is_ready = True
             self.streams.add_ready(self)
+
+    def has_own_window(self) -> bool:
+        return self.streams.stream_window + self.window_change > 0
 
     def on_delivered(self) -> None:
         streams = self.streams

@@ -30,6 +30,8 @@ class _Stream:
     headers: Headers = field(default_factory=dict)
     # Received since the last WINDOW_UPDATE
     used_bytes: int = 0
+    # Otherwise, its window is never enlarged.
+    is_read: bool = True
 
 
 class Http2Client(Link):
@@ -81,6 +83,10 @@ class Http2Client(Link):
             flags = frames.END_STREAM if is_last and end >= len(data) else 0
             self.send(frame(frames.DATA, flags, stream_id, data[start:end]))
 
+    def stop_reading(self, stream_id: bytes) -> None:
+        """Let one stream stall, while the others on this connection continue."""
+        self._streams[stream_id].is_read = False
+
     def cancel(self, stream_id: bytes) -> None:
         """Reset a stream, unless it is over."""
         if self._streams.pop(stream_id, None) is not None:
@@ -115,7 +121,7 @@ class Http2Client(Link):
         elif kind == frames.DATA:
             used = self._used_bytes + len(payload)
             self._used_bytes = self._replenish(CONNECTION, used, frames.DEFAULT_WINDOW)
-            if stream is not None:
+            if stream is not None and stream.is_read:
                 used = stream.used_bytes + len(payload)
                 stream.used_bytes = self._replenish(stream_id, used, self._window)
                 stream.on_data(payload)

@@ -75,17 +75,27 @@ class MemberChannel:
         return self._profile.dialect is Dialect.GRPC or bool(METHODS[name].http_paths)
 
     def stream(
-        self, name: str, request: Message, on_message: OnMessage, on_end: OnEnd
+        self,
+        name: str,
+        request: Message,
+        on_message: OnMessage,
+        on_end: OnEnd,
+        *,
+        reads: bool = True,
     ) -> Callable[[], None]:
-        """Send a request once, without a deadline, and return a function that cancels it."""
+        """Send a request once, without a deadline, and return a function that cancels it.
+
+        Unless it `reads`, a client of HTTP/2 lets this one stream stall.
+        """
         profile = self._profile
         self._world.count(f"v3 calls with {profile.dialect.value}")
         rpc = (GrpcRpc if profile.dialect is Dialect.GRPC else JsonRpc)(name, on_message, on_end)
         if profile.dialect is not Dialect.JSON:
             connection = self._connect()
-            connection.send_data(
-                rpc.start(connection, rpc.on_data), rpc.encode(request), is_last=True
-            )
+            stream_id = rpc.start(connection, rpc.on_data)
+            connection.send_data(stream_id, rpc.encode(request), is_last=True)
+            if not reads:
+                connection.stop_reading(stream_id)
             return rpc.cancel
         call = Call(
             self._world,

@@ -38,7 +38,7 @@ def discard_events_for_a_stalled_watcher(patch: pytest.MonkeyPatch) -> None:
 @mutant(BAD_CLIENTS)
 def leave_a_gap_in_a_stalled_snapshot(patch: pytest.MonkeyPatch) -> None:
     """A snapshot that ends with OK is complete."""
-    discard_after_30_seconds(patch, outbox.SNAPSHOT_SECONDS)
+    discard_after_30_seconds(patch, outbox.UNREAD_SECONDS)
 
 
 @mutant(BAD_CLIENTS)

@@ -43,7 +43,7 @@ _LONG_BYTES: Final[StepSize] = 16 << 10
 _LONG: Final = "*"
 _LONG_TEXT: Final = '"*"'
 # The size of the pieces that are encoded, in groups of three bytes: only the last one has padding.
-_PIECE_GROUPS: Final[StepSize] = 64 << 10
+_PIECE_GROUPS: Final[StepSize] = 4 << 10
 # JSON can escape half a character, which has no form in UTF-8.
 _SURROGATE: Final = r"[\ud800-\udfff]"
 _NUMBER: Final = re.compile(r"-?[0-9]+(\.[0-9]+)?([eE][+-]?[0-9]+)?")
@@ -69,6 +69,10 @@ class Message:
         A class that only defines `encode` cannot be part of another message.
         """
         raise NotImplementedError
+
+    def encoded_size(self) -> int:
+        """Return the size of the binary form, without copying any values."""
+        return self.write([])
 
     @staticmethod
     def decode(data: bytes) -> "Message":

@@ -1,10 +1,18 @@
-"""Large messages, which are encoded in steps so that other clients need not wait."""
+"""Large messages, which are encoded piece by piece as their client reads them.
 
-from collections.abc import Callable, Iterator
+The encoders yield an empty piece wherever other clients should be served.
+"""
+
+from collections.abc import Callable, Generator, Iterable, Iterator
 from typing import Final
 
-from pyetcd.v3.messages.message import Encoded, Message
+from pyetcd.step_size import StepSize
+from pyetcd.v3.messages.message import Message
 from pyetcd.v3.messages.wire import varint
+
+# The approximate size of a part, and of an encoded piece: one frame of HTTP/2. This is all that a
+# stalled client costs while memory is short.
+PIECE_BYTES: Final[StepSize] = 16 << 10
 
 # The wire type of fields that have a length, such as messages
 _BYTES: Final = 2
@@ -13,95 +21,148 @@ _BYTES: Final = 2
 class Parts(Message):
     """A large message, divided into several of its type.
 
-    The first one has all fields except one list, of which each of the others has some items. They
-    can be drawn and encoded over some time. In a stream, each part is a message of its own.
+    The first one has all fields except one list, of which each of the others has some items. Parts
+    refer to stored values instead of copying them.
     """
 
-    def __init__(self, name: str, parts: "Iterator[Message | None]") -> None:
-        """`name` is that of the list. None stands for a step without a part."""
+    def __init__(
+        self, name: str, draw: "Callable[[], Iterable[Message | None]]", collected_bytes: int = 0
+    ) -> None:
+        """`name` is that of the list; without one, each part is a message of its own.
+
+        `draw` must return the same parts each time, because the first pass only finds their size.
+        None stands for a step without a part. `collected_bytes` is the memory that drawing needs,
+        for example to sort keys.
+        """
         self.name = name
-        self.parts = parts
+        self.draw = draw
+        self.collected_bytes = collected_bytes
+        # Whether the caller has already reserved memory for sending it
+        self.is_reserved = False
+        # Whatever has to stay alive for as long as the message does
+        self.kept: object = None
 
     def encode(self) -> bytes:
-        return b"".join([piece for pieces in binary_steps(self) for piece in pieces])
+        return b"".join([part.encode() for part in self.draw() if part is not None])
 
     def whole(self) -> Message:
-        """Return the undivided message. The parts can be drawn only once."""
-        first = next(part for part in self.parts if part is not None)
+        """Return the undivided message."""
+        first = next(part for part in self.draw() if part is not None)
         # The binary form of a message is that of its parts, one after another.
-        return type(first).decode(first.encode() + self.encode())
+        return type(first).decode(self.encode())
 
 
 class Outer(Message):
     """A message with only one field, which leads to a large message, perhaps some levels deeper."""
 
-    def __init__(self, path: tuple[tuple[str, int], ...], content: Message) -> None:
+    def __init__(self, path: tuple[tuple[str, int], ...], content: Parts) -> None:
         """`path` has the names and the numbers of the fields, the outermost first."""
         self.path = path
         self.content = content
+        # Set by `measure`
+        self.content_size = 0
+
+    def head(self, size: int) -> bytes:
+        """Return the tags and lengths that precede a content of this size."""
+        head = b""
+        for _, number in reversed(self.path):
+            head = varint(number << 3 | _BYTES) + varint(size + len(head)) + head
+        return head
 
     def encode(self) -> bytes:
-        return b"".join([piece for pieces in binary_steps(self) for piece in pieces])
+        data = self.content.encode()
+        return self.head(len(data)) + data
 
 
-def _ignore(size: int) -> None: ...
+def messages_in(response: Message) -> Iterable[Message | None]:
+    """Return the messages that a stream sends for a response. None stands for a step."""
+    return response.draw() if isinstance(response, Parts) and not response.name else [response]
 
 
-def binary_steps(message: Message, count: Callable[[int], None] = _ignore) -> Iterator[list[bytes]]:
-    """Encode a message in steps. Each one yields some pieces, or none yet.
+def measure(message: Message) -> Generator[None, None, int]:
+    """Return the size of the binary form, and yield between the steps."""
+    if not isinstance(message, Parts):
+        return message.encoded_size()
+    size = 0
+    for part in message.draw():
+        if part is None:
+            yield None
+        elif isinstance(part, Outer):
+            part.content_size = yield from measure(part.content)
+            size += len(part.head(part.content_size)) + part.content_size
+        else:
+            size += part.encoded_size()
+    return size
 
-    `count` receives the size of each piece when it is encoded, which can be long before it is due.
-    """
-    if isinstance(message, Parts):
-        for part in message.parts:
-            if part is None:
-                yield []
+
+def binary_pieces(message: Message) -> Iterator[bytes]:
+    """Yield the binary form of a message that has been measured."""
+    for part in message.draw() if isinstance(message, Parts) else [message]:
+        if part is None:
+            yield b""
+        elif isinstance(part, Outer):
+            yield part.head(part.content_size)
+            yield from binary_pieces(part.content)
+        else:
+            fields: list[bytes] = []
+            if part.write(fields) <= 2 * PIECE_BYTES:
+                yield b"".join(fields)
             else:
-                yield from binary_steps(part, count)
-    elif isinstance(message, Outer):
-        pieces: list[bytes] = []
-        for step in binary_steps(message.content, count):
-            pieces += step
-            yield []
-        # The size comes first, so the pieces have to wait for the last one.
-        size = sum(map(len, pieces))
-        head = b""
-        for _, number in reversed(message.path):
-            head = varint(number << 3 | _BYTES) + varint(size + len(head)) + head
-        yield [head, *pieces]
-    else:
-        data = message.encode()
-        count(len(data))
-        yield [data]
+                yield from _in_pieces(fields)
 
 
-def json_steps(message: Message) -> Iterator[bytes]:
-    """Encode the JSON form of a message in steps; yield the pieces."""
+def _in_pieces(fields: list[bytes]) -> Iterator[bytes]:
+    """Join short fields and slice long ones, so that no value is copied as a whole."""
+    short: list[bytes] = []
+    size = 0
+    for data in fields:
+        if short and size + len(data) > PIECE_BYTES:
+            yield b"".join(short)
+            short, size = [], 0
+        if len(data) <= PIECE_BYTES:
+            short.append(data)
+            size += len(data)
+        else:
+            for start in range(0, len(data), PIECE_BYTES):
+                yield data[start : start + PIECE_BYTES]
+    if short:
+        yield b"".join(short)
+
+
+def json_pieces(message: Message) -> Iterator[bytes]:
+    """Yield the JSON form of a message."""
     if not isinstance(message, Parts):
         yield from message.json_pieces()
         return
-    while (first := next(message.parts)) is None:
-        yield b""
-    head = first.to_json()[:-1]
-    separator = head + ("" if head == "{" else ",") + f'"{message.name}":['
-    for part in message.parts:
+    separator = ""
+    for part in message.draw():
         if part is None:
             yield b""
-            continue
-        if isinstance(part, Outer):
-            names = [name for name, _ in part.path[1:]]
-            yield (separator + "".join([f'{{"{name}":' for name in names])).encode()
-            yield from json_steps(part.content)
-            yield b"}" * len(names)
+        elif not message.name:
+            yield from part.json_pieces()
+        elif not separator:
+            head = part.to_json()[:-1]
+            yield head.encode()
+            separator = ("" if head == "{" else ",") + f'"{message.name}":['
         else:
-            if isinstance(part, Encoded):
-                part = type(first).decode(part.encode())
-            pieces = part.json_pieces()
-            piece = next(pieces)
-            piece = separator.encode() + piece[piece.index(b"[") + 1 :]
-            for following in pieces:
-                yield piece
-                piece = following
-            yield piece[:-2]  # without the end of the list
-        separator = ","
-    yield b"]}" if separator == "," else head.encode() + b"}"
+            yield from _json_items(part, separator.encode())
+            separator = ","
+    if message.name:
+        yield b"]}" if separator == "," else b"}"
+
+
+def _json_items(part: Message, separator: bytes) -> Iterator[bytes]:
+    """Yield a separator, and then the items of the only list in a part."""
+    if isinstance(part, Outer):
+        names = [name for name, _ in part.path[1:]]
+        yield separator + "".join([f'{{"{name}":' for name in names]).encode()
+        yield from json_pieces(part.content)
+        yield b"}" * len(names)
+        return
+    pieces = part.json_pieces()
+    piece = next(pieces)
+    piece = separator + piece[piece.index(b"[") + 1 :]
+    for following in pieces:
+        yield piece
+        piece = following
+    yield piece[:-2]  # without the end of the list

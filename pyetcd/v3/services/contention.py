@@ -220,11 +220,11 @@ class _InnerCall:
     def _draw(self, message: Parts) -> Work:
         """Draw the parts of a response, and then pass it on."""
         drawn: list[Message] = []
-        for part in message.parts:
+        for part in message.draw():
             if part is not None:
                 drawn.append(part)
             yield None
-        self._done(Parts(message.name, iter(drawn)).whole())
+        self._done(Parts(message.name, lambda: drawn).whole())
 
     def fail(self, error: V3Error) -> None:
         self._done(error)

@@ -1,16 +1,15 @@
 """Parses the files that the web UI imports, so that it reads them exactly as pyetcdctl does."""
 
 from collections.abc import Iterator
-from itertools import chain
 from typing import Final
 
 from pyetcd.step_size import StepSize
 from pyetcd.v3.errors import INVALID_ARGUMENT, V3Error
 from pyetcd.v3.messages import Message
 from pyetcd.v3.messages.key_file import ParseFileRequest, ParseFileResponse
-from pyetcd.v3.messages.parts import Parts
+from pyetcd.v3.services.pagination import listing
 from pyetcd.v3.services.waiting import WaitingService
-from pyetcd.v3.store.ranges import in_pages, size_of
+from pyetcd.v3.store.ranges import size_of
 from pyetcd.v3.transport.call import Call, charge_work
 
 # `ui/static/keys/import.js` checks the same limit before it uploads a file.
@@ -59,8 +58,7 @@ class KeyFileService(WaitingService):
         if len(largest.key) + len(largest.value) > self.config.max_request_bytes:
             name = excerpt(largest.key.decode(errors="backslashreplace"))
             raise V3Error(INVALID_ARGUMENT, f"{name} is larger than --max-request-bytes")
-        pages = map(ParseFileResponse, in_pages(reader.kvs, size_of))
-        return Parts("kvs", chain([ParseFileResponse()], pages))
+        return listing("kvs", ParseFileResponse(), [reader.kvs], size_of, ParseFileResponse)
 
 
 def _too_large(problem: str) -> V3Error:

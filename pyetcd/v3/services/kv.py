@@ -18,6 +18,8 @@ from pyetcd.v3.machine.requests import (
     ranges_read,
 )
 from pyetcd.v3.messages import Message, Outer, Parts
+from pyetcd.v3.messages.kv import KeyValue
+from pyetcd.v3.messages.parts import PIECE_BYTES
 from pyetcd.v3.messages.rpc import (
     DeleteRangeRequest,
     DeleteRangeResponse,
@@ -33,9 +35,7 @@ from pyetcd.v3.messages.rpc import (
 )
 from pyetcd.v3.services.guard import Guard
 from pyetcd.v3.services.pagination import (
-    divided_deletion,
-    divided_range,
-    divided_txn,
+    divided,
     range_in_parts,
     range_result,
     txn_result,
@@ -45,7 +45,7 @@ from pyetcd.v3.services.quota import Quota
 from pyetcd.v3.services.service import Service
 from pyetcd.v3.store import Store
 from pyetcd.v3.store.branch import Branch
-from pyetcd.v3.store.ranges import is_plain
+from pyetcd.v3.store.ranges import PAGE_BYTES
 from pyetcd.v3.transport.call import REFERENCE_BYTES, Call, charge
 
 # What a key counts in a response without values, which cannot share the store's versions
@@ -64,21 +64,16 @@ class KVService(Service):
     def range(self, request: RangeRequest, call: Call) -> None:
         """Read a key or a range."""
         check_range(request)
-        if request.range_end:
-            self._charge_for(request, call)
         if request.serializable:
             self.answer(call, self._range(request))
         else:
             self.read(request, call, self._range)
 
-    def _charge_for(self, request: RangeRequest, call: Call, *, at_once: bool = False) -> None:
-        """Charge for a range that collects its keys: to sort or filter them, or within a write."""
-        if not is_plain(request):
-            charge(call, REFERENCE_BYTES * self.store.keys.count(request.key, request.range_end))
-        if at_once and not request.count_only:
-            count = self.store.keys.count(request.key, request.range_end)
-            count = min(count, request.limit) if request.limit > 0 else count
-            charge(call, count * (_COPY_BYTES if request.keys_only else REFERENCE_BYTES))
+    def _charge_for(self, request: RangeRequest, call: Call) -> None:
+        """Charge for a range within a write, which has to collect its keys at once."""
+        count = self.store.keys.count(request.key, request.range_end)
+        count = min(count, request.limit) if request.limit > 0 else count
+        charge(call, count * (_COPY_BYTES if request.keys_only else REFERENCE_BYTES))
 
     def _range(self, request: RangeRequest) -> Message:
         return self._range_with(self.header(), request)
@@ -89,7 +84,7 @@ class KVService(Service):
             return range_in_parts(header, steps)
         response = self.store.range(request)
         response.header = header
-        return divided_range(response)
+        return response
 
     def range_stream(self, request: RangeRequest, call: Call) -> None:
         """Read a range, and send it in several messages.
@@ -97,17 +92,15 @@ class KVService(Service):
         etcd 3.7 refuses most sort orders and all filters, or sorts each message by itself.
         """
         check_range(request)
-        if request.range_end:
-            self._charge_for(request, call)
         if request.serializable:
             self.answer(call, self._range_stream(request))
         else:
             self.read(request, call, self._range_stream)
 
     def _range_stream(self, request: RangeRequest) -> Message:
-        response = self._range(request)
+        response = divided(self._range(request), PIECE_BYTES)
         if isinstance(response, Parts):
-            return Parts("", _streamed(response.parts))
+            return Parts("", partial(_streamed, response), response.collected_bytes)
         return RangeStreamResponse(cast(RangeResponse, response))
 
     def put(self, request: PutRequest, call: Call) -> None:
@@ -147,8 +140,8 @@ class KVService(Service):
             ranges = ranges_read(request, branch)
             yield from self.store.check_ranges(ranges, at_once=content.can_write)
             for it in ranges:
-                if it.range_end:
-                    self._charge_for(it, call, at_once=content.can_write)
+                if content.can_write and it.range_end and not it.count_only:
+                    self._charge_for(it, call)
 
     def _execute_after(
         self, steps: Iterator[None], request: TxnRequest, content: TxnContent, call: Call
@@ -166,7 +159,7 @@ class KVService(Service):
         if content.can_write:
             size = content.put_bytes
             if size == 0 or self._has_space(size, call):
-                self.write(request, call, request, self._executed)
+                self.write(request, call, request, self._written)
         elif _is_serializable(request):
             self.answer(call, self._read_txn(request))
         else:
@@ -184,17 +177,12 @@ class KVService(Service):
             elif operation.request_range is not None:
                 response = self._range_with(self.store.header(), operation.request_range)
                 results.append(range_result(response))
-        return txn_with(TxnResponse(header, branch.succeeded), results)
+        return txn_with(TxnResponse(header, branch.succeeded), results, PAGE_BYTES)
 
-    def _written(self, response: PutResponse | DeleteRangeResponse) -> Message:
+    def _written(self, response: PutResponse | DeleteRangeResponse | TxnResponse) -> Message:
         """Complete the response of the store."""
         response.header = self.header()
-        return divided_deletion(response) if isinstance(response, DeleteRangeResponse) else response
-
-    def _executed(self, response: TxnResponse) -> Message:
-        """Complete the response of the store."""
-        response.header = self.header()
-        return divided_txn(response)
+        return response
 
     def _has_space(self, size: int, call: Call) -> bool:
         """Return whether there is space for a write of `size` bytes; otherwise refuse the call.
@@ -212,22 +200,25 @@ class KVService(Service):
         return self.quota.admit(size, call)
 
 
-def _streamed(parts: Iterator[Message | None]) -> Iterator[Message | None]:
+def _streamed(response: Parts) -> Iterator[Message | None]:
     """Turn the parts of a range into the messages of a stream.
 
     The header, `count` and `more` travel with the last keys, because Kubernetes stops reading as
     soon as it has a full page. So each page is held back until the next one exists.
     """
-    last: RangeResponse | None = None
-    for part in parts:
+    first: RangeResponse | None = None
+    kvs: list[KeyValue] = []
+    for part in response.draw():
         if part is None:
             yield None
-        elif last is None:
-            last = cast(RangeResponse, part)
+        elif first is None:
+            first = cast(RangeResponse, part)
         else:
-            yield RangeStreamResponse(RangeResponse(kvs=last.kvs)) if last.kvs else None
-            last.kvs = cast(RangeResponse, part).kvs
-    yield RangeStreamResponse(last)
+            if kvs:
+                yield RangeStreamResponse(RangeResponse(kvs=kvs))
+            kvs = cast(RangeResponse, part).kvs
+    assert first is not None, "a range without a response"
+    yield RangeStreamResponse(RangeResponse(first.header, kvs, first.more, first.count))
 
 
 def _is_serializable(request: TxnRequest) -> bool:

@@ -1,7 +1,6 @@
 """The service Lease. A lease expires at a point in cluster time, whatever member leads."""
 
 import math
-from itertools import chain
 from operator import itemgetter
 
 from pyetcd.config import Config
@@ -10,7 +9,7 @@ from pyetcd.server.request_ids import RequestIds
 from pyetcd.server.server import MemberServer
 from pyetcd.v3.errors import LEASE_EXISTS, LEASE_TTL_TOO_LARGE, V3Error
 from pyetcd.v3.machine.commands import GrantLease, RevokeLease
-from pyetcd.v3.messages import Message, Parts
+from pyetcd.v3.messages import Message
 from pyetcd.v3.messages.lease import (
     LeaseGrantRequest,
     LeaseGrantResponse,
@@ -26,12 +25,13 @@ from pyetcd.v3.messages.rpc import (
 )
 from pyetcd.v3.services.guard import Guard
 from pyetcd.v3.services.keep_alive import KeepAliveService
+from pyetcd.v3.services.pagination import listing
 from pyetcd.v3.services.quota import Quota
 from pyetcd.v3.services.waiting import WaitingService
 from pyetcd.v3.store import Store
 from pyetcd.v3.store.keys import PAGE_KEYS
 from pyetcd.v3.store.leases import LEASE_BYTES, MAX_TTL, NANOSECONDS
-from pyetcd.v3.store.ranges import PAGE_BYTES, sort_in_steps
+from pyetcd.v3.store.ranges import PAGE_BYTES, Recorded, sort_in_steps
 from pyetcd.v3.transport.call import REFERENCE_BYTES, Call, charge_work
 
 # What each lease of a list counts towards its client's budget
@@ -98,7 +98,7 @@ class LeaseService(WaitingService):
             return response
         charge_work(call, REFERENCE_BYTES * len(keys))
         pages = sort_in_steps(keys, key=lambda key: key, size_of=len)
-        return Parts("keys", chain([response], map(_with_keys, pages)))
+        return listing("keys", response, Recorded(pages), len, _with_keys)
 
     async def leases(self, request: LeaseLeasesRequest, call: Call) -> Message:
         """List all leases, the one that expires first at the beginning."""
@@ -107,16 +107,13 @@ class LeaseService(WaitingService):
         # A copy, so the steps can read it later.
         expirations = self.store.leases.expirations()
         pages = sort_in_steps(expirations.items(), key=itemgetter(1, 0), size_of=lambda _: 0)
-        return Parts(
-            "leases", chain([LeaseLeasesResponse(self.header())], map(_with_leases, pages))
-        )
+        response = LeaseLeasesResponse(self.header())
+        return listing("leases", response, Recorded(pages), lambda _: 0, _with_leases)
 
 
-def _with_keys(keys: list[bytes] | None) -> LeaseTimeToLiveResponse | None:
-    return None if keys is None else LeaseTimeToLiveResponse(keys=keys)
+def _with_keys(keys: list[bytes]) -> LeaseTimeToLiveResponse:
+    return LeaseTimeToLiveResponse(keys=keys)
 
 
-def _with_leases(expirations: list[tuple[int, int]] | None) -> LeaseLeasesResponse | None:
-    if expirations is None:
-        return None
+def _with_leases(expirations: list[tuple[int, int]]) -> LeaseLeasesResponse:
     return LeaseLeasesResponse(leases=[LeaseStatus(id) for id, _ in expirations])

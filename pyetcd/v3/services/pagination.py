@@ -1,20 +1,26 @@
-"""Divides large responses into parts, so that their encoding holds up no other clients."""
+"""Divides large responses into parts, which are encoded as the client reads them."""
 
-from collections.abc import Iterator
-from itertools import chain
-from typing import Any, Final
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any, Final, TypeVar
 
 from pyetcd.v3.messages import Message, Outer, Parts
 from pyetcd.v3.messages.kv import KeyValue
+from pyetcd.v3.messages.parts import PIECE_BYTES
 from pyetcd.v3.messages.rpc import (
     DeleteRangeResponse,
+    PutResponse,
     RangeResponse,
     ResponseHeader,
     ResponseOp,
     TxnResponse,
 )
+from pyetcd.v3.messages.wire import varint_size
 from pyetcd.v3.store.keys import PAGE_KEYS
-from pyetcd.v3.store.ranges import PAGE_BYTES, in_pages, size_of
+from pyetcd.v3.store.large_range import LargeRange
+from pyetcd.v3.store.ranges import PAGE_BYTES, size_of
+from pyetcd.v3.transport.call import Call
+
+T = TypeVar("T")
 
 # The names and the numbers of the fields that lead to the response of an operation
 _OPERATION: Final = ("responses", 3)
@@ -23,40 +29,98 @@ _DELETION: Final = (_OPERATION, ("response_delete_range", 3))
 _TXN: Final = (_OPERATION, ("response_txn", 4))
 
 
-def divided_range(response: RangeResponse) -> Message:
-    """Return the response, in parts if it is large."""
-    kvs = response.kvs
-    if not is_large(kvs):
-        return response
-    response.kvs = []
-    return Parts("kvs", chain([response], map(_range_with, in_pages(kvs, size_of))))
+class _Keys(RangeResponse):
+    """A part of a range, which is measured without being encoded."""
+
+    def encoded_size(self) -> int:
+        size = 0
+        for kv in self.kvs:
+            length = kv.encoded_size()
+            size += 1 + varint_size(length) + length
+        return size
 
 
-def range_in_parts(header: ResponseHeader, steps: Iterator[RangeResponse | None]) -> Parts:
+def whole_bytes(call: Call) -> int:
+    """Return the size up to which a response to this call is encoded and buffered at once."""
+    return 4 * PIECE_BYTES if call.account.budget.is_congested else PAGE_BYTES
+
+
+def divided(response: Message, limit: int) -> Message:
+    """Return the response, in parts if its keys and values exceed `limit` bytes."""
+    if isinstance(response, RangeResponse):
+        if is_large(response.kvs, limit):
+            first = RangeResponse(response.header, None, response.more, response.count)
+            return listing("kvs", first, [response.kvs], size_of, _range_with)
+    elif isinstance(response, PutResponse):
+        if response.prev_kv is not None and size_of(response.prev_kv) > limit:
+            return Parts("", lambda: [response])
+    elif isinstance(response, TxnResponse):
+        if not _are_small(response.responses, limit):
+            outcome = TxnResponse(response.header, response.succeeded)
+            return txn_with(outcome, [*response.responses], limit)
+    elif isinstance(response, DeleteRangeResponse) and is_large(response.prev_kvs, limit):
+        deleted = DeleteRangeResponse(response.header, response.deleted)
+        return listing("prev_kvs", deleted, [response.prev_kvs], size_of, _deletion_with)
+    return response
+
+
+def listing(
+    name: str,
+    first: Message,
+    pages: Iterable[list[T] | None],
+    size: Callable[[T], int],
+    make: Callable[[list[T]], Message],
+) -> Parts:
+    """Return `first` with the items of `pages` in its list `name`.
+
+    `pages` is iterated once for each pass. `make` returns a message with only some items.
+    """
+
+    def draw() -> Iterator[Message | None]:
+        yield first
+        for page in pages:
+            if page is None:
+                yield None
+            else:
+                yield from _in_parts(page, size, make)
+
+    return Parts(name, draw)
+
+
+def _in_parts(
+    items: list[T], size: Callable[[T], int], make: Callable[[list[T]], Message]
+) -> Iterator[Message | None]:
+    """Yield parts with some items each, and None after each step."""
+    for at in range(0, len(items), PAGE_KEYS):
+        page = items[at : at + PAGE_KEYS]
+        start = total = 0
+        for end, item in enumerate(page, 1):
+            total += size(item)
+            if total > PIECE_BYTES or end == len(page):
+                yield make(page[start:end])
+                start, total = end, 0
+        if len(page) == PAGE_KEYS:
+            yield None
+
+
+def range_in_parts(header: ResponseHeader, found: LargeRange) -> Parts:
     """Return the response to a range that the store reads in steps."""
 
-    def parts() -> Iterator[Message | None]:
+    def draw() -> Iterator[Message | None]:
         has_begun = False
-        for response in steps:
+        for response in found.responses():
             if response is None:
                 yield None
             elif has_begun:
-                yield from map(_range_with, in_pages(response.kvs, size_of))
+                yield from _in_parts(response.kvs, size_of, _range_with)
+                if len(response.kvs) < PAGE_KEYS:
+                    yield None  # Skipping keys takes time, too.
             else:
                 response.header = header
                 has_begun = True
                 yield response
 
-    return Parts("kvs", parts())
-
-
-def divided_deletion(response: DeleteRangeResponse) -> Message:
-    """Return the response, in parts if it is large."""
-    kvs = response.prev_kvs
-    if not is_large(kvs):
-        return response
-    response.prev_kvs = []
-    return Parts("prev_kvs", chain([response], map(_deletion_with, in_pages(kvs, size_of))))
+    return Parts("kvs", draw, found.collected_bytes)
 
 
 def divided_listing(response: Message, name: str) -> Message:
@@ -65,40 +129,34 @@ def divided_listing(response: Message, name: str) -> Message:
     if sum(map(_key_size, items)) <= PAGE_BYTES:
         return response
     setattr(response, name, [])
-    pages = [type(response)(**{name: page}) for page in in_pages(items, _key_size)]
-    return Parts(name, chain([response], pages))
+    return listing(name, response, [items], _key_size, lambda it: type(response)(**{name: it}))
 
 
 def _key_size(item: Any) -> int:
     return len(item.key)
 
 
-def divided_txn(response: TxnResponse) -> Message:
-    """Return the response, in parts if it is large."""
-    return response if _are_small(response.responses) else _divided_txn(response)
-
-
-def _divided_txn(response: TxnResponse) -> Message:
-    operations, response.responses = response.responses, []
-    return txn_with(response, [_divided_operation(it) for it in operations])
-
-
-def txn_with(response: TxnResponse, operations: list[ResponseOp | Outer]) -> Message:
+def txn_with(response: TxnResponse, operations: list[ResponseOp | Outer], limit: int) -> Message:
     """Return a response with the results of some operations, in parts if it is large."""
     results = [operation for operation in operations if not isinstance(operation, Outer)]
-    if len(results) == len(operations) and _are_small(results):
+    if len(results) == len(operations) and _are_small(results, limit):
         response.responses = results
         return response
-    parts = [
-        operation if isinstance(operation, Outer) else TxnResponse(responses=[operation])
-        for operation in operations
-    ]
-    return Parts("responses", chain([response], parts))
+    parts: list[Message | None] = [response]
+    collected_bytes = 0
+    for operation in operations:
+        part = operation if isinstance(operation, Outer) else _divided_operation(operation)
+        if isinstance(part, Outer):
+            collected_bytes += part.content.collected_bytes
+            parts += [part, None]
+        else:
+            parts += [TxnResponse(responses=[part]), None]
+    return Parts("responses", lambda: parts, collected_bytes)
 
 
-def _are_small(results: list[ResponseOp]) -> bool:
+def _are_small(results: list[ResponseOp], limit: int) -> bool:
     kvs: list[KeyValue] = []
-    return _collect(results, kvs) <= PAGE_KEYS and not (kvs and is_large(kvs))
+    return _collect(results, kvs) <= PAGE_KEYS and not (kvs and is_large(kvs, limit))
 
 
 def _collect(results: list[ResponseOp], kvs: list[KeyValue]) -> int:
@@ -120,45 +178,44 @@ def _collect(results: list[ResponseOp], kvs: list[KeyValue]) -> int:
 
 def range_result(response: Message) -> ResponseOp | Outer:
     """Return the result of an operation that reads a range."""
-    if isinstance(response, RangeResponse):
-        return ResponseOp(response_range=response)
-    return Outer(_RANGE, response)
+    if isinstance(response, Parts):
+        return Outer(_RANGE, response)
+    assert isinstance(response, RangeResponse), "not the response to a range"
+    return ResponseOp(response_range=response)
 
 
 def txn_result(response: Message) -> ResponseOp | Outer:
     """Return the result of a nested transaction."""
-    if isinstance(response, TxnResponse):
-        return ResponseOp(response_txn=response)
-    return Outer(_TXN, response)
+    if isinstance(response, Parts):
+        return Outer(_TXN, response)
+    assert isinstance(response, TxnResponse), "not the response to a transaction"
+    return ResponseOp(response_txn=response)
 
 
 def _divided_operation(operation: ResponseOp) -> ResponseOp | Outer:
     if operation.response_range is not None:
-        return range_result(divided_range(operation.response_range))
+        return range_result(divided(operation.response_range, PIECE_BYTES))
     if operation.response_txn is not None:
-        return txn_result(_divided_txn(operation.response_txn))
+        return txn_result(divided(operation.response_txn, PIECE_BYTES))
     if operation.response_delete_range is not None:
-        content = divided_deletion(operation.response_delete_range)
+        content = divided(operation.response_delete_range, PIECE_BYTES)
         if isinstance(content, Parts):
             return Outer(_DELETION, content)
     return operation
 
 
-def is_large(kvs: list[KeyValue]) -> bool:
-    """Tell whether these keys should be encoded in steps of their own.
-
-    This can be a single key, because many clients may read a large value at once.
-    """
+def is_large(kvs: list[KeyValue], limit: int) -> bool:
+    """Return whether there are many keys, or they exceed `limit` bytes with their values."""
     if len(kvs) > PAGE_KEYS:
         return True
     size = 0
     for kv in kvs:
         size += len(kv.key) + len(kv.value)
-    return size > PAGE_BYTES
+    return size > limit
 
 
 def _range_with(kvs: list[KeyValue]) -> RangeResponse:
-    return RangeResponse(kvs=kvs)
+    return _Keys(None, kvs)
 
 
 def _deletion_with(kvs: list[KeyValue]) -> DeleteRangeResponse:

@@ -25,7 +25,8 @@ from pyetcd.v3.messages import Message, Parts
 from pyetcd.v3.messages.rpc import ResponseHeader
 from pyetcd.v3.messages.wire import varint
 from pyetcd.v3.services.guard import Guard
-from pyetcd.v3.services.slow_readers import with_history
+from pyetcd.v3.services.pagination import divided, whole_bytes
+from pyetcd.v3.services.slow_readers import keep_history_for
 from pyetcd.v3.store import Store
 from pyetcd.v3.transport.call import Call
 from raft import NO_ROOM
@@ -69,8 +70,9 @@ class Service:
 
     def answer(self, call: Call, response: Message) -> None:
         """End a call with a response that can refer to any number of versions."""
+        response = divided(response, whole_bytes(call))
         if isinstance(response, Parts):
-            response = with_history(response, call, self.store)
+            response.kept = keep_history_for(call, self.store)
         call.answer(response)
 
     def crash_later(self, call: Call, error: Exception) -> None:

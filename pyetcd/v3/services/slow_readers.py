@@ -4,11 +4,8 @@ A large response refers to versions until its client has read them, which can ta
 keeps the history, where the budget counts them, and fails when that memory is needed for writes.
 """
 
-from collections.abc import Iterator
-
 from pyetcd.server.apply import ApiState
 from pyetcd.server.readers import PastReader
-from pyetcd.v3.messages import Message, Parts
 from pyetcd.v3.store import Store
 from pyetcd.v3.transport.call import Call
 
@@ -21,13 +18,3 @@ def keep_history_for(call: Call, store: Store | ApiState) -> PastReader:
             call.give_up(reason)
 
     return store.add_reader(interrupt)
-
-
-def with_history(response: Parts, call: Call, store: Store) -> Parts:
-    """Return a response that calls `keep_history_for` until it is drawn completely, or dropped."""
-    return Parts(response.name, _then_release(response.parts, keep_history_for(call, store)))
-
-
-def _then_release(parts: Iterator[Message | None], reader: PastReader) -> Iterator[Message | None]:
-    yield from parts
-    reader.release()

@@ -9,7 +9,6 @@ from collections.abc import Iterator
 from hashlib import sha256
 from typing import Final
 
-from pyetcd.http.outbox import SNAPSHOT_SECONDS
 from pyetcd.scheduler import in_pieces
 from pyetcd.server.server import MemberServer
 from pyetcd.v3.machine.database import DatabaseFile
@@ -34,7 +33,6 @@ class SnapshotService(WaitingService):
     async def snapshot(self, request: SnapshotRequest, call: Call) -> None:
         """Send a snapshot with every write that was acknowledged before the request."""
         charge(call, _ENCODER_BYTES + REFERENCE_BYTES * self.store.key_count)
-        call.patience_seconds = SNAPSHOT_SECONDS
         # Before the first wait, so that the transport applies the client's deadline.
         call.on_cancel(lambda: None)
         if (refused := await until(self.server.read_index)) is not None:

@@ -3,6 +3,7 @@
 One stream has any number of watches. `watch_delivery.py` sends their events.
 """
 
+from collections import deque
 from functools import partial
 from typing import Final
 
@@ -73,6 +74,7 @@ class WatchService(Service):
         super().__init__(server, store, config, guard)
         self.leader_check = leader_check
         self.responses = SharedResponses(self)
+        store.run_later = self.scheduler.add
         # The open ones
         self.streams: dict[WatchStream, None] = {}
 
@@ -97,6 +99,10 @@ class WatchStream:
         self._progress = 0
         # A watch that was behind
         self._behind: OneWatch | None = None
+        # A refusal has no watch ID, so clients match responses to requests by their order. While a
+        # permission is being confirmed, later requests therefore wait.
+        self._is_admitting = False
+        self._waiting: deque[WatchRequest] | None = None
         call.patience_seconds = FOREVER
         service.leader_check.add(call, self._fail)
         service.guard.add_stream(call)
@@ -107,6 +113,30 @@ class WatchStream:
         return list(self._watches.values())
 
     def on_message(self, request: WatchRequest) -> None:
+        if self._is_admitting or self._waiting:
+            charge(self.call, _waiting_size(request))
+            if self._waiting is None:
+                self._waiting = deque()
+                self.service.scheduler.add(self._handle_waiting(self._waiting), self.call)
+            self._waiting.append(request)
+        else:
+            self._handle(request)
+
+    @property
+    def has_room(self) -> bool:
+        """Whether the next waiting request may be handled."""
+        return not self._is_admitting or not self._delivery.is_open
+
+    def _handle_waiting(self, waiting: deque[WatchRequest]) -> Work:
+        while waiting and self._delivery.is_open:
+            if not self._is_admitting:
+                request = waiting.popleft()
+                self.call.release(_waiting_size(request))
+                self._handle(request)
+            yield self
+        self._waiting = None
+
+    def _handle(self, request: WatchRequest) -> None:
         if request.create_request is not None:
             self._admit(request.create_request)
         elif request.cancel_request is not None:
@@ -153,6 +183,7 @@ class WatchStream:
             return
         service, guard = self.service, self.service.guard
         refuse = partial(self._refuse_user, request)
+        self._is_admitting = True
         if guard.auth.enabled or not self.call.metadata("token"):
             guard.admit(request, self.call, self._create, refuse)
             return
@@ -162,6 +193,7 @@ class WatchStream:
         service.server.read_index(admit)
 
     def _create(self, request: WatchCreateRequest, call: Call) -> None:
+        self._is_admitting = False
         key, range_end = request.key or b"\0", request.range_end
         if not self._delivery.is_open:
             return  # The client has left during the check of its permission.
@@ -169,7 +201,7 @@ class WatchStream:
             self._refuse(request, EMPTY_RANGE)
         elif request.start_revision < 0:
             self._refuse(request, COMPACTED[1])
-        elif request.watch_id and self._is_in_use(request.watch_id):
+        elif request.watch_id and request.watch_id in self._watches:
             self._refuse(request, DUPLICATE_ID)
         else:
             watch_id = request.watch_id or self._free_id()
@@ -192,31 +224,22 @@ class WatchStream:
         )
 
     def _refuse_user(self, request: WatchCreateRequest, error: V3Error) -> None:
+        self._is_admitting = False
         if error.code == UNAVAILABLE:
             self._fail(error)  # The client tries again, also on other members.
         else:
             self._refuse(request, _reason(error))
 
-    def _is_in_use(self, watch_id: int) -> bool:
-        """Return whether responses with this ID can still follow, even after a cancellation."""
-        pending = self._delivery.cancellation
-        return watch_id in self._watches or (pending is not None and pending.watch_id == watch_id)
-
     def _free_id(self) -> int:
-        while self._is_in_use(self._next_id):
+        while self._next_id in self._watches:
             self._next_id += 1
         self._next_id += 1
         return self._next_id - 1
 
     def _cancel(self, request: WatchCancelRequest) -> None:
         if request.watch_id in self._watches:
-            is_sending = self._watches[request.watch_id].is_sending
             self._remove(request.watch_id)
-            response = WatchResponse(self.service.header(), request.watch_id, canceled=True)
-            if is_sending:
-                self._delivery.cancellation = response
-            else:
-                self.call.send(response)
+            self.call.send(WatchResponse(self.service.header(), request.watch_id, canceled=True))
 
     def _remove(self, watch_id: int) -> None:
         watch = self._watches.pop(watch_id)
@@ -289,6 +312,10 @@ class WatchStream:
 def _size_of(request: WatchCreateRequest) -> int:
     """Return what a watch counts. The store keeps another copy of the prefix of a range."""
     return WATCH_BYTES + 2 * len(request.key) + len(request.range_end) + 8 * len(request.filters)
+
+
+def _waiting_size(request: WatchRequest) -> int:
+    return WATCH_BYTES if request.create_request is None else _size_of(request.create_request)
 
 
 def _reason(error: V3Error) -> str:

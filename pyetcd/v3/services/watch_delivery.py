@@ -7,31 +7,36 @@ kept until its revision is compacted. Watches of past revisions start in the sam
 """
 
 from collections import OrderedDict
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from functools import partial
 from typing import Final, Protocol
 
 from pyetcd.errors import EtcdError
+from pyetcd.http.reservation import Reservation
 from pyetcd.scheduler import Work
 from pyetcd.step_size import StepSize
 from pyetcd.v3.errors import V3Error
-from pyetcd.v3.messages import Encoded, Message
-from pyetcd.v3.messages.rpc import WatchCreateRequest, WatchResponse
+from pyetcd.v3.messages import Encoded, Parts
+from pyetcd.v3.messages.rpc import WatchCreateRequest
+from pyetcd.v3.services.pagination import whole_bytes
 from pyetcd.v3.services.service import Service
+from pyetcd.v3.services.slow_readers import keep_history_for
 from pyetcd.v3.services.watch_events import Events, SharedResponses
 from pyetcd.v3.store import Change, RangeWatcher
 from pyetcd.v3.store.readers import Reader
 from pyetcd.v3.transport.call import Call
 
 # The past changes that a watch examines in one step
-HISTORY_LIMIT: Final[StepSize] = 1000
+HISTORY_LIMIT: Final[StepSize] = 250
+# What a watch needs for each change of a larger revision, which it collects before it sends any
+_CHANGE_BYTES: Final = 100
 # A step of a stream whose watches catch up ends after so many of them, or so many bytes.
 WATCHES_PER_STEP: Final[StepSize] = 20
 _BYTES_PER_STEP: Final[StepSize] = 1 << 18
 
 # While the watches of a stream catch up, the changes that they need stay for so many steps after a
 # compaction. Not longer, because the history of a member that is always late would fill its memory.
-KEPT_STEPS: Final[StepSize] = 2000
+KEPT_STEPS: Final[StepSize] = 8000
 # How often a stream that is in the middle of a large response checks whether its client has stalled
 _STALL_CHECK_SECONDS: Final = 1.0
 
@@ -61,21 +66,24 @@ class Delivery:
         self._history: Reader | None = None
         self._kept_steps = 0
         self._sent_bytes = 0
-        # Whether a large response is being encoded. All events of the stream wait for it.
+        # Whether a large response is being sent. All events of the stream wait for it.
         self._is_sending = False
         # The first revision in that response
         self._sending_revision = 0
         self._has_stall_timer = False
-        # Follows that response if its watch is cancelled meanwhile, so that no events come later.
-        self.cancellation: WatchResponse | None = None
+        # For the first late watch, while it collects the changes of a large revision
+        self._reservation: Reservation | None = None
 
     def close(self) -> None:
         """Send nothing more."""
         self.is_open = False
         self._late.clear()
+        self._reservation = None
 
     def forget(self, watch: "OneWatch") -> None:
         """Do not let a stopped watch catch up."""
+        if next(iter(self._late), None) is watch:
+            self._reservation = None
         self._late.pop(watch, None)
 
     @property
@@ -85,9 +93,9 @@ class Delivery:
             return True
         if self.call.is_backlogged:
             # A client can stall for ever, so it must not hold up a compaction.
-            self._release_history()
+            self._history = None
             return False
-        return not self._is_sending
+        return not self._is_sending and (self._reservation is None or self._reservation.has_room)
 
     def send_events(self, response: Encoded) -> None:
         """Send a response with some events."""
@@ -95,20 +103,23 @@ class Delivery:
             self._sent_bytes += len(response.prefixed)
             self.call.send(response)
 
-    def send_large(
-        self, revision: int, responses: Iterator[Message | None], done: Callable[[], None]
-    ) -> None:
-        """Send one large response that begins at a revision, or its fragments, and call `done`."""
-        if self.is_open:
-            self._is_sending, self._sending_revision = True, revision
-            self._check_stall_later()
-            self.call.send_in_steps(responses, partial(self._on_sent, done))
+    def send_large(self, changes: list[Change], response: Parts, done: Callable[[], None]) -> None:
+        """Send one large response with these changes, or its fragments, and call `done`."""
+        reservation, self._reservation = self._reservation, None
+        size = _CHANGE_BYTES * min(len(changes), HISTORY_LIMIT) if reservation is None else 0
+        if not self.call.hold(size):
+            self.call.give_up("has too many watches that wait for large events")
+        elif self.is_open:
+            self._is_sending, self._sending_revision = True, changes[0].kv.mod_revision
+            response.is_reserved = reservation is not None
+            response.kept = keep_history_for(self.call, self.service.store), reservation
+            self.call.send_large(response, partial(self._on_sent, size, done))
+            if self._is_sending:
+                self._check_stall_later()
 
-    def _on_sent(self, done: Callable[[], None]) -> None:
+    def _on_sent(self, size: int, done: Callable[[], None]) -> None:
         self._is_sending = False
-        cancellation, self.cancellation = self.cancellation, None
-        if cancellation is not None and self.is_open:
-            self.call.send(cancellation)
+        self.call.release(size)
         done()
 
     def continue_later(self, watch: "OneWatch") -> None:
@@ -119,10 +130,8 @@ class Delivery:
         if not self._is_catching_up:
             self._is_catching_up = True
             self._kept_steps = KEPT_STEPS
-            # Now, because the next command can be a compaction. But not while the store frees the
-            # changes before an earlier one, which could wait for ever.
-            if not self.service.store.is_discarding:
-                self._history = self.service.store.keep_history()
+            # Now, because the next command can be a compaction.
+            self._history = self.service.store.keep_missed_changes()
             self.service.scheduler.add(self._catch_up(), self.call)
 
     def _catch_up(self) -> Work:
@@ -131,23 +140,32 @@ class Delivery:
             self._continue_some()
             self._kept_steps -= 1
             if not self._kept_steps:
-                self._release_history()
+                self._history = None
             yield self
         self._is_catching_up = False
-        self._release_history()
+        self._history = None
 
-    def _release_history(self) -> None:
-        if self._history is not None:
-            self._history.release()
-            self._history = None
+    def _reserve(self, watch: "OneWatch") -> bool:
+        """Return whether there is memory for the next revision of a watch, if that is large."""
+        if self._reservation is None:
+            count = self.service.store.count_changes(watch.next_revision)
+            if count <= HISTORY_LIMIT:
+                return True
+            self._reservation = Reservation(self.call.account, _CHANGE_BYTES * count, self.call)
+        return self._reservation.has_room
 
     def _continue_some(self) -> None:
         self._sent_bytes = 0
         for _ in range(WATCHES_PER_STEP):
             if not self._late or self._sent_bytes > _BYTES_PER_STEP or not self.has_room:
                 return
+            if not self._reserve(next(iter(self._late))):
+                return
             watch = self._late.popitem(last=False)[0]
-            if watch.catch_up():
+            has_more = watch.catch_up()
+            if not watch.is_within_revision or not has_more:
+                self._reservation = None
+            if has_more:
                 # It has used the time of this step. The changes of a revision stay in memory until
                 # it has all of them, so only one watch at a time is in the middle.
                 self._late[watch] = None
@@ -164,7 +182,7 @@ class Delivery:
     def _check_stall(self) -> None:
         """Fail a stalled stream that still has to encode changes of a compacted revision.
 
-        It refers to them and to the values that they replaced, which no budget counts any more.
+        It would keep them in memory, together with the values that they replaced.
         """
         self._has_stall_timer = False
         revisions = [self._sending_revision] if self._is_sending else []
@@ -173,7 +191,7 @@ class Delivery:
             revisions.append(first.next_revision)
         if not revisions or not self.is_open:
             return
-        if self.call.is_backlogged and min(revisions) < self.service.store.compact_revision:
+        if self.call.is_stalled and min(revisions) < self.service.store.compact_revision:
             self.call.give_up("has stalled at a revision that is now compacted")
         else:
             self._check_stall_later()
@@ -216,8 +234,6 @@ class OneWatch:
         )
         # Whether it sends a large response, after which it catches up again
         self.is_sending = False
-        # Whether its events come from the history right now
-        self._is_late = False
         self._is_stopped = False
 
     @property
@@ -268,13 +284,11 @@ class OneWatch:
             # Look again when this member knows the newest users and roles.
             self._delivery.service.server.read_index(self._on_caught_up)
             return False
-        self._is_late = True
         try:
             is_complete = self._store.watch(self._watcher, HISTORY_LIMIT)
         except V3Error:
             self._owner.end_compacted(self._id)
             return False
-        self._is_late = False
         return not is_complete and not self.is_sending
 
     def _is_ready(self) -> bool:
@@ -318,13 +332,11 @@ class OneWatch:
         self.is_idle = False
         self._store.event_count += len(changes)
         delivery = self._delivery
-        # Watchers that are up to date share the encoded form of a single change, however large.
-        if (len(changes) > 1 or self._is_late) and events.are_large(changes):
+        if events.are_large(changes, whole_bytes(delivery.call)):
             self.is_sending = True
             self._store.suspend(self._watcher)
-            header = delivery.responses.header_at(revision)
-            responses = events.large_responses(header, changes)
-            delivery.send_large(changes[0].kv.mod_revision, responses, self._on_sent)
+            response = events.large_response(delivery.responses.header_at(revision), changes)
+            delivery.send_large(changes, response, self._on_sent)
         else:
             delivery.send_events(
                 delivery.responses.get(

@@ -1,7 +1,7 @@
 """Selects the events that a watch receives, and encodes the responses that carry them."""
 
 from collections.abc import Iterator
-from itertools import chain
+from functools import partial
 from typing import Final
 
 from pyetcd.v3.messages import Encoded, Message, Parts
@@ -11,11 +11,10 @@ from pyetcd.v3.messages.rpc import (
     WatchCreateRequest,
     WatchResponse,
 )
-from pyetcd.v3.services.pagination import is_large
+from pyetcd.v3.services.pagination import listing
 from pyetcd.v3.services.service import Service
 from pyetcd.v3.store import Change
 from pyetcd.v3.store.keys import PAGE_KEYS
-from pyetcd.v3.store.ranges import in_pages
 
 # With `fragment`, larger responses are split; as in etcd, this exceeds the largest request.
 _FRAGMENT_OVERHEAD_BYTES: Final = 512 * 1024
@@ -79,47 +78,44 @@ class Events:
     def _passes(self, change: Change) -> bool:
         return self._have_deletions if change.is_deletion else self._have_puts
 
-    def are_large(self, changes: list[Change]) -> bool:
-        """Tell whether a response with these changes should be encoded in steps."""
-        return is_large([it.kv for it in changes]) or (
-            self.with_prev_kv and is_large([it.prev_kv for it in changes if it.prev_kv])
-        )
+    def are_large(self, changes: list[Change], limit: int) -> bool:
+        """Return whether there are many changes, or their events exceed `limit` bytes."""
+        if len(changes) > PAGE_KEYS:
+            return True
+        size = 0
+        for change in changes:
+            size += self._size_of(change)
+        return size > limit
 
-    def large_responses(
-        self, header: ResponseHeader, changes: list[Change]
-    ) -> Iterator[Message | None]:
+    def large_response(self, header: ResponseHeader, changes: list[Change]) -> Parts:
         """Return one response with the changes, or its fragments if the watch asks for them."""
         if self._fragment_bytes:
-            return self._fragments(header, changes)
-        parts = map(self._encode, in_pages(changes, _size_of))
-        return iter([Parts("events", chain([WatchResponse(header, self._id)], parts))])
+            return Parts("", partial(self._fragments, header, changes))
+        return self._in_parts(WatchResponse(header, self._id), changes)
 
-    def _encode(self, changes: list[Change]) -> Message:
-        if len(changes) == 1:
-            # A large value. Not encoded yet, so that a response that waits holds no copy of it.
-            return WatchResponse(events=[changes[0].event(with_prev_kv=self.with_prev_kv)])
-        return Encoded(b"".join([it.encode(with_prev_kv=self.with_prev_kv) for it in changes]))
+    def _in_parts(self, first: WatchResponse, changes: list[Change]) -> Parts:
+        return listing("events", first, [changes], self._size_of, self._part_with)
 
-    def _fragments(self, header: ResponseHeader, changes: list[Change]) -> Iterator[Encoded | None]:
+    def _part_with(self, changes: list[Change]) -> Message:
+        # Not `Change.encode`, which would keep a copy of each value until the response is sent.
+        return WatchResponse(events=[it.event(with_prev_kv=self.with_prev_kv) for it in changes])
+
+    def _size_of(self, change: Change) -> int:
+        return change.size if self.with_prev_kv else len(change.kv.key) + len(change.kv.value)
+
+    def _fragments(self, header: ResponseHeader, changes: list[Change]) -> Iterator[Parts | None]:
         """Yield several responses with the changes; the last one is without `fragment`.
 
         Yields None after each page of changes without a response.
         """
-        head = WatchResponse(header, self._id, fragment=True).encode()
-        events: list[bytes] = []
-        size = 0
-        for number, change in enumerate(changes, 1):
-            event = change.encode(with_prev_kv=self.with_prev_kv)
-            size += len(event)
-            if size >= self._fragment_bytes and events:
-                yield Encoded(b"".join([head, *events]))
-                events, size = [], len(event)
-            events.append(event)
-            if number % PAGE_KEYS == 0:
+        start = size = 0
+        for at, change in enumerate(changes):
+            event_size = self._part_with([change]).encoded_size()
+            size += event_size
+            if size >= self._fragment_bytes and at > start:
+                first = WatchResponse(header, self._id, fragment=True)
+                yield self._in_parts(first, changes[start:at])
+                start, size = at, event_size
+            if at % PAGE_KEYS == PAGE_KEYS - 1:
                 yield None
-        head = WatchResponse(header, self._id).encode()
-        yield Encoded(b"".join([head, *events]))
-
-
-def _size_of(change: Change) -> int:
-    return change.size
+        yield self._in_parts(WatchResponse(header, self._id), changes[start:])

@@ -11,9 +11,9 @@ from pyetcd.v3.store.version import Version
 from pyetcd.v3.store.watch import RangeWatcher
 
 _mod_revision: Final = attrgetter("mod_revision")
-# The past changes of which a watcher is notified at a time, with the content before them. Many
-# clients of gRPC refuse responses above 4 MiB.
-_NOTIFIED_BYTES: Final[StepSize] = 2 << 20
+# The past changes of which a watcher is notified at a time, with the content before them.
+# A response of this size can always be sent at once.
+_NOTIFIED_BYTES: Final[StepSize] = 64 << 10
 # The changes that an iterator copies from the list at a time
 _COPIED_CHANGES: Final[StepSize] = 100
 # Takes the place of discarded versions, so that the list need not move each time

@@ -4,13 +4,13 @@ from collections.abc import Callable, Iterable, Iterator
 from heapq import merge, nlargest, nsmallest
 from itertools import chain, islice
 from operator import attrgetter
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final, Generic, TypeAlias, TypeVar
 
 from pyetcd.scheduler import Steps
 from pyetcd.step_size import StepSize
 from pyetcd.v3.messages.kv import KeyValue
 from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse, SortOrder, SortTarget
-from pyetcd.v3.store.keys import PAGE_KEYS, Keys
+from pyetcd.v3.store.keys import PAGE_KEYS, Keys, is_between
 from pyetcd.v3.store.version import Version
 
 _SORT_KEYS: Final = {
@@ -118,6 +118,29 @@ def _sort(request: RangeRequest, versions: list[Version]) -> list[Version]:
     return sorted(versions, key=target, reverse=is_descending)
 
 
+def count_created(request: RangeRequest, changes: Iterable[Version]) -> int:
+    """Return how many more keys of a range there are after some changes than before.
+
+    Most requests are for a recent revision. So this is much faster than to count the keys.
+    """
+    count = 0
+    for version in changes:
+        # Only the first version of a key and its deletion change the number.
+        if version.version <= 1 and is_between(version.key, request.key, request.range_end):
+            count += -1 if version.is_deletion else 1
+    return count
+
+
+def _keeps_few(request: RangeRequest) -> bool:
+    """Return whether only the first few keys matter, so that the others need not be sorted."""
+    return 0 < request.limit <= PAGE_KEYS
+
+
+def count_collected(request: RangeRequest, count: int) -> int:
+    """Return how many of the `count` keys in a range `find_in_steps` keeps, if they are many."""
+    return 0 if is_plain(request) or request.count_only or _keeps_few(request) else count
+
+
 def find_in_steps(request: RangeRequest, pages: Pages) -> Steps[tuple[int, int, Pages]]:
     """Find the result of a request that needs all keys of a range to know the first one.
 
@@ -125,8 +148,7 @@ def find_in_steps(request: RangeRequest, pages: Pages) -> Steps[tuple[int, int, 
     """
     found: list[Version] = []
     count = found_count = 0
-    # Only the first ones matter, so there is no need to sort the others.
-    drops = _is_sorted(request) and 0 < request.limit <= PAGE_KEYS
+    drops = _keeps_few(request)
     for page in pages:
         assert page is not None, "the keys are not sorted yet"
         count += len(page)
@@ -166,6 +188,20 @@ T = TypeVar("T")
 def size_of(kv: KeyValue) -> int:
     """Return the size of a key and its value."""
     return len(kv.key) + len(kv.value)
+
+
+class Recorded(Generic[T]):
+    """The items of an iterator, which later iterations receive again."""
+
+    def __init__(self, source: Iterator[T]) -> None:
+        self._source = source
+        self._items: list[T] = []
+
+    def __iter__(self) -> Iterator[T]:
+        yield from self._items
+        for item in self._source:
+            self._items.append(item)
+            yield item
 
 
 def in_pages(

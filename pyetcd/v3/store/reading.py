@@ -1,31 +1,21 @@
 """Reads keys at any revision since the compacted one."""
 
-from collections.abc import Iterable, Iterator
-from itertools import chain, islice
+from collections.abc import Iterator
+from itertools import chain
 from typing import Final
 
 from pyetcd.server.readers import Interrupt
-from pyetcd.step_size import StepSize
 from pyetcd.v3.errors import COMPACTED, FUTURE_REVISION, RESTORING, TOO_LARGE_RANGES, V3Error
 from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse, ResponseHeader
 from pyetcd.v3.store.history import History
-from pyetcd.v3.store.keys import PAGE_KEYS, Keys, is_between
-from pyetcd.v3.store.ranges import (
-    Pages,
-    find_in_steps,
-    is_plain,
-    read_key,
-    read_range,
-    show_in_steps,
-    size_of,
-)
+from pyetcd.v3.store.keys import PAGE_KEYS, Keys
+from pyetcd.v3.store.large_range import LargeRange
+from pyetcd.v3.store.ranges import count_created, is_plain, read_key, read_range, size_of
 from pyetcd.v3.store.readers import Reader, Readers
 from pyetcd.v3.store.version import OVERHEAD_BYTES, Version
 
 # What a transaction may read in addition to all keys: at most a tenth of a second of work
 _READ_AGAIN_BYTES: Final = 32 << 20
-# The changes that are examined at once to count the keys of the past: at most a millisecond of work
-_COUNTED_CHANGES: Final[StepSize] = 5000
 
 
 class ReadableStore:
@@ -118,17 +108,19 @@ class ReadableStore:
             return None
         return [*self._history.between(first, self.revision)]
 
+    def count_changes(self, revision: int) -> int:
+        """Return the number of changes in one revision."""
+        return self._history.count_since(revision) - self._history.count_since(revision + 1)
+
     def range(self, request: RangeRequest) -> RangeResponse:
         """Read a key or a range. Raises V3Error."""
         self.check_revision(request.revision)
         return self._range(request)
 
-    def range_in_steps(self, request: RangeRequest) -> Iterator[RangeResponse | None] | None:
+    def range_in_steps(self, request: RangeRequest) -> LargeRange | None:
         """Begin to read a large range. Returns None for others, which `range` reads at once.
 
-        The result yields None for each step that finds nothing yet. Then it yields a response with
-        all fields except header and keys, and after that responses with some keys each. Old
-        versions are kept until the end, or until the iterator is dropped. Raises V3Error.
+        Raises V3Error.
         """
         if not (request.range_end or request.revision):
             return None  # the usual case
@@ -161,7 +153,7 @@ class ReadableStore:
             if 0 < request.revision < self.compact_revision:
                 continue  # It was compacted during the earlier steps.
             steps = self._range_in_steps(request)
-            for response in steps or [self._range(request)]:
+            for response in [self._range(request)] if steps is None else steps.responses():
                 if response is not None:
                     allowed -= sum([overhead + size_of(kv) for kv in response.kvs])
                     if allowed < 0:
@@ -193,35 +185,12 @@ class ReadableStore:
             count += self._history.count_since(request.revision + 1) + self._keys.deleted_count
         return count
 
-    def _range_in_steps(self, request: RangeRequest) -> Iterator[RangeResponse | None] | None:
+    def _range_in_steps(self, request: RangeRequest) -> LargeRange | None:
         if self._count_examined(request, PAGE_KEYS + 1) <= PAGE_KEYS:
             return None
-        steps = self._steps(request)
-        next(steps)
-        return steps
-
-    def _steps(self, request: RangeRequest) -> Iterator[RangeResponse | None]:
-        """Read a range at the revision of the first step, which only keeps old versions.
-
-        A snapshot can replace the attributes of the store between the steps.
-        """
-        reader = self.keep_history()
-        key, range_end = request.key, request.range_end or request.key + b"\0"
-        revision = request.revision or self.revision
-        count = self._keys.count(key, range_end)
+        revision = request.revision if request.revision > 0 else self.revision
         changes = self._history.between(revision + 1, self.revision)
-        pages: Pages = self._keys.pages(key, range_end, revision)
-        yield None
-        if request.range_end and (request.count_only or is_plain(request)):
-            while some := [*islice(changes, _COUNTED_CHANGES)]:
-                count -= _count_created(request, some)
-                yield None
-            found = count
-        else:
-            count, found, pages = yield from find_in_steps(request, pages)
-            reader.release()  # What was found is kept without it.
-        yield from show_in_steps(request, count, found, pages)
-        reader.release()
+        return LargeRange(request, self._keys, revision, changes, self.keep_history())
 
     def _range(self, request: RangeRequest) -> RangeResponse:
         revision = request.revision if 0 < request.revision < self.revision else None
@@ -239,17 +208,4 @@ class ReadableStore:
             return count
         changes = self._history.between(revision + 1, self.revision)
         running = History(self._changes).between(revision + 1, self.revision)
-        return count - _count_created(request, chain(changes, running))
-
-
-def _count_created(request: RangeRequest, changes: Iterable[Version]) -> int:
-    """Return how many more keys of a range there are after some changes than before.
-
-    Most requests are for a recent revision. So this is much faster than to count the keys.
-    """
-    count = 0
-    for version in changes:
-        # Only the first version of a key and its deletion change the number.
-        if version.version <= 1 and is_between(version.key, request.key, request.range_end):
-            count += -1 if version.is_deletion else 1
-    return count
+        return count - count_created(request, chain(changes, running))

@@ -4,7 +4,7 @@ A request that writes creates one revision, whatever the number of its changes. 
 refused changes nothing: all reasons for a refusal are checked before the first change.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Final
 
 from pyetcd.scheduler import Steps, finish
@@ -34,6 +34,7 @@ from pyetcd.v3.store.frozen import FrozenStore
 from pyetcd.v3.store.history import History
 from pyetcd.v3.store.keys import PAGE_KEYS, Keys
 from pyetcd.v3.store.leases import NANOSECONDS, Lease, Leases
+from pyetcd.v3.store.readers import Reader
 from pyetcd.v3.store.reading import ReadableStore
 from pyetcd.v3.store.snapshot import CorruptSnapshot, Decoder, encode
 from pyetcd.v3.store.version import OVERHEAD_BYTES, Version
@@ -43,6 +44,8 @@ from raft import Durations
 
 # The leases, or keys with leases, that a new store takes over in one step
 _ADDED_AT_ONCE: Final[StepSize] = 1000
+# The overdue watchers that are told to catch up in one step
+_DISMISSED_AT_ONCE: Final[StepSize] = 200
 # From a second to three months, as in etcd's metric
 _TTL_BOUNDS: Final = tuple(float(2**step) for step in range(24))
 
@@ -66,6 +69,11 @@ class Store(ReadableStore):
         self._behind: set[RangeWatcher] = set()
         # Those that wait for `install`, because the past changes are dropped
         self._awaiting_install: dict[RangeWatcher, None] = {}
+        # Runs long work in later steps. The default runs it at once.
+        self.run_later: Callable[[Steps[None]], object] = finish
+        # Keeps the changes that overdue watchers have missed, while they are being told
+        self._is_dismissing = False
+        self._missed: Reader | None = None
         # What watchers received last, unless that was large
         self._notified: list[Change] = []
         # The following numbers count since the start of this member.
@@ -234,6 +242,30 @@ class Store(ReadableStore):
         self._history.add(versions)
         if not self._watchers.are_none:
             self._watchers.notify(self.revision, versions, self._changes_of)
+            if self._watchers.overdue and not self._is_dismissing:
+                dismissing = self._dismiss_overdue()
+                for _ in dismissing:
+                    # There are more than one step can tell.
+                    self.run_later(dismissing)
+                    return
+
+    def _dismiss_overdue(self) -> Steps[None]:
+        self._is_dismissing, self._missed = True, self.keep_missed_changes()
+        self._watchers.dismiss_overdue(_DISMISSED_AT_ONCE)
+        while self._watchers.overdue:
+            yield
+            self._watchers.dismiss_overdue(_DISMISSED_AT_ONCE)
+        self._is_dismissing, self._missed = False, None
+
+    def keep_missed_changes(self) -> Reader | None:
+        """Keep what a watcher that has just fallen behind needs, until the result is dropped.
+
+        Watchers can share the result. It is None while the store frees the changes before an
+        earlier compaction, which could otherwise wait forever.
+        """
+        if self._missed is not None or self.is_discarding:
+            return self._missed
+        return self.keep_history()
 
     def _changes_of(self, versions: list[Version]) -> list[Change]:
         """Return what watchers receive. Thousands that catch up at the same time share the list."""
@@ -359,12 +391,12 @@ class Store(ReadableStore):
     @property
     def watcher_count(self) -> int:
         """The number of watchers that are notified of new changes."""
-        return len(self._watchers)
+        return len(self._watchers) - len(self._watchers.overdue)
 
     @property
     def behind_count(self) -> int:
         """The number of watchers that have not received all past changes yet."""
-        return len(self._behind)
+        return len(self._behind) + len(self._watchers.overdue)
 
     def watch(self, watcher: RangeWatcher, limit: int) -> bool:
         """Notify a watcher of past changes, and register it when it has received all of them.
@@ -413,7 +445,7 @@ class Store(ReadableStore):
 
     def is_behind(self, watcher: RangeWatcher) -> bool:
         """Tell whether a watcher has not received all past changes yet."""
-        return watcher in self._behind
+        return watcher in self._behind or watcher in self._watchers.overdue
 
     def suspend(self, watcher: RangeWatcher) -> None:
         """Stop notifications until the next call of `watch`, and count the watcher as behind."""

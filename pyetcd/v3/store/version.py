@@ -3,7 +3,7 @@
 from typing import Final
 
 from pyetcd.v3.messages.kv import KeyValue
-from pyetcd.v3.messages.wire import SHORT, SHORT_LIMIT, add_number, varint
+from pyetcd.v3.messages.wire import SHORT, SHORT_LIMIT, add_number, varint, varint_size
 
 # Of a version without its key and value, including its share of the indexes
 OVERHEAD_BYTES: Final = 200
@@ -51,6 +51,14 @@ class Version(KeyValue):
         parts.append(value)
         size = len(head) + value_size
         return size + add_number(parts, b"\x30", self.lease) if self.lease else size
+
+    def encoded_size(self) -> int:
+        key_size, value_size = len(self.key), len(self.value)
+        if not value_size:
+            return KeyValue.write(self, [])
+        size = 5 + varint_size(key_size) + key_size + varint_size(value_size) + value_size
+        size += varint_size(self.create_revision) + varint_size(self.mod_revision)
+        return size + varint_size(self.version) + (1 + varint_size(self.lease) if self.lease else 0)
 
     @property
     def is_deletion(self) -> bool:

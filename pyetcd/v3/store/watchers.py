@@ -6,7 +6,7 @@ the registration. A callback must not write to the store. It can add and remove 
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterator
-from itertools import chain
+from itertools import chain, islice
 from typing import Final, TypeAlias
 
 from pyetcd.step_size import StepSize
@@ -46,6 +46,7 @@ class Watchers:
     Invariants:
       1. No group is empty.
       2. `_prefixes` has the keys of `_of_prefix` and `_of_range`.
+      3. Overdue watchers receive no changes.
     """
 
     def __init__(self) -> None:
@@ -55,6 +56,9 @@ class Watchers:
         self._of_prefix: dict[bytes, Group] = {}
         self._of_range: dict[bytes, Group] = {}
         self._prefixes = Prefixes()
+        # Those that have missed a revision and do not know yet, each with that revision. Telling
+        # thousands of them would hold up the write.
+        self.overdue: dict[RangeWatcher, int] = {}
 
     def __len__(self) -> int:
         return sum(map(len, self._groups()))
@@ -81,6 +85,8 @@ class Watchers:
         if group is None or watcher not in group:
             return
         del group[watcher]
+        if self.overdue:
+            revision = self.overdue.pop(watcher, revision + 1) - 1
         size = len(group)
         if not size:
             del groups[key]
@@ -129,19 +135,33 @@ class Watchers:
             left -= 0 if shared is None else shared[1]
 
     def _notify(self, watcher: RangeWatcher, revision: int, changes: list[Change] | None) -> None:
-        """Notify a watcher, or let it catch up later if there is no time or it is not ready."""
-        if watcher.next_revision > revision:
+        """Notify a watcher, or mark it as overdue if there is no time or it is not ready."""
+        if watcher.next_revision > revision or (self.overdue and watcher in self.overdue):
+            return
+        if changes is None:
+            self.overdue[watcher] = revision
             return
         on_error = watcher.on_error
         try:
-            if changes is not None and watcher.is_ready():
+            if watcher.is_ready():
                 watcher.on_changes(revision, changes)
             else:
-                self.remove(watcher, revision - 1)
-                watcher.on_outdated()
+                self.overdue[watcher] = revision
         except Exception as bug:
             self.remove(watcher, revision - 1)
             on_error(bug)
+
+    def dismiss_overdue(self, limit: int) -> None:
+        """Remove at most `limit` overdue watchers, and tell them to catch up."""
+        for watcher in [*islice(self.overdue, limit)]:
+            # An earlier callback may have removed it.
+            if watcher in self.overdue:
+                self.remove(watcher, self.overdue.pop(watcher) - 1)
+                on_error = watcher.on_error
+                try:
+                    watcher.on_outdated()
+                except Exception as bug:
+                    on_error(bug)
 
     def _group_of(self, watcher: RangeWatcher) -> tuple[dict[bytes, Group], bytes]:
         """Return where the group of a watcher is, and its key there."""

@@ -7,9 +7,10 @@ A method is a plain function. It answers during its call or later, so there is n
 It can also raise `V3Error`.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import Any, Final, Protocol, TypeAlias
 
+from pyetcd.http.budget import Account
 from pyetcd.v3.errors import TOO_MANY_REQUESTS, V3Error
 from pyetcd.v3.messages import Message
 
@@ -19,6 +20,10 @@ class Call(Protocol):
 
     # How long the client may read nothing of a large response. Set it before the first message.
     patience_seconds: int
+
+    @property
+    def account(self) -> Account:
+        """What the client's connection is charged for."""
 
     @property
     def remote_address(self) -> str:
@@ -47,6 +52,10 @@ class Call(Protocol):
     def has_room(self) -> bool:
         """Whether the next message of a large response may follow. If not, its timeout runs."""
 
+    @property
+    def is_stalled(self) -> bool:
+        """Whether the client has stopped reading the response."""
+
     def give_up(self, reason: str) -> None:
         """Fail a response that its client reads too slowly, and log that the client `reason`."""
 
@@ -55,9 +64,6 @@ class Call(Protocol):
 
         Returns False if that exceeds its budget. Most methods use `charge` instead.
         """
-
-    def can_spare(self, size: int) -> bool:
-        """Return whether all clients together leave room for work; see `charge_work`."""
 
     def release(self, size: int) -> None:
         """Give back what `hold` has charged."""
@@ -75,11 +81,10 @@ class Call(Protocol):
     def send(self, message: Message) -> None:
         """Send one message of a stream."""
 
-    def send_in_steps(self, messages: Iterator[Message | None], done: Callable[[], None]) -> None:
-        """Encode large messages of a stream in steps, send them together, and call `done`.
+    def send_large(self, response: Message, done: Callable[[], None]) -> None:
+        """Send a large message of a stream as the client reads it, and call `done`.
 
-        None stands for a step without a message. Other messages can overtake these, but cannot
-        come between them. `done` is also called if the call has ended meanwhile.
+        Messages that are sent meanwhile follow it. `done` is also called if the call ends first.
         """
 
     def answer(self, message: Message) -> None:
@@ -128,6 +133,6 @@ def charge(call: Call, size: int) -> None:
 
 def charge_work(call: Call, size: int) -> None:
     """Like `charge`, for a search or similar work, which is refused before the budget is full."""
-    if not call.can_spare(size):
+    if not call.account.can_spare(size):
         raise V3Error(*TOO_MANY_REQUESTS)
     charge(call, size)

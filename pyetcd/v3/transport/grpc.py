@@ -7,16 +7,15 @@ Each message has a prefix of five bytes: whether it is compressed, and its size.
 """
 
 import zlib
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import Final, cast
 from urllib.parse import quote
 
-from pyetcd.http.assembly import Assembly
 from pyetcd.http.frames import PROTOCOL_ERROR
 from pyetcd.http.hpack import Field
 from pyetcd.http.outbox import ABORTED, OPEN
 from pyetcd.http.streams import Stream, Streams
-from pyetcd.scheduler import Scheduler, Timer, Work, in_pieces
+from pyetcd.scheduler import Scheduler, Timer, Work
 from pyetcd.v3.errors import (
     CANCELED,
     DEADLINE_EXCEEDED,
@@ -31,10 +30,11 @@ from pyetcd.v3.errors import (
 from pyetcd.v3.machine.requests import check_fields
 from pyetcd.v3.messages import SERVICES, DecodeError, Encoded, Message, Method, Parts
 from pyetcd.v3.messages.message import PREFIX_BYTES, prefixed
-from pyetcd.v3.messages.parts import binary_steps
+from pyetcd.v3.messages.parts import binary_pieces, measure, messages_in
 from pyetcd.v3.transport.call import Methods, Receiver, StreamMethod, UnaryMethod, charge
 from pyetcd.v3.transport.counts import CallCounts
 from pyetcd.v3.transport.deadline import timeout_seconds
+from pyetcd.v3.transport.pacing import send_paced, write_paced
 
 # Of a connection. Most use one token.
 _MAX_REMINDERS: Final = 16
@@ -46,6 +46,9 @@ _PIECE_BYTES: Final = 50
 _MESSAGE_BYTES: Final = 250
 # What each field of a large message counts
 _FIELD_BYTES: Final = 100
+
+# The most that the prefix of a message can announce
+_MAX_RESPONSE_BYTES: Final = (1 << 32) - 1
 
 _TYPE: Final = b"application/grpc"
 
@@ -197,39 +200,34 @@ class GrpcCall(Stream):
         self.streams.read_bytes += size
         self.write_data(data)
 
-    def send_in_steps(self, messages: Iterator[Message | None], done: Callable[[], None]) -> None:
-        """Encode large messages in steps, send them together, and call `done`."""
-        self._scheduler.add(self._assemble_and_send(messages, done), self)
+    def send_large(self, response: Message, done: Callable[[], None]) -> None:
+        def end() -> None:
+            self.end_large()
+            done()
 
-    def _assemble_and_send(
-        self, messages: Iterator[Message | None], done: Callable[[], None]
-    ) -> Work:
-        assembly = Assembly(self)
-        pieces: list[bytes] = []
-        yield from assembly.run(self._encode(messages, assembly, pieces))
-        if not self._has_sent_headers:
-            self._has_sent_headers = True
-            self.send_headers(_HEADERS)
-        self.write_pieces(pieces)
-        done()
+        self.begin_large()
+        self._scheduler.begin(send_paced(self, response, self._write_large(response), end), self)
 
-    def _encode(
-        self, messages: Iterator[Message | None], assembly: Assembly, pieces: list[bytes]
-    ) -> Iterator[None]:
-        """Add each message with its prefix to `pieces`."""
-        for message in messages:
+    def _write_large(self, response: Message) -> Work:
+        for message in messages_in(response):
             if message is None:
                 yield None
                 continue
-            body: list[bytes] = []
-            for step in binary_steps(message, assembly.add):
-                body += step
-                yield None
-            size = sum(map(len, body))
+            size = yield from measure(message)
+            if size > _MAX_RESPONSE_BYTES:
+                text = f"grpc: trying to send message larger than max ({size} vs. 4 GiB)"
+                _stop(self, V3Error(RESOURCE_EXHAUSTED, text))
+                return
+            if not self._has_sent_headers:
+                self._has_sent_headers = True
+                self.send_headers(_HEADERS)
             self._counts.sent += 1
             self._counts.add_sent_bytes(self, self._request, size)
-            pieces.append(size.to_bytes(PREFIX_BYTES, "big"))
-            pieces += body
+            self.begin_message(PREFIX_BYTES + size)
+            self.write_pieces([size.to_bytes(PREFIX_BYTES, "big")])
+            yield from write_paced(self, binary_pieces(message), self.write_pieces)
+            if message is not response:
+                yield self
 
     def answer(self, message: Message) -> None:
         self.send(message)
@@ -258,11 +256,6 @@ class GrpcCall(Stream):
 
     def on_refused(self) -> None:
         _stop(self, V3Error(*TOO_MANY_REQUESTS))
-
-    def on_too_large(self) -> None:
-        # Not TOO_MANY_REQUESTS, because a write with such a response has been applied.
-        text = "etcdserver: the response is too large for --quota-connection-bytes"
-        _stop(self, V3Error(RESOURCE_EXHAUSTED, text))
 
     def crash(self, error: Exception) -> None:
         """End the call because of a bug, and raise that for the log."""
@@ -409,13 +402,11 @@ class UnaryCall(GrpcCall):
             _stop(self, error)
 
     def answer(self, message: Message) -> None:
-        if not isinstance(message, Parts):
+        if isinstance(message, Parts):
+            self.send_large(message, self.end)
+        else:
             self.send(message)
             self.end()
-        elif self._route.method.server_streams:
-            self._scheduler.add(in_pieces(message.parts, self, self.send, self.end), self)
-        else:
-            self.send_in_steps(iter([message]), self.end)
 
     def on_reset(self) -> bool:
         """Tell the method that the client has left. Most methods continue until they answer."""

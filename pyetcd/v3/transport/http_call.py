@@ -7,8 +7,9 @@ from types import MappingProxyType
 from typing import Final
 
 from pyetcd.http import Request, Stream
-from pyetcd.http.outbox import RESPONSE_SECONDS
-from pyetcd.scheduler import Scheduler, Timer, Work, in_pieces
+from pyetcd.http.budget import Account
+from pyetcd.http.outbox import UNREAD_SECONDS
+from pyetcd.scheduler import Scheduler, Timer, Work
 from pyetcd.step_size import StepSize
 from pyetcd.v3.errors import (
     CANCELED,
@@ -26,11 +27,12 @@ from pyetcd.v3.errors import (
     V3Error,
 )
 from pyetcd.v3.messages import Message, Method, Parts
-from pyetcd.v3.messages.parts import json_steps
+from pyetcd.v3.messages.parts import json_pieces
 from pyetcd.v3.transport.call import Receiver
 from pyetcd.v3.transport.counts import CallCounts
 from pyetcd.v3.transport.deadline import timeout_seconds
 from pyetcd.v3.transport.json_lines import JsonLines
+from pyetcd.v3.transport.pacing import STEP_BYTES, send_paced, write_paced
 
 _JSON_HEAD: Final = b"Content-Type: application/json\r\n"
 # HTTP statuses by gRPC code. All other codes have the status 500.
@@ -48,8 +50,6 @@ _STATUSES: Final = {
 }
 # The messages of one request that are handled in one step
 _MESSAGES_PER_STEP: Final[StepSize] = 20
-# A larger response is sent in pieces, as fast as its client reads.
-_WHOLE_BYTES: Final = 256 << 10
 
 
 class HttpCall:
@@ -64,7 +64,7 @@ class HttpCall:
         self._request = request
         self._method = method
         self._scheduler = scheduler
-        self.patience_seconds = RESPONSE_SECONDS
+        self.patience_seconds = UNREAD_SECONDS
         # A response in pieces, and the messages of a method that sends a stream of them
         self._stream: Stream | None = None
         self._lines: JsonLines | None = None
@@ -73,6 +73,10 @@ class HttpCall:
         self._deadline: Timer | None = None
         # The only request message of the call, until the call ends
         self._message: Message | None = None
+
+    @property
+    def account(self) -> Account:
+        return self._request.account
 
     @property
     def remote_address(self) -> str:
@@ -100,6 +104,10 @@ class HttpCall:
             return True
         return self._stream.has_room and not self.is_backlogged
 
+    @property
+    def is_stalled(self) -> bool:
+        return self._stream is not None and self._stream.is_stalled
+
     def give_up(self, reason: str) -> None:
         if self._stream is not None:
             self._stream.give_up(reason)
@@ -108,9 +116,6 @@ class HttpCall:
 
     def hold(self, size: int) -> bool:
         return self._request.hold(size)
-
-    def can_spare(self, size: int) -> bool:
-        return self._request.can_spare(size)
 
     def release(self, size: int) -> None:
         self._request.release(size)
@@ -173,40 +178,40 @@ class HttpCall:
         if not self._has_ended:
             self._start_lines(200).send(message)
 
-    def send_in_steps(self, messages: Iterator[Message | None], done: Callable[[], None]) -> None:
-        """Encode large messages in steps, send them together, and call `done`."""
+    def send_large(self, response: Message, done: Callable[[], None]) -> None:
         if self._has_ended:
             done()
         else:
-            self._start_lines(200).send_in_steps(messages, done)
+            self._start_lines(200).send_large(response, done)
 
     def answer(self, message: Message) -> None:
         if self._has_ended:
             return
-        pieces = json_steps(message)
+        self._counts.sent += 1
+        pieces = json_pieces(message)
         first: list[bytes] = []
         if not isinstance(message, Parts):
             size = 0
             for piece in pieces:
                 first.append(piece)
                 size += len(piece)
-                if size > _WHOLE_BYTES:
+                if size > STEP_BYTES:
                     break
             else:
-                self._counts.sent += 1
                 self._count_sent(size)
                 self._end(OK)
                 self._request.respond(200, _JSON_HEAD, b"".join(first))
                 return
-        self._counts.sent += 1
         self._request.is_finite = True
         stream = self._start_stream(200)
-        self._send_piece(b"".join(first))
-        self._scheduler.add(in_pieces(pieces, stream, self._send_piece, self._end_pieces), self)
+        self._write_chunk(first)
+        work = write_paced(stream, pieces, self._write_chunk)
+        self._scheduler.begin(send_paced(stream, message, work, self._end_pieces), self)
 
-    def _send_piece(self, piece: bytes) -> None:
-        self._count_sent(len(piece))
-        self._start_stream(200).write(piece)
+    def _write_chunk(self, pieces: list[bytes]) -> None:
+        data = b"".join(pieces)
+        self._count_sent(len(data))
+        self._start_stream(200).write(data)
 
     def _count_sent(self, size: int) -> None:
         self._counts.add_sent_bytes(self, self._message, size)

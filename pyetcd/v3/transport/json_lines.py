@@ -4,17 +4,18 @@ Each line is a chunk of its own, because some clients take a chunk for a message
 """
 
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable
+from itertools import chain
 from typing import Final
 
 from pyetcd.http import Request, Stream, chunk
-from pyetcd.http.assembly import Assembly
-from pyetcd.http.outbox import AHEAD_BYTES
+from pyetcd.http.budget import WINDOW_BYTES
 from pyetcd.scheduler import Scheduler, Work
 from pyetcd.step_size import StepSize
 from pyetcd.v3.messages import Encoded, Message
-from pyetcd.v3.messages.parts import json_steps
+from pyetcd.v3.messages.parts import json_pieces, messages_in
 from pyetcd.v3.transport.counts import CallCounts
+from pyetcd.v3.transport.pacing import STEP_BYTES, send_paced, write_paced
 
 _MESSAGES_PER_STEP: Final[StepSize] = 20
 # What a message counts while it waits to be encoded, in addition to its events
@@ -52,7 +53,9 @@ class JsonLines:
     @property
     def is_backlogged(self) -> bool:
         """Whether earlier messages should be sent and read before there are more."""
-        return self._pending_bytes > AHEAD_BYTES or self._stream.is_backlogged
+        stream = self._stream
+        limit = 0 if stream.account.budget.is_congested else WINDOW_BYTES
+        return self._pending_bytes > limit or stream.is_backlogged
 
     def send(self, message: Message) -> None:
         """Send one message."""
@@ -66,13 +69,29 @@ class JsonLines:
             self._scheduler.add(self._send_pending(), self._request)
             self._write([message])
 
-    def send_in_steps(self, messages: Iterator[Message | None], done: Callable[[], None]) -> None:
-        """Encode large messages in steps, send them together, and call `done`."""
-        self._scheduler.add(self._assemble_and_send(messages, done), self._request)
+    def send_large(self, response: Message, done: Callable[[], None]) -> None:
+        """Send a large message as the client reads it, and call `done`."""
+
+        # Earlier events of the same watch can be among the pending messages.
+        earlier, size = [*self._pending], self._pending_bytes
+        self._pending.clear()
+        self._pending_bytes = 0
+
+        def end() -> None:
+            self._stream.account.release(size)
+            self._stream.end_large()
+            done()
+
+        self._stream.begin_large()
+        work = self._write_large(chain(earlier, messages_in(response)))
+        self._scheduler.begin(send_paced(self._stream, response, work, end), self._request)
 
     def end(self, last_line: bytes) -> None:
         """End the response after the pending messages, and after a line that can be empty."""
         self._last_line = last_line
+        if self._stream.break_off():
+            # These would follow a gap.
+            self._take(len(self._pending))
         if not self._pending:
             self._send_some()
 
@@ -89,17 +108,19 @@ class JsonLines:
 
     def _send_some(self) -> None:
         pending, stream = self._pending, self._stream
-        count = len(pending) if stream.is_closed else min(len(pending), _MESSAGES_PER_STEP)
-        messages = [pending.popleft() for _ in range(count)]
-        size = sum(map(_size_of, messages))
-        self._pending_bytes -= size
-        stream.account.release(size)
-        self._write(messages)
+        self._write(self._take(len(pending) if stream.is_closed else _MESSAGES_PER_STEP))
         if self._last_line is not None and not pending:
             stream.write(self._last_line)
             stream.finish()
             # It refers to the call, which refers to this object.
             self._count_bytes = lambda size: None
+
+    def _take(self, count: int) -> list[Message]:
+        messages = [self._pending.popleft() for _ in range(min(count, len(self._pending)))]
+        size = sum(map(_size_of, messages))
+        self._pending_bytes -= size
+        self._stream.account.release(size)
+        return messages
 
     def _write(self, messages: list[Message]) -> None:
         """Send messages in one write, which costs more than a message does."""
@@ -117,38 +138,32 @@ class JsonLines:
             message.json = b"".join(self._response.decode(message.encode()).json_pieces())
         return message.json
 
-    def _assemble_and_send(
-        self, messages: Iterator[Message | None], done: Callable[[], None]
-    ) -> Work:
-        # Earlier events of the same watch can be among the pending messages.
-        for _ in range(0, len(self._pending), _MESSAGES_PER_STEP):
-            self._send_some()
-            yield None
-        assembly = Assembly(self._stream)
-        lines: list[list[bytes]] = []
-        yield from assembly.run(self._encode(messages, assembly, lines))
-        for pieces in lines:
-            self._counts.sent += 1
-            self._count_bytes(sum(map(len, pieces)))
-            self._stream.write_large(pieces)
-        done()
-
-    def _encode(
-        self, messages: Iterator[Message | None], assembly: Assembly, lines: list[list[bytes]]
-    ) -> Iterator[None]:
-        """Add the pieces of each message to `lines`."""
+    def _write_large(self, messages: Iterable[Message | None]) -> Work:
+        """Encode each message twice, because the size of its chunk comes first."""
+        stream = self._stream
         for message in messages:
             if message is None:
                 yield None
                 continue
             if isinstance(message, Encoded):
                 message = self._response.decode(message.encode())
-            pieces = [b'{"result":']
-            for piece in json_steps(message):
-                pieces.append(piece)
-                assembly.add(len(piece))
-                yield None
-            lines.append([*pieces, b"}\n"])
+            size = 0
+            for piece in _line(message):
+                if not piece or size // STEP_BYTES < (size + len(piece)) // STEP_BYTES:
+                    yield None
+                size += len(piece)
+            self._counts.sent += 1
+            self._count_bytes(size)
+            head, tail = stream.framing(size)
+            stream.begin_message(len(head) + size + len(tail))
+            yield from write_paced(
+                stream, chain([head], _line(message), [tail]), stream.write_pieces
+            )
+            yield None
+
+
+def _line(message: Message) -> "chain[bytes]":
+    return chain([b'{"result":'], json_pieces(message), [b"}\n"])
 
 
 def _size_of(message: Message) -> int:

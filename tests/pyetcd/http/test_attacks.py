@@ -299,7 +299,9 @@ def test_small_answer_does_not_wait_for_megabytes_in_the_kernel(server: Server) 
         client.receive_until(f.SETTINGS)
         connection = server.connection()
         # The buffers are full now, because the client reads nothing.
-        server.wait_until(lambda: connection._reading_paused)
+        server.wait_until(lambda: connection._streams.is_paused)
         client.send(head(3))
+        # A large response does not keep the server from reading requests.
+        server.wait_until(lambda: connection._highest == f.number(3))
         earlier = client.receive_until(f.HEADERS, 3)
         assert sum(len(frame.payload) for frame in earlier) < 2_000_000

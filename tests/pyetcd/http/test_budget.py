@@ -3,7 +3,8 @@
 import pytest
 
 from pyetcd.http import Limits, Request
-from pyetcd.http.budget import CONNECTION_BYTES, SLOW_SECONDS, Budget
+from pyetcd.http.budget import CONNECTION_BYTES, STALLED_SECONDS, Budget
+from pyetcd.http.reservation import Reservation
 from tests.http import Wire, request
 from tests.pyetcd.http.handlers import Later, Streaming
 from tests.pyetcd.http.test_outbox import Client, Recorded
@@ -27,6 +28,7 @@ def test_greedy_connection_gets_three_quarters_and_the_log_names_it_once(caplog)
     assert line.endswith("--quota-connection-bytes=10000000")
     assert Client(budget).account.admit(1_500_000)
     assert not greedy.is_aborted
+    assert budget.refusals == {"connection_quota": 2, "connection_closed": 0, "slow_reader": 0}
 
 
 def test_greedy_host_with_many_connections_displaces_only_itself(caplog) -> None:
@@ -39,6 +41,7 @@ def test_greedy_host_with_many_connections_displaces_only_itself(caplog) -> None
     assert not other.is_aborted
     assert Client(budget, "10.0.0.3:1").account.admit(90_000)
     assert "disconnected client 10.0.0.1:" in caplog.text
+    assert budget.refusals["connection_closed"] == 302 - len(budget.accounts)
     assert budget.used == sum(it.used for it in budget.accounts)
 
 
@@ -60,42 +63,123 @@ def test_closed_account_counts_towards_nothing() -> None:
     outbox = Recorded(Client(budget).account)
     outbox.hold(100)
     outbox.write_data(b"data")
-    outbox.account.add_assembling(50)
+    outbox.begin_large()
     outbox.account.close()
     outbox.reset()
-    assert (budget.used, budget.unsent, budget.assembling, budget.accounts) == (0, 0, 0, {})
+    assert (budget.used, budget.unsent, budget.accounts) == (0, 0, {})
 
 
-def test_one_slow_reader_holds_up_nobody() -> None:
-    budget = Budget(10 * MB)
-    slow, other = Client(budget), Recorded(Client(budget).account)
-    Recorded(slow.account).write_data(bytes(6 * MB))
-    other.pass_seconds(2 * SLOW_SECONDS)
-    assert (other.has_room, slow.is_aborted) == (True, False)
+def stream_with(budget: Budget, size: int) -> Recorded:
+    """Return a stream with unread data, on a new connection."""
+    stream = Recorded(Client(budget).account)
+    stream.write_large(bytes(size))
+    return stream
 
 
-def test_many_stalled_readers_are_disconnected_so_that_others_can_go_on() -> None:
-    budget = Budget(10 * MB)
-    reading, *stalled = clients = [Client(budget) for _ in range(8)]
-    streams = [Recorded(client.account) for client in clients]
-    for stream in streams:
-        stream.write_data(bytes(MB))
-    waiting = Recorded(Client(budget).account)
-    for _ in range(SLOW_SECONDS):
-        assert not waiting.has_room
-        streams[0].read(20_000)
-        budget.tick()
-    assert (waiting.has_room, reading.is_aborted) == (True, False)
-    assert sum(client.is_aborted for client in stalled) == 5
-
-
-def test_stream_runs_less_far_ahead_while_much_is_unread() -> None:
+def test_window_shrinks_to_one_piece_during_each_congestion() -> None:
     budget = Budget(16 * MB)
-    outbox = Recorded(Client(budget).account)
-    outbox.write_data(b"x")
-    assert not outbox.is_backlogged
-    Recorded(Client(budget).account).write_data(bytes(MB))
-    assert outbox.is_backlogged
+    idle, busy = stream_with(budget, 0), stream_with(budget, 1)
+    for _ in range(2):
+        other = stream_with(budget, 3_500_000)
+        assert (idle.has_room, busy.has_room) == (True, True)
+        other.write_large(bytes(500_000))
+        assert (idle.has_room, busy.has_room) == (True, False)
+        other.reset()
+
+
+def test_stalled_streams_are_kept_while_nobody_needs_their_memory() -> None:
+    budget = Budget(10 * MB)
+    streams = [stream_with(budget, MB) for _ in range(8)]
+    streams[0].pass_seconds(10 * STALLED_SECONDS)
+    assert not any(it.is_closed for it in streams)
+
+
+def test_longest_stalled_stream_is_reset_in_each_shortage(caplog) -> None:
+    budget = Budget(10 * MB)
+    reading = stream_with(budget, 7 * MB)
+    bystander = Recorded(reading.account)
+    for count in (1, 2):
+        older = Recorded(reading.account)
+        older.is_window_open = False
+        older.write_large(bytes(MB))
+        reading.read(1)
+        budget.tick()
+        newer = stream_with(budget, MB)
+        assert (bystander.has_room, Recorded(Client(budget).account).has_room) == (False, True)
+        for _ in range(STALLED_SECONDS - 1):
+            assert not older.is_closed
+            reading.read(1)
+            budget.tick()
+        assert [it.is_closed for it in (older, newer, reading)] == [True, False, False]
+        assert (bystander.has_room, budget.refusals["slow_reader"]) == (True, count)
+        newer.reset()
+    assert "has stalled while --quota-connection-bytes is nearly used up" in caplog.text
+
+
+def test_refusal_frees_the_stalled_streams_of_that_connection_only() -> None:
+    budget = Budget(10 * MB)
+    own, other = stream_with(budget, MB), stream_with(budget, MB)
+    own.pass_seconds(STALLED_SECONDS)
+    assert not own.account.admit(7 * MB)
+    budget.tick()
+    assert (own.is_closed, other.is_closed) == (True, False)
+    later = Recorded(own.account)
+    later.write_large(bytes(MB))
+    later.pass_seconds(2 * STALLED_SECONDS)
+    assert not later.is_closed
+
+
+@pytest.mark.parametrize("limit", [6_500_000, 5 * MB], ids=["at the next tick", "at once"])
+def test_stuck_connection_is_closed_before_a_larger_one_that_reads(limit: int) -> None:
+    budget = Budget(10 * MB)
+    stuck, reading = Client(budget, "10.0.0.2:1"), Client(budget)
+    stuck.account.count_socket(2 * MB)
+    for second in range(STALLED_SECONDS + 1):
+        reading.account.count_socket(4 * MB - second)
+        budget.tick()
+    budget.resize(limit)
+    assert stuck.is_aborted == (limit < 6 * MB)
+    budget.tick()
+    assert (stuck.is_aborted, reading.is_aborted) == (True, False)
+
+
+def test_reservations_take_turns_whatever_their_size() -> None:
+    budget = Budget(10 * MB)
+    streams = [stream_with(budget, 0) for _ in range(4)]
+    sizes = (MB, MB, 50 * MB, 50 * MB)
+    first, second, *huge = [
+        Reservation(it.account, n, it) for it, n in zip(streams, sizes, strict=True)
+    ]
+    assert [it.has_room for it in (first, second, *huge)] == [True, True, False, False]
+    first.release()
+    del second
+    for reservation in huge:
+        assert reservation.has_room
+        assert 4 * MB < budget.used < 5 * MB
+        reservation.release()
+    assert (budget.used, budget.collectors) == (4 * CONNECTION_BYTES, 0)
+
+
+def test_first_response_of_a_connection_has_priority_in_each_congestion() -> None:
+    budget = Budget(10 * MB)
+    busy, fresh = stream_with(budget, 0), stream_with(budget, 0)
+    running = Reservation(busy.account, 0, busy)
+    assert running.has_room
+    for size, granted in [(3 * MB, [False, True]), (5 * MB, [False, False]), (0, [True, True])] * 2:
+        crowd = stream_with(budget, size)
+        assert [Reservation(it.account, 0, it).has_room for it in (busy, fresh)] == granted
+        crowd.reset()
+
+
+def test_waiting_reservation_displaces_a_stalled_holder() -> None:
+    budget = Budget(10 * MB)
+    stalled, waiting = stream_with(budget, 1), stream_with(budget, 0)
+    held, wanted = (Reservation(it.account, 4 * MB, it) for it in (stalled, waiting))
+    assert held.has_room
+    stalled.pass_seconds(2 * STALLED_SECONDS)
+    assert (stalled.is_closed, wanted.has_room) == (False, False)
+    budget.tick()
+    assert stalled.is_closed
 
 
 @pytest.mark.parametrize("missing", [0, 1])

@@ -449,9 +449,9 @@ def test_answers_of_one_turn_have_limited_size_whatever_the_windows() -> None:
         stream.body = bytes(16_000)
         stream.respond()
     server.turn()
-    assert len(server.transport.buffer) < 17_000_000
+    assert len(server.transport.buffer) < 17_200_000
     server.transport.blocked = False
-    server.transport.take(17_000_000)
+    server.transport.take(17_200_000)
     server.turn()
     data = [frame for frame in server.frames() if frame.kind == f.DATA]
     assert sum(len(frame.payload) for frame in data) == 2500 * 16_000

@@ -4,17 +4,13 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from pyetcd.http.assembly import Assembly
-from pyetcd.http.budget import CONNECTION_BYTES, Account, Budget
+from pyetcd.http.budget import CONNECTION_BYTES, STALLED_SECONDS, WINDOW_BYTES, Account, Budget
 from pyetcd.http.outbox import (
     ABORTED,
-    AHEAD_BYTES,
-    CONNECTION_AHEAD_BYTES,
     DELIVERED,
     ENDING,
     MAX_BACKLOG_BYTES,
     OPEN,
-    RESPONSE_SECONDS,
     UNREAD_SECONDS,
     Outbox,
 )
@@ -42,6 +38,16 @@ class Recorded(Outbox):
         self.endings: list[str] = []
         # Whether the connection accepts data without queueing it
         self.is_writable = False
+        self.is_window_open = True
+
+    def has_own_window(self) -> bool:
+        return self.is_window_open
+
+    def write_large(self, *pieces: bytes) -> None:
+        self.begin_large()
+        self.begin_message(sum(map(len, pieces)))
+        self.write_pieces(list(pieces))
+        self.end_large()
 
     def end(self, status: str) -> None:
         if not self.is_closed:
@@ -92,7 +98,7 @@ def test_client_receives_a_prefix_and_a_status_only_after_everything(actions) ->
             case "send":
                 outbox.write_data(data)
             case "pieces":
-                outbox.write_pieces([data[:1], data[1:]])
+                outbox.write_large(data[:1], data[1:])
             case "read":
                 outbox.read(size)
             case "hold":
@@ -113,11 +119,10 @@ def test_client_receives_a_prefix_and_a_status_only_after_everything(actions) ->
     assert (outbox.account.budget.used, outbox.account.waiting) == (CONNECTION_BYTES, {})
 
 
-@pytest.mark.parametrize("is_in_pieces", [False, True])
-def test_data_never_overtakes_what_is_queued(is_in_pieces: bool) -> None:
+def test_data_never_overtakes_what_is_queued() -> None:
     outbox = Recorded()
     for data, outbox.is_writable in ((b"a", True), (b"b", False), (b"c", True)):
-        outbox.write_pieces([data]) if is_in_pieces else outbox.write_data(data)
+        outbox.write_data(data)
     assert (outbox.received, outbox.queued_bytes) == (b"a", 2)
     outbox.read(1)
     outbox.read(1)
@@ -141,23 +146,39 @@ def test_held_memory_is_charged_until_it_is_released_once(is_ending: bool) -> No
     assert budget.used == CONNECTION_BYTES
 
 
-def test_unread_bytes_in_the_socket_count_towards_the_backlog() -> None:
-    outbox = Recorded()
-    outbox.write_data(bytes(AHEAD_BYTES))
-    assert outbox.has_room
-    outbox.account.count_socket(1)
-    assert not outbox.has_room
+def test_backlog_of_a_connection_holds_up_no_other_stream() -> None:
+    stalled = Recorded()
+    stalled.write_large(bytes(50 << 20))
+    stalled.account.count_socket(1 << 20)
+    other = Recorded(stalled.account)
+    other.write_data(bytes(WINDOW_BYTES))
+    assert (stalled.has_room, other.has_room) == (False, True)
+    other.write_data(b"x")
+    assert not other.has_room
+
+
+def test_messages_wait_behind_a_large_one_up_to_the_limit() -> None:
+    outbox, piece = Recorded(), bytes(1 << 20)
+    outbox.begin_large()
+    outbox.begin_message(2)
+    outbox.write_pieces([b"a"])
+    for _ in range(MAX_BACKLOG_BYTES // len(piece)):
+        outbox.write_data(piece)
+    assert (outbox.state, outbox.queued_bytes) == (OPEN, 1)
+    assert outbox.account.used > MAX_BACKLOG_BYTES
+    outbox.write_data(piece)
+    assert (outbox.endings, outbox.account.used) == (["reset"], CONNECTION_BYTES)
 
 
 def test_stalled_client_gets_an_error_and_later_a_reset(caplog) -> None:
     outbox = Recorded()
-    outbox.write_data(bytes(AHEAD_BYTES + 1))
+    outbox.write_data(bytes(WINDOW_BYTES + 1))
     assert not outbox.has_room
-    outbox.pass_seconds(RESPONSE_SECONDS)
+    outbox.pass_seconds(UNREAD_SECONDS)
     assert outbox.state == OPEN
     outbox.pass_seconds(1)
     assert (outbox.state, outbox.status, outbox.has_room) == (ENDING, "too slow", True)
-    assert "client 10.0.0.1:1, which has read nothing for 30 s: 524289 bytes" in caplog.text
+    assert "client 10.0.0.1:1, which has read nothing for 600 s: 524289 bytes" in caplog.text
     outbox.pass_seconds(UNREAD_SECONDS)
     assert outbox.state == ENDING
     outbox.pass_seconds(1)
@@ -168,27 +189,11 @@ def test_stalled_client_gets_an_error_and_later_a_reset(caplog) -> None:
 def test_client_that_reads_steadily_is_kept(where: str) -> None:
     outbox = Recorded()
     outbox.account.count_socket(100)
-    outbox.write_data(bytes(2 * AHEAD_BYTES))
+    outbox.write_data(bytes(2 * WINDOW_BYTES))
     for left in range(5, 0, -1):
         assert not outbox.has_room
-        outbox.pass_seconds(RESPONSE_SECONDS)
+        outbox.pass_seconds(UNREAD_SECONDS)
         outbox.read(1) if where == "stream" else outbox.account.count_socket(left)
-    assert outbox.state == OPEN
-
-
-def test_timeout_starts_over_when_the_producer_has_to_wait_again() -> None:
-    outbox = Recorded()
-    other = Recorded(outbox.account)
-    other.write_data(bytes(CONNECTION_AHEAD_BYTES + 1))
-    assert not outbox.has_room
-    outbox.pass_seconds(RESPONSE_SECONDS)
-    other.reset()
-    assert outbox.has_room
-    outbox.pass_seconds(1)
-    assert not outbox.account.waiting
-    outbox.write_data(bytes(AHEAD_BYTES + 1))
-    assert not outbox.has_room
-    outbox.pass_seconds(RESPONSE_SECONDS)
     assert outbox.state == OPEN
 
 
@@ -201,35 +206,29 @@ def test_response_that_is_completed_after_a_long_stall_still_times_out() -> None
     assert outbox.endings == ["reset"]
 
 
-def test_connection_counts_all_that_its_client_reads() -> None:
-    """The budget closes connections whose count stays low."""
-    outbox = Recorded()
-    outbox.write_data(bytes(10))
-    outbox.read(3)
-    outbox.read(4)
-    assert outbox.account.read_bytes == 7
-
-
 def test_stalled_client_is_kept_while_no_producer_waits_for_it() -> None:
     outbox = Recorded()
-    outbox.write_data(bytes(2 * AHEAD_BYTES))
+    outbox.write_data(bytes(2 * WINDOW_BYTES))
     outbox.pass_seconds(2 * UNREAD_SECONDS)
     outbox.end("OK")
-    outbox.read(2 * AHEAD_BYTES)
+    outbox.read(2 * WINDOW_BYTES)
     assert (outbox.state, outbox.endings) == (DELIVERED, ["OK"])
 
 
-@pytest.mark.parametrize("is_other_read", [False, True])
-def test_response_behind_a_stalled_stream_has_a_timeout(is_other_read: bool) -> None:
-    other = Recorded()
-    other.write_data(bytes(2 * CONNECTION_AHEAD_BYTES))
-    outbox = Recorded(other.account)
-    assert not outbox.has_room
-    for _ in range(RESPONSE_SECONDS + 1):
-        if is_other_read:
-            other.read(1)
-        outbox.pass_seconds(1)
-    assert (outbox.endings, other.state) == ([] if is_other_read else ["too slow"], OPEN)
+@pytest.mark.parametrize("is_window_open", [False, True])
+def test_stream_that_only_waits_its_turn_is_not_stalled(is_window_open: bool) -> None:
+    busy = Recorded()
+    outbox = Recorded(busy.account)
+    outbox.is_window_open = is_window_open
+    for stream in (busy, outbox):
+        stream.write_data(bytes(100))
+    for _ in range(STALLED_SECONDS):
+        assert not outbox.is_stalled
+        busy.read(1)
+        busy.pass_seconds(1)
+    assert (busy.is_stalled, outbox.is_stalled) == (False, not is_window_open)
+    outbox.read(1)
+    assert not outbox.is_stalled
 
 
 def test_producer_that_does_not_wait_is_stopped_at_the_limit() -> None:
@@ -241,7 +240,7 @@ def test_producer_that_does_not_wait_is_stopped_at_the_limit() -> None:
 
 def test_large_message_counts_towards_the_limit_only_after_it_was_read() -> None:
     outbox, piece = Recorded(), bytes(1 << 20)
-    outbox.write_pieces([piece] * 20)
+    outbox.write_large(*[piece] * 20)
     outbox.write_data(piece)
     assert outbox.state == OPEN
     for _ in range(20):
@@ -250,47 +249,3 @@ def test_large_message_counts_towards_the_limit_only_after_it_was_read() -> None
     for _ in range(30):
         outbox.write_data(piece)
     assert (outbox.status, outbox.queued_bytes) == ("too slow", MAX_BACKLOG_BYTES + len(piece))
-
-
-def test_large_messages_are_completed_one_at_a_time_when_memory_is_short() -> None:
-    budget = Budget(16_000_000)
-    assemblies = [Assembly(Recorded(Client(budget).account)) for _ in range(20)]
-    runs = {it: it.run(map(it.add, [100_000] * 10)) for it in assemblies}
-    peak = 0
-    for _ in range(1000):
-        for assembly, run in list(runs.items()):
-            if assembly.has_room and next(run, None) is None:
-                del runs[assembly]
-            peak = max(peak, budget.assembling)
-    assert (runs, budget.assembling, len(budget.accounts)) == ({}, 0, 20)
-    assert 1_000_000 < peak <= 2_100_000
-
-
-def test_large_message_is_not_begun_for_a_stalled_client_but_completed_for_it() -> None:
-    """Others wait for the message that is being completed."""
-    outbox = Recorded(Client(Budget(16_000_000)).account)
-    assembly = Assembly(outbox)
-    outbox.write_data(bytes(AHEAD_BYTES + 1))
-    assert not assembly.has_room
-    outbox.read(AHEAD_BYTES)
-    assembly.add(3_000_000)
-    assert assembly.has_room
-    outbox.write_data(bytes(AHEAD_BYTES))
-    assert assembly.has_room
-
-
-@pytest.mark.parametrize(
-    ("own", "others", "is_too_large"), [(600, 0, False), (550, 400, True), (450, 500, False)]
-)
-def test_message_fails_if_it_fills_most_of_an_exhausted_budget(
-    own: int, others: int, is_too_large: bool
-) -> None:
-    budget = Budget(1_000_000)
-    other = Client(budget, "10.0.0.2:1")
-    other.account.charge(others * 1000)
-    outbox = Recorded(Client(budget).account)
-    assembly = Assembly(outbox)
-    assembly.add(own * 1000)
-    assembly.add(48_000)
-    assert outbox.endings == (["reset"] if is_too_large else [])
-    assert budget.used <= budget.limit

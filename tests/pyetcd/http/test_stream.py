@@ -2,7 +2,8 @@
 
 import pytest
 
-from pyetcd.http.outbox import AHEAD_BYTES, MAX_BACKLOG_BYTES
+from pyetcd.http.budget import WINDOW_BYTES
+from pyetcd.http.outbox import MAX_BACKLOG_BYTES
 from pyetcd.http.request import Request
 from pyetcd.http.response import LAST_CHUNK, chunk
 from tests.http import Wire, request
@@ -164,7 +165,7 @@ def test_stream_to_client_that_does_not_read_is_aborted() -> None:
     (stream,) = streaming.streams
     for _ in range(200):
         stream.write(b"x" * 100_000)
-        assert stream.queued_bytes <= AHEAD_BYTES + MAX_BACKLOG_BYTES + 200_100
+        assert stream.queued_bytes <= WINDOW_BYTES + MAX_BACKLOG_BYTES + 200_100
     assert wire.transport.aborted
     assert streaming.gone == []
     wire.settle()
@@ -179,7 +180,7 @@ def test_waiting_stream_with_too_much_data_is_aborted() -> None:
     later = Later()
     wire = Wire(lambda got: (later if got.path == b"/0" else streaming)(got))
     wire.send(request("GET", "/0") + request("GET", "/1"))
-    streaming.streams[0].write(b"x" * AHEAD_BYTES)
+    streaming.streams[0].write(b"x" * WINDOW_BYTES)
     streaming.streams[0].write(b"x" * MAX_BACKLOG_BYTES)
     assert not wire.transport.aborted
     streaming.streams[0].write(b"x")

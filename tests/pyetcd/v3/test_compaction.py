@@ -159,7 +159,9 @@ class StalledCall(RecordedCall):
         client.cluster.run(0.1)
 
     def answer(self, message: Message) -> None:
-        self._scheduler.add(in_pieces(message.parts, self, lambda _: None, self.end), self)
+        self._scheduler.add(
+            in_pieces(iter(message.draw()), self, lambda _: message, self.end), self
+        )
 
 
 LISTING = RangeRequest(b"f/", b"f0")

@@ -25,7 +25,7 @@ from pyetcd.v3.messages import Encoded, Message
 from pyetcd.v3.messages import auth_service as auth
 from pyetcd.v3.messages.cluster import MemberAddRequest
 from pyetcd.v3.messages.lease import LeaseGrantRequest
-from pyetcd.v3.messages.parts import json_steps
+from pyetcd.v3.messages.parts import json_pieces
 from pyetcd.v3.messages.rpc import PutRequest, RangeRequest, RangeResponse
 from pyetcd.v3.methods import METHODS, PUBLIC
 from pyetcd.v3.row import Json, Lifetime, Row, Served, Touches, by_name, by_request
@@ -71,7 +71,7 @@ class Outcome(RecordedCall):
     def send(self, message: Message) -> None:
         if isinstance(message, Encoded):
             message = self._response.decode(message.encode())
-        self.messages.append(b"".join(json_steps(message)).decode())
+        self.messages.append(b"".join(json_pieces(message)).decode())
 
     def has_error(self, error: tuple[int, str]) -> bool:
         """Locks and elections change the code, and watches report errors in a message."""

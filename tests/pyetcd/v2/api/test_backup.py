@@ -9,7 +9,7 @@ import pytest
 
 from pyetcd.errors import RaftInternal
 from pyetcd.http import Route, Router
-from pyetcd.http.outbox import AHEAD_BYTES
+from pyetcd.http.budget import WINDOW_BYTES
 from pyetcd.maintenance.backup import NoObserver
 from pyetcd.scheduler import SLICE_SECONDS, Scheduler
 from pyetcd.server.apply import Applier
@@ -118,7 +118,7 @@ def test_backup_for_slow_client_pauses(world: World) -> None:
     for _ in range(100):
         world.turn()
     ahead = wire.listener.budget.unsent
-    assert AHEAD_BYTES < ahead < 3 * AHEAD_BYTES
+    assert WINDOW_BYTES < ahead < 3 * WINDOW_BYTES
     assert world.turn() > 0  # only a poll
     wire.transport.blocked = False
     wire.transport.take(ahead)

@@ -6,7 +6,7 @@ from itertools import count, pairwise
 
 import pytest
 
-from pyetcd.http.outbox import AHEAD_BYTES
+from pyetcd.http.budget import WINDOW_BYTES
 from pyetcd.scheduler import SLICE_SECONDS
 from tests.cpu_time import assert_below, seconds_of
 from tests.pyetcd.v2.api.direct import NOW, Client
@@ -60,7 +60,7 @@ def test_large_listing_for_slow_client_pauses():
     for _ in range(100):
         client.run_timers()
     buffered = wire.listener.budget.unsent
-    assert AHEAD_BYTES < buffered < AHEAD_BYTES + 70_000
+    assert WINDOW_BYTES < buffered - len(wire.transport.buffer) < WINDOW_BYTES + 70_000
     assert min(client.run_timers()) > 0  # only a poll
     wire.transport.blocked = False
     wire.transport.take(buffered)

@@ -1,20 +1,22 @@
 """Clients that call the services of a simulated cluster directly."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
 from pyetcd.config import parse
-from pyetcd.http.outbox import AHEAD_BYTES, RESPONSE_SECONDS
+from pyetcd.http.budget import WINDOW_BYTES, Budget
+from pyetcd.http.outbox import UNREAD_SECONDS
 from pyetcd.server.budget import UNLIMITED
 from pyetcd.sim.member import SimulatedMember, SlowPasswords
 from pyetcd.v3.errors import UNAVAILABLE, V3Error
-from pyetcd.v3.messages import Message, Parts
-from pyetcd.v3.messages.rpc import RangeStreamResponse
+from pyetcd.v3.messages import Message
+from pyetcd.v3.messages.parts import messages_in
 from pyetcd.v3.methods import METHODS
 from pyetcd.v3.services import methods
 from pyetcd.v3.services.quota import Quota
 from pyetcd.v3.transport.call import Receiver
+from tests.pyetcd.http.test_outbox import Client as Connection
 from tests.pyetcd.server.cluster import SimulatedCluster
 
 RESPONSES = {name: row.method.response for name, row in METHODS.items()}
@@ -32,11 +34,12 @@ class RecordedCall:
     remote_address = "127.0.0.1:1"
     has_left = False
     budget_bytes = 1 << 40
-    patience_seconds = RESPONSE_SECONDS
+    patience_seconds = UNREAD_SECONDS
 
     def __init__(
         self, response: type[Message], metadata: dict[str, str], common_name: str = ""
     ) -> None:
+        self.account = Connection(Budget()).account
         self.common_name = common_name
         self.messages: list[Any] = []
         # None while the call is open
@@ -55,19 +58,20 @@ class RecordedCall:
 
     @property
     def is_backlogged(self) -> bool:
-        return self.buffered_bytes > AHEAD_BYTES and not self.is_closed
+        return self.buffered_bytes > WINDOW_BYTES and not self.is_closed
 
     @property
     def has_room(self) -> bool:
         return not self.is_backlogged
 
+    @property
+    def is_stalled(self) -> bool:
+        return self.is_backlogged
+
     def hold(self, size: int) -> bool:
         if self.held_bytes + size > self.budget_bytes:
             return False
         self.held_bytes += size
-        return True
-
-    def can_spare(self, size: int) -> bool:
         return True
 
     def release(self, size: int) -> None:
@@ -87,19 +91,13 @@ class RecordedCall:
         assert self.ended is None, "a message after the end"
         self.messages.append(self._response.decode(message.encode()))
 
-    def send_in_steps(self, messages: Iterator[Message | None], done: Callable[[], None]) -> None:
-        for message in filter(None, messages):
+    def send_large(self, response: Message, done: Callable[[], None]) -> None:
+        for message in filter(None, messages_in(response)):
             self.send(message)
         done()
 
     def answer(self, message: Message) -> None:
-        if isinstance(message, Parts) and self._response is RangeStreamResponse:
-            for part in message.parts:
-                if part is not None:
-                    self.send(part)
-        else:
-            self.send(message)
-        self.end()
+        self.send_large(message, self.end)
 
     def end(self) -> None:
         if not self._was_dropped:

@@ -55,6 +55,7 @@ from pyetcd.v3.messages.rpc import (
     RangeRequest,
     RequestOp,
     TxnRequest,
+    WatchCancelRequest,
     WatchCreateRequest,
     WatchRequest,
 )
@@ -423,6 +424,21 @@ def test_watch_without_permission_is_refused_with_reason(key, token, reason):
     (message,) = call.take()
     assert (message.watch_id, message.created, message.canceled) == (-1, True, True)
     assert message.cancel_reason == f"rpc error: code = {reason}"
+
+
+def test_watch_requests_are_answered_in_order_although_refusals_take_longer():
+    world = secured()
+    call, requests = world.client.open("Watch.Watch", token=world.alice)
+    before = call.held_bytes
+    for first in (0, 2):
+        for key in (b"b", b"a", b"b", b"b", b"a"):
+            requests.on_message(watch(key))
+        for watch_id in (first, first + 1):
+            requests.on_message(WatchRequest(cancel_request=WatchCancelRequest(watch_id)))
+        world.cluster.run(1)
+        ids = [it.watch_id for it in call.take()]
+        assert ids == [-1, first, -1, -1, first + 1, first, first + 1]
+        assert call.held_bytes == before
 
 
 def test_member_without_leader_refuses_nobody_for_lack_of_permission():

@@ -25,7 +25,7 @@ from pyetcd.v3.messages.browse import (
     UsageRequest,
 )
 from pyetcd.v3.messages.candidates import CandidatesRequest
-from pyetcd.v3.messages.parts import json_steps
+from pyetcd.v3.messages.parts import json_pieces
 from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest, RangeRequest
 from pyetcd.v3.store import Store
 from tests.pyetcd.server.cluster import SimulatedCluster
@@ -171,7 +171,7 @@ def test_response_with_long_keys_is_encoded_in_steps(name: str, request_: Any, f
     client.methods[f"Browse.{name}"](request_, call)
     cluster.run(0.5)
     assert isinstance(call.messages[0], Parts)
-    assert len(json.loads(b"".join(json_steps(call.messages[0])))[field]) == 4
+    assert len(json.loads(b"".join(json_pieces(call.messages[0])))[field]) == 4
 
 
 @pytest.mark.parametrize(

@@ -13,7 +13,6 @@ from pyetcd.v3.messages.rpc import (
     PutRequest,
     RangeRequest,
     RequestOp,
-    SortTarget,
     TxnRequest,
 )
 from pyetcd.v3.services.coroutines import METHOD_BYTES
@@ -23,7 +22,6 @@ from pyetcd.v3.transport.counts import CallCounts
 from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.services.clients import Client, RecordedCall
 
-SORTED = RangeRequest(b"k", b"l", sort_target=SortTarget.MOD)
 WRITE = RequestOp(request_put=PutRequest(b"a"))
 NAMES = RequestOp(request_range=RangeRequest(b"k", b"l", keys_only=True))
 STEPS = METHOD_BYTES + STEPS_BYTES
@@ -42,9 +40,6 @@ def client() -> Client:
 @pytest.mark.parametrize(
     ("name", "request_", "budget"),
     [
-        ("KV.Range", SORTED, 1000),
-        ("KV.RangeStream", SORTED, 1000),
-        ("KV.Txn", TxnRequest(success=[RequestOp(request_range=SORTED)]), 1000),
         ("KV.Txn", TxnRequest(success=[WRITE, RequestOp(RangeRequest(b"k", b"l"))]), 1000),
         ("KV.Txn", TxnRequest(success=[WRITE, NAMES]), 30_000),
         ("Lock.Lock", LockRequest(b"lock", 7), 1000),

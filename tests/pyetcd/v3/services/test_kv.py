@@ -2,6 +2,7 @@ from typing import Any
 
 import pytest
 
+from pyetcd.scheduler import finish
 from pyetcd.server import proposals
 from pyetcd.v3.errors import (
     INVALID_ARGUMENT,
@@ -17,7 +18,7 @@ from pyetcd.v3.messages import Parts
 from pyetcd.v3.messages.cluster import MemberListRequest
 from pyetcd.v3.messages.kv import KeyValue
 from pyetcd.v3.messages.maintenance import StatusRequest
-from pyetcd.v3.messages.parts import binary_steps, json_steps
+from pyetcd.v3.messages.parts import binary_pieces, json_pieces, measure
 from pyetcd.v3.messages.rpc import (
     Compare,
     CompareTarget,
@@ -32,7 +33,8 @@ from pyetcd.v3.messages.rpc import (
     TxnRequest,
     TxnResponse,
 )
-from pyetcd.v3.services.pagination import divided_txn
+from pyetcd.v3.services.pagination import divided
+from pyetcd.v3.store.ranges import PAGE_BYTES
 from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.services.clients import Client, cut_off
 
@@ -336,19 +338,19 @@ def test_transaction_with_large_replaced_values_is_answered_in_parts():
     ]
     response = TxnResponse(responses=[ResponseOp(response_put=it) for it in puts])
     encoded = response.encode()
-    divided = divided_txn(response)
-    assert isinstance(divided, Parts)
-    parts = [part.encode() for part in divided.parts if part is not None]
+    large = divided(response, PAGE_BYTES)
+    assert isinstance(large, Parts)
+    parts = [part.encode() for part in large.draw() if part is not None]
     assert b"".join(parts) == encoded
     assert max(map(len, parts)) < len(encoded) / 1.9
 
 
 def test_large_value_is_written_to_json_in_several_turns():
     response = RangeResponse(kvs=[KeyValue(b"k", value=bytes(1_000_000)), KeyValue(b"l")])
-    pieces = [*json_steps(Parts("kvs", iter([RangeResponse(), response, response])))]
+    pieces = [*json_pieces(Parts("kvs", lambda: [RangeResponse(), response, response]))]
     twice = RangeResponse(kvs=2 * response.kvs)
     assert b"".join(pieces) == twice.to_json().encode()
-    assert max(map(len, pieces)) < 300_000
+    assert max(map(len, pieces)) < 20_000
 
 
 def test_transaction_with_many_nested_results_is_answered_in_parts():
@@ -361,12 +363,13 @@ def test_transaction_with_many_nested_results_is_answered_in_parts():
 
     response = answer(depth=3)
     encoded, text = response.encode(), response.to_json()
-    divided = divided_txn(response)
-    assert isinstance(divided, Parts)
-    parts = [b"".join(part) for part in binary_steps(divided)]
+    large = divided(response, PAGE_BYTES)
+    assert isinstance(large, Parts)
+    assert finish(measure(large)) == len(encoded)
+    parts = [*binary_pieces(large)]
     assert b"".join(parts) == encoded
     assert max(map(len, parts)) < len(encoded) / 6
-    assert b"".join(json_steps(divided_txn(answer(depth=3)))).decode() == text
+    assert b"".join(json_pieces(large)).decode() == text
 
 
 def test_proposed_write_times_out_with_an_error_that_no_client_retries():

@@ -1,9 +1,15 @@
 """What holds up other clients is encoded in parts, wherever a response has it."""
 
-import pytest
+import json
 
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from pyetcd.scheduler import finish
 from pyetcd.v3.messages import Parts
 from pyetcd.v3.messages.kv import KeyValue
+from pyetcd.v3.messages.parts import PIECE_BYTES, binary_pieces, json_pieces, measure
 from pyetcd.v3.messages.rpc import (
     DeleteRangeResponse,
     PutResponse,
@@ -11,8 +17,9 @@ from pyetcd.v3.messages.rpc import (
     ResponseOp,
     TxnResponse,
 )
-from pyetcd.v3.services.pagination import divided_range, divided_txn
+from pyetcd.v3.services.pagination import divided
 from pyetcd.v3.store.ranges import PAGE_BYTES, sort_in_steps
+from pyetcd.v3.store.version import Version
 
 LARGE = PAGE_BYTES // 10
 VALUE = KeyValue(b"k", value=bytes(LARGE))
@@ -36,9 +43,9 @@ COUNT = 50
 def test_many_small_results_with_large_values_are_divided(result: ResponseOp) -> None:
     whole = TxnResponse(responses=[result] * COUNT)
     encoded = whole.encode()
-    divided = divided_txn(whole)
-    assert isinstance(divided, Parts)
-    parts = [*divided.parts]
+    large = divided(whole, PAGE_BYTES)
+    assert isinstance(large, Parts)
+    parts = [*filter(None, large.draw())]
     assert b"".join([part.encode() for part in parts]) == encoded
     assert max(len(part.encode()) for part in parts) < 2 * LARGE
 
@@ -46,22 +53,52 @@ def test_many_small_results_with_large_values_are_divided(result: ResponseOp) ->
 def test_single_large_value_has_a_step_of_its_own() -> None:
     """Many clients can read it at once."""
     small = RangeResponse(kvs=[VALUE], count=1)
-    assert divided_range(small) is small
-    large = KeyValue(b"k", value=bytes(PAGE_BYTES))
-    divided = divided_range(RangeResponse(kvs=[large], count=1))
-    assert isinstance(divided, Parts)
-    assert divided.whole() == RangeResponse(kvs=[large], count=1)
+    assert divided(small, PAGE_BYTES) is small
+    kv = KeyValue(b"k", value=bytes(PAGE_BYTES))
+    large = divided(RangeResponse(kvs=[kv], count=1), PAGE_BYTES)
+    assert isinstance(large, Parts)
+    assert large.whole() == RangeResponse(kvs=[kv], count=1)
 
 
 def test_long_names_are_divided_like_large_values() -> None:
     kvs = [KeyValue(b"%05d" % number + bytes(LARGE)) for number in range(COUNT)]
     whole = RangeResponse(kvs=kvs, count=COUNT)
     encoded = whole.encode()
-    divided = divided_range(whole)
-    assert isinstance(divided, Parts)
-    sizes = [len(part.encode()) for part in divided.parts]
+    large = divided(whole, PAGE_BYTES)
+    assert isinstance(large, Parts)
+    sizes = [len(part.encode()) for part in large.draw() if part]
     assert sum(sizes) == len(encoded)
-    assert max(sizes) < PAGE_BYTES + 2 * LARGE
+    assert max(sizes) < 2 * LARGE
+
+
+NUMBERS = st.builds(lambda bits, less: (1 << bits) - less, st.integers(1, 62), st.integers(0, 1))
+SIZES = st.sampled_from([0, 1, 100, 127, 128, 16_370, 16_383, 16_384, 40_000, 1 << 21])
+VERSIONS = st.builds(
+    Version,
+    SIZES.map(lambda size: b"k" + bytes(min(size, 20_000))),
+    NUMBERS,
+    NUMBERS,
+    NUMBERS,
+    SIZES.map(bytes),
+    st.just(0) | NUMBERS | NUMBERS.map(int.__neg__),
+)
+
+
+@settings(derandomize=True, max_examples=60, deadline=None)
+@given(st.lists(VERSIONS, max_size=4), st.booleans())
+def test_pieces_add_up_to_the_measured_message(versions, is_nested) -> None:
+    response = RangeResponse(kvs=versions, count=7)
+    if is_nested:
+        response = TxnResponse(responses=[ResponseOp(response_range=response)])
+        response = TxnResponse(succeeded=True, responses=[ResponseOp(response_txn=response)])
+    whole, text = response.decode(response.encode()), response.to_json()
+    large = divided(response, 0)
+    size = finish(measure(large))
+    pieces = [*binary_pieces(large)]
+    assert size == sum(map(len, pieces))
+    assert response.decode(b"".join(pieces)) == whole
+    assert max(map(len, pieces)) <= 2 * PIECE_BYTES
+    assert json.loads(b"".join(json_pieces(large))) == json.loads(text)
 
 
 def test_large_items_are_sorted_in_short_runs() -> None:

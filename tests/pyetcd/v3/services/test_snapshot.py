@@ -4,7 +4,7 @@ import gc
 from hashlib import sha256
 
 from pyetcd.bbolt import Database
-from pyetcd.http.outbox import AHEAD_BYTES
+from pyetcd.http.budget import WINDOW_BYTES
 from pyetcd.v3.machine.database import read_store
 from pyetcd.v3.messages.maintenance import SnapshotRequest
 from pyetcd.v3.messages.rpc import CompactionRequest, PutRequest, RangeRequest
@@ -63,7 +63,7 @@ def test_client_that_leaves_or_reads_nothing_keeps_no_memory() -> None:
     client.ask("KV.Put", PutRequest(b"a", bytes(10**6)))
     calls = [client.begin("Maintenance.Snapshot", SnapshotRequest()) for _ in range(2)]
     for call in calls:
-        call.buffered_bytes = AHEAD_BYTES + 1
+        call.buffered_bytes = WINDOW_BYTES + 1
     cluster.run(0.1)
     assert kept_history(client) > 10**6
     calls[0].cancel()
@@ -81,7 +81,7 @@ def test_client_that_leaves_lends_no_keys_of_the_v2_api() -> None:
     gc.disable()
     try:
         call = client.begin("Maintenance.Snapshot", SnapshotRequest())
-        call.buffered_bytes = AHEAD_BYTES + 1
+        call.buffered_bytes = WINDOW_BYTES + 1
         cluster.run(0.1)
         assert tree._loans > 0
         call.cancel()

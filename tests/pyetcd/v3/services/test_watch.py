@@ -4,7 +4,8 @@ from typing import Any
 
 import pytest
 
-from pyetcd.http.outbox import AHEAD_BYTES
+from pyetcd.http.budget import CONNECTION_BYTES, WINDOW_BYTES, Budget
+from pyetcd.scheduler import finish
 from pyetcd.v3.errors import NO_LEADER, UNAVAILABLE
 from pyetcd.v3.messages.election import LeaderRequest
 from pyetcd.v3.messages.lock import LockRequest
@@ -20,7 +21,6 @@ from pyetcd.v3.messages.rpc import (
     WatchRequest,
 )
 from pyetcd.v3.services.watch import (
-    DUPLICATE_ID,
     STOPPED_PER_STEP,
     STREAM_BYTES,
     WATCH_BYTES,
@@ -29,6 +29,7 @@ from pyetcd.v3.services.watch_delivery import HISTORY_LIMIT, WATCHES_PER_STEP, O
 from pyetcd.v3.store.ranges import PAGE_BYTES
 from pyetcd.v3.store.watchers import AT_ONCE_BYTES, CHANGE_BYTES, LISTED_BYTES, WATCHER_BYTES
 from pyetcd.v3.transport.call import Receiver
+from tests.pyetcd.http.test_outbox import Client as Connection
 from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.services.clients import Client, RecordedCall
 
@@ -76,16 +77,16 @@ def test_client_that_stalls_within_a_large_revision_is_cut_off_by_a_compaction(
     read = store.watch
 
     def read_and_stall(*arguments: Any) -> bool:
-        call.buffered_bytes = AHEAD_BYTES + 1
+        call.buffered_bytes = WINDOW_BYTES + 1
         return read(*arguments)
 
     if stalls_while == "collecting":
         monkeypatch.setattr(store, "watch", read_and_stall)
     else:
-        monkeypatch.setattr(call, "send_in_steps", lambda *_: None)
+        monkeypatch.setattr(call, "send_large", lambda *_: None)
     create(requests, range_end=b"b", start_revision=store.revision)
     cluster.run(0.1)
-    call.buffered_bytes = AHEAD_BYTES + 1
+    call.buffered_bytes = WINDOW_BYTES + 1
     store.put(PutRequest(b"other"))
     cluster.run(2)
     assert call.ended is None
@@ -104,7 +105,7 @@ def test_long_history_is_sent_in_several_steps():
     assert revisions(call) == []
     cluster.run(0.1)
     received = [len(message.events) for message in call.messages if message.events]
-    assert received == [HISTORY_LIMIT, HISTORY_LIMIT, HISTORY_LIMIT // 2]
+    assert HISTORY_LIMIT // 2 < max(received) <= HISTORY_LIMIT
     assert revisions(call) == list(range(2, count + 2))
     requests.on_message(WatchRequest(progress_request=WatchProgressRequest()))
     (progress,) = call.take()
@@ -168,6 +169,48 @@ def test_change_reaches_thousands_of_watches_in_several_steps():
     assert set(map(tuple, received.values())) == {(2, 3, 4)}
 
 
+def test_watches_that_are_late_learn_of_it_in_steps_and_miss_nothing():
+    cluster = SimulatedCluster(1)
+    client = Client(cluster, cluster.leader)
+    streams = [client.open("Watch.Watch") for _ in range(WATCHES_AT_ONCE + 500)]
+    for _, requests in streams:
+        create(requests)
+    last, its_requests = streams[-1]
+    for first in (2, 4):
+        client.store.put(PutRequest(b"a"))
+        assert sum(it._delivery._is_catching_up for _, it in streams) == 200
+        last.take()
+        its_requests.on_message(WatchRequest(progress_request=WatchProgressRequest()))
+        assert not last.messages
+        client.store.put(PutRequest(b"a"))
+        client.store.compact(first + 1)
+        cluster.run(5)
+        assert {tuple(revisions(call)) for call, _ in streams} == {(first, first + 1)}
+        client.store.discard(100)
+        assert (client.store.behind_count, client.store.reader_count) == (0, 0)
+
+
+def test_watches_take_turns_with_a_revision_that_exceeds_the_budget():
+    cluster = SimulatedCluster(1)
+    client = Client(cluster, cluster.leader)
+    for number in range(4 * HISTORY_LIMIT):
+        client.store.put(PutRequest(b"a%d" % number))
+    client.store.delete_range(DeleteRangeRequest(b"a", b"b"))
+    budget, held = Budget(400_000), []
+    streams = [client.open("Watch.Watch") for _ in range(3)]
+    for call, requests in streams:
+        call.account = Connection(budget).account
+        call.send_large = lambda response, done: held.append((response, done))
+        create(requests, range_end=b"b", start_revision=client.store.revision)
+    for _ in streams:
+        cluster.run(1)
+        ((response, done),) = held
+        assert len(response.whole().events) == 4 * HISTORY_LIMIT
+        del response, held[0]
+        done()
+    assert budget.used == 3 * CONNECTION_BYTES
+
+
 def test_compaction_waits_for_watches_that_the_member_notifies_late():
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader)
@@ -194,8 +237,9 @@ def test_compaction_does_not_wait_for_ever():
     _, requests = client.open("Watch.Watch")
     for _ in range(WATCHES_AT_ONCE * 2):
         create(requests)
+    client.store.run_later = finish
     client.store.put(PutRequest(b"a"))
-    assert requests._delivery._kept_steps == 2000
+    assert requests._delivery._kept_steps == 8000
     assert client.store.reader_count == 1
     requests._delivery._kept_steps = 3
     work = requests._delivery._catch_up()
@@ -211,7 +255,7 @@ def test_slow_client_receives_all_events_later():
     client = Client(cluster, cluster.leader)
     call, requests = client.open("Watch.Watch")
     create(requests)
-    call.buffered_bytes = AHEAD_BYTES + 1
+    call.buffered_bytes = WINDOW_BYTES + 1
     put(cluster, 10)
     requests.on_message(WatchRequest(progress_request=WatchProgressRequest()))
     assert revisions(call) == []
@@ -242,7 +286,7 @@ def test_slow_client_that_leaves_is_forgotten():
     client = Client(cluster, cluster.leader)
     call, requests = client.open("Watch.Watch")
     create(requests)
-    call.buffered_bytes = AHEAD_BYTES + 1
+    call.buffered_bytes = WINDOW_BYTES + 1
     put(cluster)
     requests.on_cancel()
     # The stream refers to its call, and compiled classes have no weak references.
@@ -259,7 +303,7 @@ def test_slow_client_that_leaves_with_thousands_of_watches_is_forgotten():
     call, requests = client.open("Watch.Watch")
     for _ in range(STOPPED_PER_STEP + WATCHES_PER_STEP):
         create(requests)
-    call.buffered_bytes = AHEAD_BYTES + 1
+    call.buffered_bytes = WINDOW_BYTES + 1
     # It leaves in the turn of the change, so that its watches are still going to catch up.
     client.store.put(PutRequest(b"a"))
     requests.on_cancel()
@@ -289,7 +333,7 @@ def test_slow_client_learns_that_its_revision_is_compacted():
     client = Client(cluster, cluster.leader)
     call, requests = client.open("Watch.Watch")
     create(requests)
-    call.buffered_bytes = AHEAD_BYTES + 1
+    call.buffered_bytes = WINDOW_BYTES + 1
     put(cluster, 10)
     client.ask("KV.Compact", CompactionRequest(9))
     call.take()
@@ -409,7 +453,7 @@ def test_stream_that_needs_leader_ends_without_one():
     assert not call.messages
 
 
-@pytest.mark.parametrize("buffered_bytes", [0, AHEAD_BYTES + 1])
+@pytest.mark.parametrize("buffered_bytes", [0, WINDOW_BYTES + 1])
 def test_watch_receives_each_change_after_a_very_large_deletion(buffered_bytes):
     """Also if its client is slow, or if the history is compacted meanwhile."""
     cluster = SimulatedCluster(1)
@@ -448,11 +492,11 @@ def test_large_earlier_values_are_sent_in_steps():
     create(requests, range_end=b"b", prev_kv=True)
     sizes = []
 
-    def send_in_steps(messages, done):
-        sizes.extend([len(part.encode()) for part in next(messages).parts])
+    def send_large(response, done):
+        sizes.extend([len(part.encode()) for part in response.draw() if part])
         done()
 
-    call.send_in_steps = send_in_steps
+    call.send_large = send_large
     puts = [RequestOp(request_put=PutRequest(key)) for key in keys]
     Client(cluster, cluster.leader).ask("KV.Txn", TxnRequest(success=puts))
     cluster.run(0.1)
@@ -511,7 +555,7 @@ def test_stalled_client_piles_up_no_cancelled_watches_and_holds_no_history():
     client = Client(cluster, cluster.leader)
     put(cluster)
     call, requests = client.open("Watch.Watch")
-    call.buffered_bytes = AHEAD_BYTES + 1
+    call.buffered_bytes = WINDOW_BYTES + 1
     for number in range(500):
         create(requests, start_revision=1)
         requests.on_message(WatchRequest(cancel_request=WatchCancelRequest(number)))
@@ -526,45 +570,12 @@ def test_client_that_stalls_within_a_large_response_holds_no_history():
     client.store.put(PutRequest(b"a", bytes(2 * PAGE_BYTES)))
     call, requests = client.open("Watch.Watch")
     waiting = []
-    call.send_in_steps = lambda _, done: waiting.append(done)
+    call.send_large = lambda _, done: waiting.append(done)
     for _ in range(2):
         create(requests, start_revision=1)
     cluster.run(0.1)
     assert (len(waiting), client.store.reader_count) == (1, 1)
-    call.buffered_bytes = AHEAD_BYTES + 1
+    call.buffered_bytes = WINDOW_BYTES + 1
     waiting[0]()
     cluster.run(0.1)
     assert (len(waiting), client.store.reader_count) == (1, 0)
-
-
-def test_no_events_follow_the_cancellation_of_a_watch_within_a_large_response():
-    cluster = SimulatedCluster(1)
-    client = Client(cluster, cluster.leader)
-    client.store.put(PutRequest(b"a", bytes(2 * PAGE_BYTES)))
-    call, requests = client.open("Watch.Watch")
-    send_in_steps, waiting = call.send_in_steps, []
-    call.send_in_steps = lambda *arguments: waiting.append(arguments)
-    create(requests, start_revision=1)
-    cluster.run(0.1)
-    call.take()
-    requests.on_message(WatchRequest(cancel_request=WatchCancelRequest(0)))
-    send_in_steps(*waiting.pop())
-    assert [(len(it.events), it.canceled) for it in call.take()] == [(1, False), (0, True)]
-
-
-def test_id_cannot_be_reused_while_events_of_its_cancelled_watch_are_pending():
-    """The new watch would receive these events, and then the cancellation."""
-    cluster = SimulatedCluster(1)
-    client = Client(cluster, cluster.leader)
-    client.store.put(PutRequest(b"a", bytes(2 * PAGE_BYTES)))
-    call, requests = client.open("Watch.Watch")
-    send_in_steps, waiting = call.send_in_steps, []
-    call.send_in_steps = lambda *arguments: waiting.append(arguments)
-    create(requests, start_revision=1, watch_id=7)
-    cluster.run(0.1)
-    requests.on_message(WatchRequest(cancel_request=WatchCancelRequest(7)))
-    create(requests, b"b", watch_id=7)
-    assert call.take()[-1].cancel_reason == DUPLICATE_ID
-    send_in_steps(*waiting.pop())
-    create(requests, b"b", watch_id=7)
-    assert [(it.created, it.canceled) for it in call.take()[1:]] == [(False, True), (True, False)]

@@ -89,7 +89,10 @@ def test_large_range_shows_one_revision_whatever_happens_meanwhile(
     store.put(PutRequest(b"650", b"new"))
     store.compact(store.revision)
     store.discard(10_000)
-    response, *others = [step for step in steps if step is not None]
+    responses = [step for step in steps.responses() if step is not None]
+    assert [step for step in steps.responses() if step is not None] == responses
+    del steps
+    response, *others = responses
     assert response.kvs == []
     response.header = expected.header
     response.kvs = [kv for other in others for kv in other.kvs]
@@ -108,7 +111,7 @@ def test_snapshot_does_not_change_ranges_that_are_being_read() -> None:
     expected = store.range(everything).kvs
     store.install(Store())
     for steps in both:
-        assert [kv for step in steps if step is not None for kv in step.kvs] == expected
+        assert [kv for step in steps.responses() if step for kv in step.kvs] == expected
 
 
 def test_abandoned_read_frees_old_versions() -> None:
@@ -164,9 +167,8 @@ def test_range_of_long_ago_is_read_in_steps():
     for options in ({}, {"limit": 7}, {"keys_only": True}, {"count_only": True}):
         request = RangeRequest(b"k0", b"k25", revision=revision, **options)
         expected = store.range(request)
-        steps = store.range_in_steps(request)
-        assert steps is not None
-        assert [next(steps), next(steps), next(steps)] == [None] * 3
+        steps = store.range_in_steps(request).responses()
+        assert [next(steps) for _ in range(6)] == [None] * 6
         found = next(steps)
         assert found is not None
         assert (found.count, found.more) == (expected.count, expected.more)
@@ -191,7 +193,7 @@ def test_first_keys_of_a_large_range_need_no_sort_of_all(target, order):
     whole = store.range(RangeRequest(b"k", b"l", **options)).kvs
     request = RangeRequest(b"k", b"l", limit=5, **options)
     assert store.range(request).kvs == whole[:5]
-    first, *rest = [step for step in store.range_in_steps(request) if step is not None]
+    first, *rest = [step for step in store.range_in_steps(request).responses() if step is not None]
     assert (first.count, first.more) == (2000, True)
     assert [kv for step in rest for kv in step.kvs] == whole[:5]
 
@@ -260,7 +262,7 @@ def test_old_version_of_a_busy_key_is_found_in_steps(range_end):
     for options in ({}, {"keys_only": True}, {"count_only": True}):
         request = RangeRequest(b"k", range_end, revision=revision, **options)
         expected = store.range(request)
-        steps = [*store.range_in_steps(request)]
+        steps = [*store.range_in_steps(request).responses()]
         assert steps.count(None) >= 3
         assert [kv for step in steps if step for kv in step.kvs] == expected.kvs
         assert next(step.count for step in steps if step) == 1

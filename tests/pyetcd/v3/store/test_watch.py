@@ -86,12 +86,12 @@ def test_watcher_receives_past_changes_below_the_limit_of_clients() -> None:
     """Clients of gRPC refuse more than 4 MiB, and would ask for the same changes for ever."""
     store = Store()
     for number in range(40):
-        store.put(PutRequest(b"a", bytes(300_000 if number % 9 else 1_900_000)))
+        store.put(PutRequest(b"a", bytes(8_000 if number % 9 else 1_900_000)))
     received = past_changes(store)
     revisions = [change.kv.mod_revision for changes in received for change in changes]
     assert revisions == [*range(2, 42)]
     sizes = [sum(change.size for change in changes) for changes in received]
-    assert max(size for size, changes in zip(sizes, received, strict=True) if changes[1:]) < 2 << 20
+    assert max(size for size, changes in zip(sizes, received, strict=True) if changes[1:]) < 1 << 16
     assert len(received) < 30
 
 

@@ -52,7 +52,7 @@ class Service:
         kvs = [KeyValue(request.key, version=version) for version in (1, 2, 3)]
         parts = [RangeResponse(kvs=kvs[:2]), RangeResponse(kvs=kvs[2:])]
         if request.key:
-            call.answer(Parts("kvs", iter([RangeResponse(count=3), *parts])))
+            call.answer(Parts("kvs", lambda: [None, RangeResponse(count=3), *parts]))
 
     def watch(self, call: Call) -> "Service":
         self.call = call
@@ -435,7 +435,7 @@ def test_large_message_does_not_overtake_those_that_wait(wire, service, timers):
     wire.send(request("POST", "/v3/watch"))
     for number in range(1, 500):
         service.call.send(WatchResponse(watch_id=number))
-    service.call.send_in_steps(iter([WatchResponse(watch_id=500)]), service.call.end)
+    service.call.send_large(WatchResponse(watch_id=500), service.call.end)
     timers.run()
     ids = [int(json.loads(it)["result"]["watch_id"]) for it in wire.response().chunks]
     assert ids == list(range(1, 501))

@@ -7,7 +7,7 @@ import queue
 import ssl
 from collections.abc import Iterator
 from contextlib import closing
-from itertools import count
+from itertools import chain, count
 from pathlib import Path
 from typing import Any
 
@@ -20,11 +20,11 @@ from pyetcd.certificates.files import TlsFiles
 from pyetcd.certificates.tls import Certificates
 from pyetcd.http import frames as f
 from pyetcd.http.budget import CONNECTION_BYTES
-from pyetcd.http.outbox import FOREVER, MAX_BACKLOG_BYTES, RESPONSE_SECONDS, UNREAD_SECONDS
+from pyetcd.http.outbox import FOREVER, MAX_BACKLOG_BYTES, UNREAD_SECONDS
 from pyetcd.scheduler import SLICE_SECONDS, Scheduler
 from pyetcd.testing.certificates import Authority
 from pyetcd.v3.errors import CANCELED, OK, OUT_OF_RANGE
-from pyetcd.v3.messages import SERVICES, Message, Outer, Parts
+from pyetcd.v3.messages import SERVICES, Message, Parts
 from pyetcd.v3.messages.health import HealthCheckRequest
 from pyetcd.v3.messages.kv import Event, KeyValue
 from pyetcd.v3.messages.rpc import (
@@ -463,7 +463,7 @@ def test_stream_of_parts_waits_for_a_slow_client() -> None:
     parts = [
         RangeStreamResponse(RangeResponse(count=n, kvs=[KeyValue(bytes(99_999))])) for n in range(9)
     ]
-    services.methods["KV.RangeStream"] = lambda _, call: call.answer(Parts("", iter(parts)))
+    services.methods["KV.RangeStream"] = lambda _, call: call.answer(Parts("", lambda: parts))
     connection = open_stream("KV.RangeStream", timers, services)
     connection.receive(f.frame(f.DATA, f.END_STREAM, f.number(1), prefixed(RangeRequest(b"a"))))
     for _ in range(20):
@@ -478,8 +478,8 @@ def test_stream_of_parts_waits_for_a_slow_client() -> None:
 
 def test_client_learns_of_a_bug_in_a_large_answer() -> None:
     timers, services = Timers(), FakeServices()
-    parts = map(int, ["not a message"])
-    services.methods["KV.Range"] = lambda _, call: call.answer(Parts("kvs", parts))
+    parts = chain([None], map(int, ["not a message"]))
+    services.methods["KV.Range"] = lambda _, call: call.answer(Parts("kvs", lambda: parts))
     connection = open_stream("KV.Range", timers, services)
     connection.receive(f.frame(f.DATA, f.END_STREAM, f.number(1), prefixed(RangeRequest(b"a"))))
     with pytest.raises(ValueError, match="not a message"):
@@ -584,14 +584,14 @@ def pass_seconds(connection: OneConnection, seconds: int) -> None:
         connection.turn()
 
 
-@pytest.mark.parametrize("patience", [RESPONSE_SECONDS, FOREVER])
+@pytest.mark.parametrize("patience", [UNREAD_SECONDS, FOREVER])
 def test_stalled_client_gets_whole_messages_and_then_the_status(patience: int) -> None:
     connection, call = open_watch()
     call.patience_seconds = patience
     sent = [event(1, 1_000_000), event(2, 10)]
     call.send(sent[0])
     assert not call.has_room
-    pass_seconds(connection, UNREAD_SECONDS)
+    pass_seconds(connection, UNREAD_SECONDS + 3)
     call.send(sent[1])
     call.end()
     messages, trailers = read_everything(connection)
@@ -607,26 +607,32 @@ def test_complete_response_that_is_never_read_is_reset() -> None:
     connection, call = open_watch()
     call.send(event(1, 1_000_000))
     call.end()
-    pass_seconds(connection, UNREAD_SECONDS + 2)
+    pass_seconds(connection, UNREAD_SECONDS + 3)
     *earlier, last = connection.frames()
     assert (last.kind, last.payload) == (f.RST_STREAM, f.number(f.INTERNAL_ERROR))
     assert not any(it.flags & f.END_STREAM for it in earlier if it.stream == 1)
     assert connection.connections.budget.unsent == 0
 
 
-@pytest.mark.parametrize("in_steps", [False, True])
-def test_small_message_can_follow_a_very_large_one(in_steps: bool) -> None:
+def open_windows(connection: OneConnection, timers: Timers) -> None:
+    """Let the client read until nothing is left to send."""
+    size = f.number(1 << 29)
+    connection.receive(b"".join(f.frame(f.WINDOW_UPDATE, 0, f.number(n), size) for n in (0, 1)))
+    while timers.callbacks:
+        timers.callbacks.pop(0)[1]()
+        connection.turn()
+
+
+@pytest.mark.parametrize("is_paced", [False, True])
+def test_small_message_can_follow_a_very_large_one(is_paced: bool) -> None:
     timers = Timers()
     connection, call = open_watch(timers)
-    large = event(1, MAX_BACKLOG_BYTES + 1_000_000)
-    if in_steps:
-        call.send_in_steps(iter([large]), lambda: None)
-        timers.run()
-    else:
-        call.send(large)
-    call.send(WatchResponse(created=True))
+    sent = [event(1, MAX_BACKLOG_BYTES + 1_000_000), WatchResponse(created=True)]
+    call.send_large(sent[0], lambda: None) if is_paced else call.send(sent[0])
+    call.send(sent[1])
+    open_windows(connection, timers)
     messages, trailers = read_everything(connection)
-    assert (len(messages), trailers) == (3, b"")
+    assert (messages[1:], trailers) == ([it.encode() for it in sent], b"")
 
 
 def test_no_message_comes_between_fragments() -> None:
@@ -634,7 +640,7 @@ def test_no_message_comes_between_fragments() -> None:
     timers = Timers()
     connection, call = open_watch(timers)
     fragments = [event(1, 10), None, event(2, 10)]
-    call.send_in_steps(iter(fragments), lambda: None)
+    call.send_large(Parts("", lambda: fragments), lambda: None)
     while timers.callbacks:
         timers.callbacks.pop(0)[1]()
         call.send(WatchResponse(created=True))
@@ -642,12 +648,37 @@ def test_no_message_comes_between_fragments() -> None:
     assert messages[messages.index(fragments[0].encode()) + 1] == fragments[2].encode()
 
 
+def test_stream_that_fails_within_a_message_is_reset() -> None:
+    timers = Timers()
+    connection, call = open_watch(timers)
+    call.send_large(event(1, 5_000_000), lambda: None)
+    call.send(WatchResponse(created=True))
+    call.give_up("is slow")
+    timers.run()
+    connection.turn()
+    *earlier, last = connection.frames()
+    assert (last.kind, last.payload) == (f.RST_STREAM, f.number(f.INTERNAL_ERROR))
+    assert not any(it.flags & f.END_STREAM for it in earlier if it.stream == 1)
+    assert connection.connections.budget.used == CONNECTION_BYTES
+
+
+def test_stream_that_fails_before_a_large_message_drops_the_later_ones_too() -> None:
+    timers = Timers()
+    connection, call = open_watch(timers)
+    call.send_large(Parts("events", lambda: [None, event(1, 10)]), lambda: None)
+    call.send(event(2, 10))
+    call.give_up("is slow")
+    timers.run()
+    messages, trailers = read_everything(connection)
+    assert (messages[1:], trailers.endswith(b"the client reads too slowly")) == ([], True)
+
+
 @pytest.mark.parametrize("name", ["KV.Put", "Watch.Watch"])
 @pytest.mark.parametrize("part", ["metadata", "message"])
 def test_streams_above_the_budget_get_the_error_of_etcd(name: str, part: str) -> None:
     connection = open_stream(name)
     budget = connection.connections.budget
-    budget.limit, budget.guaranteed = 1_000_000, 0
+    budget.limit = 1_000_000
     for stream in range(3, 203, 2):
         notes = [field(b"n%d" % n, b"%0100d" % stream) for n in range(50 * (part == "metadata"))]
         connection.receive(head(stream, call_of(name) + b"".join(notes), end=False))
@@ -661,17 +692,26 @@ def test_streams_above_the_budget_get_the_error_of_etcd(name: str, part: str) ->
     assert budget.used == CONNECTION_BYTES
 
 
-def test_response_larger_than_the_budget_is_refused() -> None:
+def test_response_can_be_larger_than_the_budget() -> None:
     timers = Timers()
     connection, call = open_watch(timers)
-    budget = connection.connections.budget
-    budget.limit = 1_000_000
-    parts = Parts("events", (event(revision, 100_000) for revision in range(20)))
-    call.send_in_steps(iter([Outer((("responses", 3),), parts)]), lambda: None)
+    connection.connections.budget.limit = 1_000_000
+    parts = Parts("events", lambda: [event(revision, 100_000) for revision in range(20)])
+    call.send_large(parts, call.end)
+    open_windows(connection, timers)
+    messages, trailers = read_everything(connection)
+    assert (messages[1:], trailers.endswith(b"grpc-status\x010")) == ([parts.encode()], True)
+    assert connection.connections.budget.used == CONNECTION_BYTES
+
+
+def test_message_that_grpc_cannot_frame_is_refused() -> None:
+    timers = Timers()
+    connection, call = open_watch(timers)
+    part = event(1, 1 << 20)
+    call.send_large(Parts("events", lambda: [part] * 4096), call.end)
     timers.run()
     messages, trailers = read_everything(connection)
-    assert (len(messages), trailers.endswith(b"--quota-connection-bytes")) == (1, True)
-    assert budget.used == CONNECTION_BYTES
+    assert (messages[1:], b"message larger than max" in trailers) == ([], True)
 
 
 @pytest.mark.parametrize(

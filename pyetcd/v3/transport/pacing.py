@@ -1,0 +1,63 @@
+"""Writes large responses as fast as their clients read, so that each costs only a window."""
+
+from collections.abc import Callable, Iterator
+from typing import Final
+
+from pyetcd.http.outbox import Outbox
+from pyetcd.http.reservation import Reservation
+from pyetcd.scheduler import Work
+from pyetcd.step_size import StepSize
+from pyetcd.v3.messages import Message, Parts
+
+# What one step encodes: at most a millisecond of work
+STEP_BYTES: Final[StepSize] = 256 << 10
+
+
+def send_paced(
+    outbox: Outbox,
+    response: Message,
+    work: Work,
+    done: Callable[[], object],
+) -> Work:
+    """Run the work that sends a response, once there is memory for it.
+
+    Calls `done` at the end, and also if the stream ends first.
+    """
+    reservation = None
+    if not outbox.has_room:
+        yield outbox
+    if not (isinstance(response, Parts) and response.is_reserved):
+        collected_bytes = response.collected_bytes if isinstance(response, Parts) else 0
+        reservation = Reservation(outbox.account, collected_bytes, outbox)
+        if not reservation.has_room:
+            yield reservation
+    if not outbox.is_closed:
+        for reader in work:
+            yield reader
+            if outbox.is_closed:
+                break
+    if reservation is not None:
+        reservation.release()
+    done()
+
+
+def write_paced(
+    outbox: Outbox, pieces: Iterator[bytes], write: Callable[[list[bytes]], None]
+) -> Work:
+    """Write some pieces in each step, or only one while the budget is congested."""
+    batch: list[bytes] = []
+    size = 0
+    limit = _step_bytes(outbox)
+    for piece in pieces:
+        batch.append(piece)
+        size += len(piece)
+        if size >= limit or not piece:
+            write(batch)
+            batch, size = [], 0
+            yield outbox
+            limit = _step_bytes(outbox)
+    write(batch)
+
+
+def _step_bytes(outbox: Outbox) -> int:
+    return 1 if outbox.account.budget.is_congested else STEP_BYTES

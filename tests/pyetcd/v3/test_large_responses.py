@@ -1,0 +1,150 @@
+"""A large response costs a window, with the real services behind the real transports."""
+
+import tracemalloc
+
+import pytest
+
+from pyetcd.http.budget import STALLED_SECONDS
+from pyetcd.sim.link import Capacity
+from pyetcd.sim.v3_member_channel import Dialect, MemberChannel, Profile
+from pyetcd.v3.messages.rpc import (
+    DeleteRangeRequest,
+    PutRequest,
+    RangeRequest,
+    RequestOp,
+    SortOrder,
+    TxnRequest,
+    WatchCancelRequest,
+    WatchCreateRequest,
+    WatchRequest,
+)
+from raft.sim import SECOND
+from tests.pyetcd.server.cluster import SimulatedCluster
+
+ALL = (b"k", b"l")
+BUDGET_BYTES = 1 << 20
+# Twice the budget, in more keys than a page has
+SIZES = [600_000, 600_000, *[3_000] * 300]
+REQUESTS = {
+    "range": ("KV.Range", RangeRequest(*ALL)),
+    "sorted": ("KV.Range", RangeRequest(*ALL, sort_order=SortOrder.DESCEND)),
+    "txn": ("KV.Txn", TxnRequest(success=[RequestOp(RangeRequest(*ALL))])),
+    "deletion": ("KV.DeleteRange", DeleteRangeRequest(*ALL, prev_kv=True)),
+    "watch": ("Watch.Watch", WatchRequest(WatchCreateRequest(*ALL, start_revision=2))),
+    "fragments": (
+        "Watch.Watch",
+        WatchRequest(WatchCreateRequest(*ALL, start_revision=2, fragment=True)),
+    ),
+}
+
+
+def start(budget_bytes: int = BUDGET_BYTES) -> SimulatedCluster:
+    cluster = SimulatedCluster(1)
+    cluster.leader._listener.budget.limit = budget_bytes
+    puts = [PutRequest(b"k%03d" % number, bytes(size)) for number, size in enumerate(SIZES)]
+    cluster.leader.v3_state.store.txn(TxnRequest(success=[RequestOp(None, it) for it in puts]))
+    return cluster
+
+
+def connect(cluster: SimulatedCluster, dialect: Dialect) -> MemberChannel:
+    capacity = Capacity(segment_bytes=1 << 16, buffer_bytes=1 << 16)
+    profile = Profile("", dialect, 100, capacity, 1 << 16, 60 * SECOND)
+    return MemberChannel(cluster.world, cluster.world.clock, cluster.leader, profile)
+
+
+def sizes_in(messages) -> list[int]:
+    kvs = []
+    for message in messages:
+        message = message.responses[0].response_range if hasattr(message, "responses") else message
+        kvs += getattr(message, "kvs", []) + getattr(message, "prev_kvs", [])
+        kvs += [event.kv for event in getattr(message, "events", [])]
+    return [len(kv.value) for kv in sorted(kvs, key=lambda kv: kv.key)]
+
+
+@pytest.mark.parametrize("dialect", Dialect)
+@pytest.mark.parametrize("kind", REQUESTS)
+def test_response_larger_than_the_budget_is_delivered_from_a_fixed_revision(kind, dialect):
+    cluster, messages, endings = start(), [], []
+    channel, store = connect(cluster, dialect), cluster.leader.v3_state.store
+    channel.stream(*REQUESTS[kind], messages.append, endings.append)
+    (link,) = channel.links()
+    link._has_hiccups = False
+    link.stall(is_stalled=True)
+    cluster.run(1)
+    assert not sizes_in(messages)
+    if "Watch" not in REQUESTS[kind][0]:
+        store.put(PutRequest(b"k299", b"later"))
+        store.compact(store.revision)
+        store.discard(1000)
+    link.stall(is_stalled=False)
+    cluster.run(3)
+    assert sizes_in(messages) == SIZES
+    assert endings == ([] if "Watch" in REQUESTS[kind][0] else [None])
+    budget = cluster.leader._listener.budget
+    assert (budget.unsent, store.reader_count, any(budget.refusals.values())) == (0, 0, False)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("dialect", [Dialect.GRPC, Dialect.JSON_HTTP2])
+@pytest.mark.parametrize("kind", ["range", "sorted", "txn", "watch"])
+def test_stalled_readers_take_about_as_much_memory_as_they_are_charged(kind, dialect):
+    cluster = start(4 << 20)
+    channel, budget = connect(cluster, dialect), cluster.leader._listener.budget
+    tracemalloc.start()
+    try:
+        for _ in range(40):
+            channel.stream(*REQUESTS[kind], print, print, reads=False)
+        cluster.run(2)
+        allocated = tracemalloc.get_traced_memory()[0]
+    finally:
+        tracemalloc.stop()
+    assert not any(budget.refusals.values())
+    # This includes the simulated client.
+    assert allocated < 1.3 * budget.used
+
+
+@pytest.mark.parametrize("dialect", [Dialect.GRPC, Dialect.JSON_HTTP2])
+def test_medium_responses_are_paced_while_the_budget_is_congested(dialect):
+    cluster, messages = start(4 << 20), []
+    cluster.leader.v3_state.store.put(PutRequest(b"medium", bytes(200_000)))
+    channel, budget = connect(cluster, dialect), cluster.leader._listener.budget
+    for _ in range(40):
+        channel.stream("KV.Range", RangeRequest(b"medium"), print, lambda _: None, reads=False)
+    cluster.run(1)
+    channel.stream("KV.Range", RangeRequest(b"medium"), messages.append, lambda _: None)
+    cluster.run(1)
+    assert not any(budget.refusals.values())
+    cluster.run(7 * STALLED_SECONDS)
+    assert sizes_in(messages) == [200_000]
+    assert not budget.refusals["connection_closed"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("dialect", [Dialect.GRPC, Dialect.JSON])
+def test_more_readers_than_the_budget_has_windows_take_turns(dialect):
+    cluster, counts, endings = start(2 << 20), [], []
+    for _ in range(20):
+        connect(cluster, dialect).stream(
+            *REQUESTS["range"], lambda it: counts.append(len(it.kvs)), endings.append
+        )
+    cluster.run(30)
+    assert (counts, endings) == ([len(SIZES)] * 20, [None] * 20)
+
+
+def test_watch_responses_follow_a_large_event_in_order():
+    """A new watch with the ID of a cancelled one must not receive the events of the old one."""
+    cluster, responses = start(), []
+    channel = connect(cluster, Dialect.GRPC)
+    channel.watch(WatchCreateRequest(*ALL, 2, watch_id=7), print, print)
+    stream = channel._watches
+    stream._rpc._on_message = responses.append
+    stream._interruptions = iter(lambda: 1, None)
+    for _ in range(1000):
+        if not stream._rpc.is_within_message:
+            cluster.run(0.001)
+    assert stream._rpc.is_within_message
+    stream._send(WatchRequest(cancel_request=WatchCancelRequest(7)))
+    stream._send(WatchRequest(WatchCreateRequest(b"other", watch_id=7)))
+    cluster.run(3)
+    seen = [(it.watch_id, it.created, len(it.events), it.canceled) for it in responses]
+    assert seen == [(7, True, 0, False), (7, False, 302, False), (7, False, 0, True), seen[0]]

@@ -17,6 +17,7 @@ them, and check everything that they decode.
     v3_load.py, v3_process.py                     start the v3 clients, stall and disconnect them
     v3_clients.py, v3_watchers.py, v3_users.py,
     v3_writer.py, v3_downloads.py                 send requests to the v3 API
+    v3_bystanders.py                              a greedy client, and those who must not suffer
     v3_channel.py, v3_member_channel.py           their calls, retries and watch streams
     v3_protocols.py, http2_client.py              gRPC and JSON as bytes
     v3_history.py, v3_rights.py                   check the responses

@@ -3,7 +3,13 @@
 import sys
 
 from pyetcd.sim.application import simulate_world
-from pyetcd.sim.options import draw_bad_clients, draw_permissions, draw_small_steps, draw_world
+from pyetcd.sim.options import (
+    draw_bad_clients,
+    draw_bystanders,
+    draw_permissions,
+    draw_small_steps,
+    draw_world,
+)
 from raft.sim import Program, run
 
 if __name__ == "__main__":
@@ -19,6 +25,7 @@ if __name__ == "__main__":
                 {
                     "small-steps": draw_small_steps,
                     "bad-clients": draw_bad_clients,
+                    "bystanders": draw_bystanders,
                     "permissions": draw_permissions,
                 },
             )

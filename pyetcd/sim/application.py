@@ -20,7 +20,9 @@ The rules that it checks, besides those of raft:
    `v3_downloads.py`). A watch can resume from the revision in any header (`v3_watchers.py`). A key
    that is written once has version 1, and a write whose error is retried is never applied
    (`v3_writer.py`).
-8. At the end, all members have identical snapshots, and no watcher or proposal is left over.
+8. A greedy client causes no errors or long waits for well-behaved ones, even on its own
+   connection (`v3_bystanders.py`).
+9. At the end, all members have identical snapshots, and no watcher or proposal is left over.
 """
 
 import sys

@@ -114,6 +114,8 @@ class SimulatedMember:
                 on_crash=self._crashed,
                 open_stream=v3.open_stream,
             )
+            if etcd.load.connection_bytes:
+                self._listener.budget.limit = etcd.load.connection_bytes
             # Without sockets, this only starts its timers.
             with suppress(StopIteration):
                 self._listener.start().send(None)

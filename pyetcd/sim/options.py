@@ -8,7 +8,7 @@ from raft.sim import MILLISECOND, Options, draw, read, show
 
 # More than the largest request, so that none is always refused.
 _LEAST_UNCOMMITTED_BYTES: Final = 20_000
-# Longer than every timeout of a member.
+# Longer than a member waits for a stalled download.
 _LONGEST_STALL_SECONDS: Final = 1_000
 
 
@@ -35,6 +35,10 @@ class Load:
     bad_clients: bool = False
     # The length of their longest stalls. `Options.heal_seconds` must allow for it.
     stall_seconds: float = 0.0
+    # The large responses that a greedy client leaves unread, beside well-behaved bystanders.
+    greedy_streams: int = 0
+    # --quota-connection-bytes; 0 is the default.
+    connection_bytes: int = 0
     # All followers pause for longer than the request timeout.
     outage_seconds: float = 0.0
     # Operators also add learners, and promote them.
@@ -98,6 +102,13 @@ def draw_bad_clients(seed: int) -> World:
         outage_seconds=0.0 if seed % 3 else 3.0,
     )
     return World(options, load)
+
+
+def draw_bystanders(seed: int) -> World:
+    """Return a run whose only fault is a greedy client, with a small budget or the default one."""
+    options = Options(seed, fault_seconds=40, snapshot_entries=0, segment_bytes=1 << 20, clients=0)
+    streams, budget = ((40, 0), (60, 4 << 20), (200, 16 << 20))[seed % 3]
+    return World(options, Load(watchers=0, greedy_streams=streams, connection_bytes=budget))
 
 
 def draw_permissions(seed: int) -> World:

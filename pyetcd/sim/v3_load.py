@@ -9,6 +9,7 @@ from pyetcd.sim.actor import Actor
 from pyetcd.sim.auth_admin import ROOT
 from pyetcd.sim.member import SimulatedMember
 from pyetcd.sim.options import Load
+from pyetcd.sim.v3_bystanders import Bystanders
 from pyetcd.sim.v3_clients import V3Client
 from pyetcd.sim.v3_downloads import V3Downloader
 from pyetcd.sim.v3_history import V3History
@@ -41,6 +42,9 @@ class V3Load:
         self._watchers: list[V3Watcher] = []
         self._downloaders: list[V3Downloader] = []
         self._numbers = count()
+        self._bystanders = None
+        if load.greedy_streams:
+            self._bystanders = Bystanders(world, history, find, load.greedy_streams)
         for number in range(load.v3_clients):
             process = self._start(ROOT[0])
             client = V3Client(
@@ -89,6 +93,8 @@ class V3Load:
             actor.stop()
         for watcher in self._watchers:
             watcher.stay()
+        if self._bystanders is not None:
+            self._bystanders.stop()
 
     def unrest(self, members: tuple[int, ...]) -> str:
         """Return what the clients still wait for from these members. If nothing, they leave."""
@@ -105,4 +111,4 @@ class V3Load:
             self._watchers.pop().stop()
         for process in self._processes:
             process.disconnect()
-        return ""
+        return "" if self._bystanders is None else self._bystanders.unrest()

@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from pyetcd.sim import Load, World, draw_world, parse, simulate_world
+from pyetcd.sim.options import draw_bystanders
 from raft.sim import Options, Outcome, Verdict
 
 SEEDS = Path(__file__).parents[1] / "seeds.txt"
@@ -110,6 +111,16 @@ def test_bad_clients_meet_their_faults(faults: dict[str, Any], events: list[str]
     load = Load(watchers=0, v3_clients=4, bad_clients=True, **faults)
     counts = passed(World(options, load)).counts
     assert [event for event in events if not counts[f"v3 {event}"]] == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", [0, 1], ids=["default budget", "small budget"])
+def test_bystanders_make_progress_beside_a_greedy_client(seed: int) -> None:
+    counts = passed(draw_bystanders(seed)).counts
+    assert counts["cycles of pressure"] >= 3
+    assert counts["bystanders' events"] > 50
+    assert counts["bystanders' lists"] > 10
+    assert bool(counts["greedy streams ended by the member"]) == (seed == 1)
 
 
 @pytest.mark.slow

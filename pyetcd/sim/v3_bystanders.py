@@ -1,0 +1,214 @@
+"""A greedy client, and well-behaved ones that must not suffer from it.
+
+In each cycle, the greedy client requests many large responses, reads none of them, and finally
+cancels them. Meanwhile, bystanders write, watch and list keys, both on its connection and on their
+own. The world has no other faults, so any error or long wait is the member's fault.
+"""
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any, Final
+
+from pyetcd.sim.actor import Actor
+from pyetcd.sim.auth_admin import ROOT
+from pyetcd.sim.link import Capacity, do_nothing
+from pyetcd.sim.member import SimulatedMember
+from pyetcd.sim.v3_history import V3History, kv_of
+from pyetcd.sim.v3_member_channel import Dialect, MemberChannel, Profile
+from pyetcd.v3.errors import V3Error
+from pyetcd.v3.messages import Message
+from pyetcd.v3.messages.rpc import (
+    PutRequest,
+    RangeRequest,
+    RequestOp,
+    SortOrder,
+    TxnRequest,
+    WatchCreateRequest,
+    WatchRequest,
+    WatchResponse,
+)
+from raft.sim import MILLISECOND, SECOND, Unsafe, World
+
+# The list has more keys than a page, and more bytes than a window.
+_LIST: Final = (b"list/", b"list0")
+_VALUE_SIZES: Final = ([300_000, *[30_000] * 15], [10] * 128, [10] * 128)
+_KEY_COUNT: Final = sum(map(len, _VALUE_SIZES))
+_LISTS: Final[tuple[tuple[str, Message], ...]] = (
+    ("KV.Range", RangeRequest(*_LIST)),
+    ("KV.Range", RangeRequest(*_LIST, serializable=True, sort_order=SortOrder.DESCEND)),
+    ("KV.Txn", TxnRequest(success=[RequestOp(RangeRequest(*_LIST))])),
+)
+_GREEDY: Final = (
+    *_LISTS,
+    ("KV.RangeStream", RangeRequest(*_LIST)),
+    ("KV.Range", RangeRequest(b"list/0/000")),
+    ("Watch.Watch", WatchRequest(WatchCreateRequest(*_LIST, start_revision=1))),
+)
+_LINK: Final = Capacity(bytes_per_second=10 << 20, segment_bytes=1 << 16, buffer_bytes=1 << 17)
+_START_US: Final = 3 * SECOND
+_PRESSURE_US: Final = 10 * SECOND
+_RELIEF_US: Final = 2 * SECOND
+_PATIENCE_US: Final = 2 * SECOND
+# On the greedy client's connection, a large response may have to wait its turn behind the others.
+_TURN_US: Final = _PRESSURE_US + _PATIENCE_US
+
+
+class Bystanders:
+    """Starts all of these clients once the cluster has a leader."""
+
+    def __init__(
+        self,
+        world: World,
+        history: V3History,
+        find: Callable[[], SimulatedMember | None],
+        greedy_streams: int,
+    ) -> None:
+        self._world = world
+        self._history = history
+        self._find = find
+        self._greedy_streams = greedy_streams
+        self._random = world.stream("greedy client")
+        self._channels: list[MemberChannel] = []
+        self._actors: list[_Bystander] = []
+        self._cancels: list[Callable[[], None]] = []
+        self._is_over = False
+        world.clock.after(_START_US, self._connect)
+
+    def stop(self) -> None:
+        """Send no new requests."""
+        self._is_over = True
+        for actor in self._actors:
+            actor.stop()
+
+    def unrest(self) -> str:
+        """Return what the bystanders still wait for. If nothing, all clients leave."""
+        if any(actor.is_busy for actor in self._actors):
+            return "a bystander still waits"
+        for channel in self._channels:
+            for link in channel.links():
+                link.hang_up()
+        return ""
+
+    def _connect(self) -> None:
+        member = self._find()
+        assert member is not None, "a member has failed in a world without faults"
+        for dialect in (Dialect.GRPC, Dialect.GRPC, Dialect.JSON):
+            profile = Profile(ROOT[0], dialect, MILLISECOND, _LINK, 1 << 16, _PATIENCE_US)
+            self._channels.append(MemberChannel(self._world, self._world.clock, member, profile))
+        self._fill(0)
+
+    def _fill(self, part: int, response: object = None) -> None:
+        _require_success("a write", response)
+        if part < len(_VALUE_SIZES):
+            puts = [
+                RequestOp(None, PutRequest(b"list/%d/%03d" % (part, number), bytes(size)))
+                for number, size in enumerate(_VALUE_SIZES[part])
+            ]
+            next_part = partial(self._fill, part + 1)
+            self._channels[1].ask_once("KV.Txn", TxnRequest(success=puts), next_part)
+            return
+        for number, channel in enumerate(self._channels):
+            self._actors.append(_WatchingWriter(self._world, channel, number))
+            self._actors.append(_Lister(self._world, channel, number, self._history))
+        self._world.clock.after(_RELIEF_US, self._begin_pressure)
+
+    def _begin_pressure(self) -> None:
+        if self._is_over:
+            return
+        self._world.count("cycles of pressure")
+        for _ in range(self._greedy_streams):
+            name, request = self._random.choice(_GREEDY)
+            self._cancels.append(
+                self._channels[0].stream(name, request, do_nothing, self._on_end, reads=False)
+            )
+        self._world.clock.after(_PRESSURE_US, self._relieve)
+
+    def _on_end(self, _: V3Error | None) -> None:
+        self._world.count("greedy streams ended by the member")
+
+    def _relieve(self) -> None:
+        while self._cancels:
+            self._cancels.pop()()
+        self._world.clock.after(_RELIEF_US, self._begin_pressure)
+
+
+class _Bystander(Actor):
+    def __init__(self, world: World, channel: MemberChannel, name: str, mean_us: int) -> None:
+        super().__init__(world, name, mean_us)
+        self._channel = channel
+        self.is_busy = False
+
+    def _finish(self, what: str) -> None:
+        self._world.count(f"bystanders' {what}")
+        self.is_busy = False
+        self._rest()
+
+
+class _WatchingWriter(_Bystander):
+    """Writes a key, and waits for both the response and the event."""
+
+    def __init__(self, world: World, channel: MemberChannel, number: int) -> None:
+        super().__init__(world, channel, f"bystander {number} writes", SECOND)
+        self._key = b"bystander/%d" % number
+        self._written = self._seen = 0
+        # From the first revision, because the watch may be created after the first write.
+        channel.watch(WatchCreateRequest(self._key, start_revision=1), self._on_events, _lose_watch)
+
+    def _act(self) -> None:
+        self.is_busy = True
+        # Distinct values, because the history looks for writes that are applied twice.
+        value = (b"%d" % self._written).ljust(self._random.choice((10, 10, 10, 40_000)))
+        self._channel.ask_once("KV.Put", PutRequest(self._key, value), self._on_written)
+
+    def _on_written(self, response: Any) -> None:
+        _require_success("a write", response)
+        self._written = response.header.revision
+        self._world.clock.after(_PATIENCE_US, partial(self._require_event, self._written))
+        self._finish_if_seen()
+
+    def _on_events(self, response: WatchResponse) -> None:
+        if response.canceled:
+            _lose_watch()
+        if response.events:
+            self._seen = kv_of(response.events[-1]).mod_revision
+            self._finish_if_seen()
+
+    def _finish_if_seen(self) -> None:
+        if self._seen == self._written:
+            self._finish("events")
+
+    def _require_event(self, revision: int) -> None:
+        if self._seen < revision:
+            raise Unsafe(f"a bystander's watch is starved of revision {revision}")
+
+
+class _Lister(_Bystander):
+    """Reads the large list, and compares it with the history."""
+
+    def __init__(
+        self, world: World, channel: MemberChannel, number: int, history: V3History
+    ) -> None:
+        super().__init__(world, channel, f"bystander {number} lists", 4 * SECOND)
+        self._history = history
+        self._wait_us = _PATIENCE_US if number else _TURN_US
+
+    def _act(self) -> None:
+        self.is_busy = True
+        self._channel.ask_once(*self._random.choice(_LISTS), self._on_list, self._wait_us)
+
+    def _on_list(self, response: Any) -> None:
+        _require_success("a list", response)
+        contents = self._history.contents[response.header.revision]
+        kvs = response.kvs if hasattr(response, "kvs") else response.responses[0].response_range.kvs
+        if len({kv.key for kv in kvs if kv.encode() == contents[kv.key].encode()}) != _KEY_COUNT:
+            raise Unsafe("a bystander's list has other keys")
+        self._finish("lists")
+
+
+def _require_success(what: str, response: object) -> None:
+    if isinstance(response, V3Error):
+        raise Unsafe(f"{what} of a bystander fails: {response.message}")
+
+
+def _lose_watch() -> None:
+    raise Unsafe("a bystander's watch is closed")

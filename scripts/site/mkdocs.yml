@@ -73,6 +73,7 @@ nav:
       - members.md
       - upgrades.md
       - backups.md
+      - restore.md
       - recovery.md
       - monitoring.md
       - migration.md

@@ -1,5 +1,6 @@
-"""The drill: three members with TLS, users and backups in S3 lose all their disks under load."""
+"""Three members lose all their disks, and return from their backups by the manual."""
 
+import re
 import shutil
 import time
 from pathlib import Path
@@ -8,7 +9,7 @@ import pytest
 
 from tests.cluster.processes import wait_for
 from tests.docs.page import Reader, blocks
-from tests.docs.test_pages import ROOT, reader  # noqa: F401
+from tests.docs.test_pages import CLUSTER, ROOT, reader  # noqa: F401
 from tests.s3_server import needs_s3, s3_server
 
 # The most that may be lost: two shipping intervals
@@ -31,7 +32,7 @@ with open("acknowledged", "w", buffering=1) as log:
 
 def sections(page: str) -> dict[str, str]:
     text = (ROOT / "docs" / page).read_text()
-    return {part.partition("\n")[0]: part for part in text.split("\n## ")}
+    return {part.partition("\n")[0]: part for part in re.split(r"\n###? ", text)}
 
 
 def shell(text: str) -> str:
@@ -40,9 +41,29 @@ def shell(text: str) -> str:
 
 @pytest.mark.slow
 @pytest.mark.timeout(240)
+def test_cluster_returns_from_a_directory_by_the_manual(reader: Reader) -> None:  # noqa: F811
+    backups, restore = sections("backups.md"), sections("restore.md")
+    settings, start = CLUSTER.split("\nStart each member")
+    reader.read(settings + backups["Back up to a directory"] + start, alone=True)
+    reader.read(
+        shell("until ls backup/*.db; do sleep 0.2; done; pyetcdctl snapshot save monday.snapshot")
+        + shell("# In terminals infra0, infra1, infra2: press Ctrl-C")
+        + shell("rm -r infra?.etcd")
+    )
+    reader.read(
+        backups["Verify backups"]
+        + restore["Restore the cluster"]
+        + restore["Restore a snapshot or data directory"],
+        alone=True,
+    )
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(240)
 @needs_s3
 def test_cluster_returns_from_s3_by_the_manual(reader: Reader, tmp_path: Path) -> None:  # noqa: F811
-    tls, page = sections("tls.md"), sections("backups.md")
+    """The members have TLS and users, and are killed under load."""
+    tls, page, restore = sections("tls.md"), sections("backups.md"), sections("restore.md")
     settings, client = blocks(tls["Start a new cluster with mutual TLS"])
     for number in range(3):
         own, _, common = settings.text.partition("ETCD_INITIAL_CLUSTER=")
@@ -80,7 +101,9 @@ def test_cluster_returns_from_s3_by_the_manual(reader: Reader, tmp_path: Path) -
         for number in range(3):
             shutil.rmtree(tmp_path / f"infra{number}.etcd")
 
-        reader.read(login + page["Verify backups"] + page["Restore the cluster from a backup"])
+        verify = "env $(cat s3.env) pyetcdctl snapshot status s3://backups/production"
+        _, start = restore["Restore the cluster"].split("**3. ")
+        reader.read(login + shell(verify) + restore["Restore from S3"] + start)
         times = map(float, acknowledged.read_text().split())
         required = [it for it in times if it < covered]
         assert required

@@ -21,9 +21,11 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(240)]
 
 PAGE = (Path(__file__).parents[2] / "docs" / "containers.md").read_text()
 SPEC = list(yaml.safe_load_all(next(it.text for it in blocks(PAGE) if "kind:" in it.text)))[-1]
-SCALE_DOWN, ENABLE_BACKUPS, RESTORE = (it.text for it in blocks(PAGE) if it.language == "sh")
+SCALE_DOWN, ENABLE_BACKUPS = (it.text for it in blocks(PAGE) if it.language == "sh")
 RECOVERY = (Path(__file__).parents[2] / "docs" / "recovery.md").read_text()
 FORCE_NEW_CLUSTER, ADD_MEMBERS = (it.text for it in blocks(RECOVERY) if "kubectl" in it.text)
+RESTORING = (Path(__file__).parents[2] / "docs" / "restore.md").read_text()
+(RESTORE,) = (it.text for it in blocks(RESTORING) if "kubectl" in it.text)
 KUBECTL = 'kubectl() { echo "$*" >&3; read -r out; printf %b "$out"; }; exec 3>&1 1>&2\n'
 
 

@@ -45,6 +45,7 @@ ERRORS = (ROOT / "docs" / "errors.md").read_text()
 CLUSTER, _, PROXIES = (ROOT / "docs" / "operations.md").read_text().partition("\n## Proxies")
 MONITORING = (ROOT / "docs" / "monitoring.md").read_text()
 RECOVERY = (ROOT / "docs" / "recovery.md").read_text()
+RESTORE = (ROOT / "docs" / "restore.md").read_text()
 TOOLS = ("bash", "curl", "ip", "nsenter", "openssl", "unshare")
 
 pytestmark = pytest.mark.timeout(240)
@@ -288,7 +289,7 @@ def test_commands_of_recovery_page_bring_the_data_back(reader: Reader) -> None:
 @pytest.mark.slow
 def test_recovery_procedures_for_systemd_bring_the_data_back(reader: Reader) -> None:
     """The members' terminals stand in for systemd, and the reader's directory for its paths."""
-    restore, force = (it.text for it in blocks(RECOVERY) if "/etc/pyetcd.env" in it.text)
+    restore, force = (it.text for it in blocks(RESTORE + RECOVERY) if "/etc/pyetcd.env" in it.text)
     stop = "```sh\n# In terminals infra0, infra1, infra2: press Ctrl-C\n```\n"
     check = "```sh\npyetcdctl cluster-health --wait\npyetcdctl get message\n```\n"
     check += "```text\nhello\n```\n"

@@ -9,7 +9,12 @@ ROOT = Path(__file__).parents[2]
 
 
 # The commits of the releases. The first two both call themselves 1.0.0.
-RELEASES: Final = {"1.0.0": "7fceedb", "1.0.0-edbdab7": "edbdab7", "1.1.0": "54a9d991"}
+RELEASES: Final = {
+    "1.0.0": "7fceedb",
+    "1.0.0-edbdab7": "edbdab7",
+    "1.1.0": "54a9d991",
+    "1.2.0": "1a7bd69e",
+}
 
 
 def extract(commit: str, directory: Path) -> Path | None:

@@ -128,7 +128,7 @@ def test_states_stay_equal_while_servers_change_their_release(
 
     last.end()
     last.start(old)
-    if release == RELEASES["1.1.0"]:
+    if release not in (RELEASES["1.0.0"], RELEASES["1.0.0-edbdab7"]):
         check_states(servers, count)
         return
     # Release 1.0 cannot read the log any more, because it would misunderstand some entries.

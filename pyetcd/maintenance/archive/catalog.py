@@ -91,8 +91,8 @@ class Catalog:
                 summary = known[name, size] = known[name, size] or self._summarize(name, size)
             except FileNotFoundError:
                 continue  # Another member has just deleted it.
-            except PermissionError:
-                summary = "permission denied"
+            except PermissionError as error:
+                summary = error.strerror or "permission denied"
             if isinstance(summary, str):
                 unreadable[name] = summary
             else:

@@ -3,20 +3,24 @@
 boto3 finds the credentials, the region and the endpoint in the usual `AWS_*` variables and files.
 """
 
+import base64
 import errno
+import hashlib
 import shutil
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
 from functools import cached_property
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 import boto3
 from botocore.config import Config
-from botocore.exceptions import BotoCoreError, ClientError
+from botocore.exceptions import BotoCoreError, ClientError, NoCredentialsError
 
 from pyetcd.parsers.backup_location import S3Url
+
+T = TypeVar("T")
 
 # S3 requires parts of at least 5 MiB, and allows 10,000 of them. One part is held in memory.
 _PART_BYTES: Final = 5 << 20
@@ -28,10 +32,32 @@ _CONFIG: Final = Config(
     read_timeout=20,
     # Members retry on their own schedule.
     retries={"mode": "standard", "total_max_attempts": 2},
-    # Many S3-compatible stores reject the newer checksum headers. Our files have checksums.
+    # Many S3-compatible stores reject the newer checksum headers, so we send Content-MD5.
     request_checksum_calculation="when_required",
     response_checksum_validation="when_required",
 )
+# boto3 raises ValueError for an invalid endpoint, and RuntimeError for credentials that were
+# already expired when it refreshed them.
+_FAILURES: Final = (BotoCoreError, ClientError, ValueError, RuntimeError)
+# Errors that concern a single object. All others are EIO.
+_ERRNOS: Final = {
+    "NoSuchKey": errno.ENOENT,
+    # It is in an archive storage class.
+    "InvalidObjectState": errno.EACCES,
+    # Its encryption key is disabled or deleted.
+    "KMS.DisabledException": errno.EACCES,
+    "KMS.KMSInvalidStateException": errno.EACCES,
+    "KMS.NotFoundException": errno.EACCES,
+}
+# Errors that newer credentials may resolve
+_REJECTED: Final = {
+    "AccessDenied",
+    "ExpiredToken",
+    "InvalidAccessKeyId",
+    "InvalidToken",
+    "SignatureDoesNotMatch",
+    "TokenRefreshRequired",
+}
 
 
 class Bucket:
@@ -54,27 +80,33 @@ class Bucket:
         return [it["Prefix"].split("/")[-2] for it in self._list("CommonPrefixes", folder)]
 
     def read(self, name: str, offset: int, size: int) -> bytes:
-        if not size:
-            return b""
-        with self._errors(name):
+        def get(client: Any) -> bytes:
             try:
-                response = self._client.get_object(
-                    **self._object(name), Range=f"bytes={offset}-{offset + size - 1}"
-                )
+                span = f"bytes={offset}-{offset + size - 1}"
+                response = client.get_object(**self._object(name), Range=span)
             except ClientError as error:
                 if _code(error) == "InvalidRange":
                     return b""
+                # An old backup may need a KMS key that is out of reach now. If the newest one is
+                # denied as well, the policy is wrong, and no further backup would be readable.
+                if _code(error) == "AccessDenied" and self._has_backup_after(name):
+                    raise PermissionError(errno.EACCES, str(error), f"{self}/{name}") from None
                 raise
             with closing(response["Body"]) as body:
                 return bytes(body.read())
 
+        return self._request(name, get) if size else b""
+
     @contextmanager
     def local_copy(self, name: str) -> Iterator[Path]:
+        def download(client: Any) -> None:
+            response = client.get_object(**self._object(name))
+            with closing(response["Body"]) as body, path.open("wb") as file:
+                shutil.copyfileobj(body, file, _PART_BYTES)
+
         with tempfile.TemporaryDirectory() as directory:
             path = Path(directory, name)
-            response = self.call("get_object", name)
-            with self._errors(name), path.open("wb") as file, closing(response["Body"]) as body:
-                shutil.copyfileobj(body, file, _PART_BYTES)
+            self._request(name, download)
             yield path
 
     def upload(self, name: str, size: int, reserve: int) -> "_Upload":
@@ -92,8 +124,30 @@ class Bucket:
 
     def call(self, operation: str, name: str, **arguments: Any) -> Any:
         """Return the response to a request for one object. Raises OSError."""
-        with self._errors(name):
-            return getattr(self._client, operation)(**self._object(name), **arguments)
+        arguments |= self._object(name)
+        # Object Lock requires a checksum, whereas directory buckets do not support this one.
+        if "Body" in arguments and not self._url.bucket.endswith("--x-s3"):
+            digest = hashlib.md5(arguments["Body"], usedforsecurity=False).digest()
+            arguments["ContentMD5"] = base64.b64encode(digest).decode()
+        return self._request(name, lambda client: getattr(client, operation)(**arguments))
+
+    def _request(self, name: str, send: Callable[[Any], T]) -> T:
+        """Call `send` with the client, and turn the errors of boto3 into OSError."""
+        try:
+            try:
+                return send(self._client)
+            except (ClientError, NoCredentialsError) as error:
+                if isinstance(error, ClientError) and _code(error) not in _REJECTED:
+                    raise
+            # A client reads the credentials file only once, but an agent may have rewritten it.
+            vars(self).pop("_client", None)
+            return send(self._client)
+        except _FAILURES as error:
+            number = _ERRNOS.get(_code(error), errno.EIO)
+            raise OSError(number, str(error), f"{self}/{name}".removesuffix("/")) from None
+
+    def _has_backup_after(self, name: str) -> bool:
+        return any(it.endswith(".db") for it in self.files(after=name))
 
     @cached_property
     def _client(self) -> Any:
@@ -108,8 +162,9 @@ class Bucket:
 
     def _list(self, field: str, folder: str, after: str = "") -> list[Any]:
         prefix = self._prefix(folder)
-        with self._errors(folder):
-            pages = self._client.get_paginator("list_objects_v2").paginate(
+
+        def collect(client: Any) -> list[Any]:
+            pages = client.get_paginator("list_objects_v2").paginate(
                 Bucket=self._url.bucket,
                 Prefix=prefix,
                 Delimiter="/",
@@ -118,15 +173,7 @@ class Bucket:
             )
             return [item for page in pages for item in page.get(field, ())]
 
-    @contextmanager
-    def _errors(self, name: str) -> Iterator[None]:
-        """Turn the errors of boto3 into OSError. It raises ValueError for an invalid endpoint."""
-        try:
-            yield
-        except (BotoCoreError, ClientError, ValueError) as error:
-            is_missing = isinstance(error, ClientError) and _code(error) == "NoSuchKey"
-            number = errno.ENOENT if is_missing else errno.EIO
-            raise OSError(number, str(error), f"{self}/{name}".removesuffix("/")) from None
+        return self._request(folder, collect)
 
 
 class _Upload:
@@ -174,5 +221,6 @@ class _Upload:
         return self._bucket.call(operation, self._name, UploadId=self._upload_id, **arguments)
 
 
-def _code(error: ClientError) -> str:
-    return str(error.response.get("Error", {}).get("Code", ""))
+def _code(error: Exception) -> str:
+    response = error.response if isinstance(error, ClientError) else {}
+    return str(response.get("Error", {}).get("Code", ""))

@@ -1,21 +1,28 @@
 """Backups in a real S3 server, behind a link that can fail or stall."""
 
 import asyncio
+import errno
+import os
+import re
 import sys
 from collections.abc import Iterator
 from pathlib import Path
 from random import Random
+from unittest.mock import Mock
 
 import pytest
 
 from pyetcd.config import ConfigError, parse
 from pyetcd.ctl.main import run
+from pyetcd.maintenance.archive.catalog import Catalog
 from pyetcd.maintenance.archive.location import Location, open_location, write_file
 from pyetcd.maintenance.archive.replay import read_archive
+from pyetcd.maintenance.newest import find_newest
 from pyetcd.parsers.backup_location import S3Url
 from pyetcd.testing import Server
 from pyetcd.testing.relay import Link, Relay, copy, read, write
 from tests.cluster.processes import free_port
+from tests.pyetcd.maintenance.archive.simulated import BackedUpCluster, Storage
 from tests.pyetcd.maintenance.archive.test_members import metric, until, wait_until_shipped
 from tests.s3_server import BUCKET, isolate_aws, needs_s3, s3_server
 
@@ -23,11 +30,13 @@ pytestmark = pytest.mark.timeout(150)
 
 
 class BadLink(Relay):
-    """Can drop connections, or hold back the bodies of uploads."""
+    """Can drop connections, hold back the bodies of uploads, or reject requests as S3 would."""
 
     is_down = False
     is_stalling = False
     has_stalled = False
+    # Requests whose head matches this pattern get an error with this status and code.
+    rejects: tuple[str, int, str] | None = None
 
     async def directions(self, link: Link):
         return self._requests(link), copy(link.answers, link.client)
@@ -40,7 +49,13 @@ class BadLink(Relay):
                 await asyncio.sleep(0.01)
             if self.is_down:
                 raise EOFError
-            await write(link.server, data)
+            pattern, status, code = self.rejects or ("", 0, "")
+            if pattern and re.match(pattern.encode(), data, re.DOTALL):
+                body = f"<Error><Code>{code}</Code><Message>rejected</Message></Error>"
+                head = f"HTTP/1.1 {status} No\r\nConnection: close\r\nContent-Length: {len(body)}"
+                await write(link.client, f"{head}\r\n\r\n{body}".encode())
+            else:
+                await write(link.server, data)
 
 
 @pytest.fixture(scope="module")
@@ -144,6 +159,136 @@ def test_wrong_bucket_prefix_or_credentials_get_a_clear_error(
     assert "nosuchbucket" in error_of("s3://missing/a").lower()
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "wrong")
     assert "signaturedoesnotmatch" in error_of(f"s3://{BUCKET}/a").lower()
+
+
+@pytest.mark.slow
+@needs_s3
+def test_bucket_with_object_lock_accepts_uploads_and_hides_deleted_files(link: BadLink) -> None:
+    bucket = open_location(S3Url("locked", "a"))
+    bucket._client.create_bucket(Bucket="locked", ObjectLockEnabledForBucket=True)
+    rule = {"DefaultRetention": {"Mode": "COMPLIANCE", "Days": 1}}
+    bucket._client.put_object_lock_configuration(
+        Bucket="locked", ObjectLockConfiguration={"ObjectLockEnabled": "Enabled", "Rule": rule}
+    )
+    # SeaweedFS verifies this header, but unlike S3 does not insist on it.
+    link.rejects = "PUT (?!.*Content-MD5)", 400, "InvalidRequest"
+    sizes = {"small": 10, "multipart": 6 << 20}
+    for name, size in sizes.items():
+        write_file(bucket.upload(name, size, 0), [bytes(size)])
+    assert bucket.files() == sizes
+    bucket.delete("small")
+    assert list(bucket.files()) == ["multipart"]
+    with pytest.raises(FileNotFoundError):
+        bucket.read("small", 0, 1)
+
+
+@pytest.mark.slow
+@needs_s3
+def test_directory_bucket_gets_no_md5_header() -> None:
+    bucket = open_location(S3Url("fast--use1-az4--x-s3", "a"))
+    bucket._client = Mock()
+    write_file(bucket.upload("a", 1, 0), [b"x"])
+    assert bucket._client.put_object.call_args.kwargs.keys() == {"Bucket", "Key", "Body"}
+
+
+@pytest.mark.slow
+@needs_s3
+def test_each_rotation_of_the_credentials_file_goes_unnoticed(
+    bucket: Location, link: BadLink, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    key, secret = os.environ["AWS_ACCESS_KEY_ID"], os.environ["AWS_SECRET_ACCESS_KEY"]
+    file = tmp_path / "credentials"
+    monkeypatch.delenv("AWS_ACCESS_KEY_ID")
+    monkeypatch.setenv("AWS_SHARED_CREDENTIALS_FILE", str(file))
+    with pytest.raises(OSError, match="Unable to locate credentials"):
+        bucket.files()
+    file.write_text(f"[default]\naws_access_key_id={key}\naws_secret_access_key={secret}\n")
+    write_file(bucket.upload("a", 1, 0), [b"x"])
+
+    def download() -> bytes:
+        with bucket.local_copy("a") as path:
+            return path.read_bytes()
+
+    def reject(code: str) -> None:
+        """Reject the current client, and no later one."""
+        bucket._client.meta.events.register(
+            "before-send", lambda request, **_: request.headers.update({"Outdated": "yes"})
+        )
+        link.rejects = "GET .*Outdated: yes", 403, code
+
+    reject("ExpiredToken")
+    assert bucket.files() == {"a": 1}
+    reject("InvalidAccessKeyId")
+    assert bucket.read("a", 0, 1) == b"x"
+    reject("AccessDenied")
+    assert download() == b"x"
+    client = bucket._client
+    bucket.delete("a")
+    with pytest.raises(FileNotFoundError):
+        download()
+    assert bucket._client is client
+
+
+@pytest.fixture(scope="module")
+def saved() -> Storage:
+    """Several full backups with changes, and 30 keys in the end."""
+    with BackedUpCluster(1, interval=3) as cluster:
+        cluster.write(6)
+        cluster.run(2)
+    return cluster.storage
+
+
+@pytest.fixture
+def backups(bucket: Location, saved: Storage) -> list[str]:
+    """The names of the full backups, after copying all files to the bucket."""
+    for name, data in saved.content.items():
+        write_file(bucket.upload(name, len(data), 0), [data])
+    return [it.name.file for it in saved.backups]
+
+
+@pytest.mark.slow
+@needs_s3
+def test_inaccessible_old_backup_does_not_prevent_a_restore(
+    bucket: Location, backups: list[str], link: BadLink
+) -> None:
+    errors = (403, "InvalidObjectState"), (403, "AccessDenied"), (400, "KMS.DisabledException")
+    for status, code in errors:
+        link.rejects = rf"GET [^ ?]*{backups[0]} ", status, code
+        (reason,) = Catalog(bucket).read().unreadable.values()
+        assert code in reason
+        restored = read_archive(bucket)
+        assert (restored.data[2].store.key_count, restored.problems) == (30, [])
+
+
+@pytest.mark.slow
+@needs_s3
+def test_restore_never_silently_omits_archived_data(
+    bucket: Location, backups: list[str], link: BadLink, saved: Storage
+) -> None:
+    link.rejects = rf"GET [^ ?]*({'|'.join(backups[1:])}) ", 403, "InvalidObjectState"
+    assert find_newest(Catalog(bucket)).path.endswith(backups[-1])
+    assert read_archive(bucket).data[2].store.key_count == 30
+    for name in saved.changes:
+        bucket.delete(name)
+    assert any(backups[-1] in it for it in read_archive(bucket).problems)
+    for name in saved.changes:
+        write_file(bucket.upload(name, 0, 0), [saved.content[name]])
+    link.rejects = rf"GET [^ ?]*({'|'.join(backups[1:])}|\.changes) ", 403, "InvalidObjectState"
+    with pytest.raises(PermissionError, match="InvalidObjectState"):
+        read_archive(bucket)
+    link.rejects = None
+    assert read_archive(bucket).problems == []
+
+
+@pytest.mark.slow
+@needs_s3
+@pytest.mark.usefixtures("backups")
+def test_policy_that_denies_all_reads_is_an_error(bucket: Location, link: BadLink) -> None:
+    """Otherwise, members would find no backup, and save one after another without deleting any."""
+    link.rejects = r"GET [^ ?]*\.db ", 403, "AccessDenied"
+    with pytest.raises(OSError, match="AccessDenied") as raised:
+        Catalog(bucket).read()
+    assert raised.value.errno == errno.EIO
 
 
 def test_missing_extra_is_named(

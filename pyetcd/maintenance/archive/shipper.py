@@ -30,7 +30,7 @@ _FILE_BYTES: Final = 4 << 20
 # A follower takes over after this many intervals without a file from another member.
 _TAKEOVER_INTERVALS: Final = 1.5
 # Changes must leave room on a disk for the next full backup and its reserve.
-_RESERVED_BACKUPS: Final = 4
+_RESERVED_BACKUPS: Final = 2
 _CHECKPOINTS: Final = 32
 # How long the last shipment may delay a shutdown
 _FINISH_SECONDS: Final = 2.0

@@ -14,6 +14,7 @@ self, which may have given votes and acknowledged writes that this one does not 
 
 import asyncio
 import logging
+from collections import Counter
 from contextlib import closing
 from typing import Final
 
@@ -188,22 +189,54 @@ class AutoStart:
     async def _succeed(
         self, clusters: list[RemoteCluster], findings: list[Finding]
     ) -> Identity | str:
-        """Take the place of the member that the cluster lists at the URLs of this one."""
-        config, remote = self._config, clusters[0]
-        old = await self._find_old(clusters)
-        if old is None:
+        """Take the place of the member that the cluster lists at the URLs of this one.
+
+        Any list can be stale, and only the leader's counts, so each member is asked about its own.
+        """
+        config = self._config
+        entries = {it: old for it in clusters if (old := await self._find_old(it)) is not None}
+        places = {it: old for it, old in entries.items() if old.name in ("", config.name)}
+        # An ID from `pyetcdctl member add`, which no list shows to have been used or replaced
+        is_unused = len({*entries.values()}) == 1 and not any(it.name for it in entries.values())
+        if is_unused and all(_is_second_voter(old, it) for it, old in places.items()):
+            # Nothing is committed without it, so it cannot have voted for anybody but the first
+            # voter, which has all entries.
+            remote, old = places.popitem()
+            return self._join(remote, old.id)
+        answers = await self._ask_for(places, {it.url for it in clusters})
+        if ACCEPTED in answers:
+            return f"the leader is replacing the previous member ID with {self._own.id:x}"
+        for answer in answers:
+            if answer.startswith(REFUSED):
+                self._refuse(answer.removeprefix(REFUSED))
+                return answer.removeprefix(REFUSED)
+        self._refused_since = None
+        # The most common list explains why no leader has accepted.
+        counts = Counter(it.members for it in clusters)
+        remote = max(clusters, key=lambda it: counts[it.members])
+        if remote not in entries:
             return self._describe_stranger(remote)
-        if old.name not in ("", config.name):
+        old = entries[remote]
+        if remote not in places:
             raise BootstrapError(
                 f"{','.join(old.peer_urls)} belongs to {old.name} in cluster"
                 f" {remote.cluster_id:x}; set --name {old.name}, or other URLs for {config.name}"
             )
-        voters = [it.id for it in remote.members if not it.is_learner]
-        if not old.name and old.id in voters and len(voters) == 2:
-            # `pyetcdctl member add` has added the second voter, and nothing is committed without
-            # it. Its ID cannot have voted for anybody but the first one, which has all entries.
-            return self._join(remote, old.id)
-        return await self._replace(old, remote, findings)
+        if lost := self._describe_lost(old, remote, findings):
+            return lost
+        if not answers:
+            return f"no member of cluster {remote.cluster_id:x} is responding"
+        reasons = [it.removeprefix(LATER) for it in answers if it.startswith(LATER)]
+        if len(reasons) == len(answers):
+            # Followers only say that another member leads.
+            return max(reasons, key=len)
+        # Earlier releases do not know the question, and answer something else.
+        if is_unused:
+            return self._join(remote, old.id)  # as with -initial-cluster-state existing
+        return (
+            f"some members run an earlier release of pyetcd, which cannot replace {old.id:x};"
+            f" upgrade them, or {how_to_replace(old, config, remote)}"
+        )
 
     async def _check_is_own(self, entry: Member) -> None:
         """Raise BootstrapError if another member has the ID of this one."""
@@ -213,13 +246,9 @@ class AutoStart:
                 f" member needs its own --data-dir, not a copy: delete {self._config.data_dir}"
             )
 
-    async def _find_old(self, clusters: list[RemoteCluster]) -> Member | None:
-        """Return the member with the URLs of this one.
-
-        One that has run comes first, because a member that lags behind may not know it yet.
-        """
-        entries = {it.id: it for remote in clusters for it in remote.members}
-        for entry in sorted(entries.values(), key=lambda it: (not it.name, not it.client_urls)):
+    async def _find_old(self, remote: RemoteCluster) -> Member | None:
+        """Return the member with the URLs of this one."""
+        for entry in remote.members:
             if await same_urls(entry.peer_urls, self._own.peer_urls, self._network):
                 return entry
         return None
@@ -237,43 +266,28 @@ class AutoStart:
         advice = how_to_join(self._config, self._own.peer_urls, remote)
         return f"cluster {remote.cluster_id:x} has no member at {urls}; {advice}"
 
-    async def _replace(
-        self, old: Member, remote: RemoteCluster, findings: list[Finding]
-    ) -> Identity | str:
-        """Ask all members for the place of the old one; return the reason to wait."""
-        is_reached = any(it.expected_id == old.id for it in self._waiting.dialers)
-        token_hash = hash_token(self._config.initial_cluster_token)
-        text = ReplaceRequest(old.id, COMMAND_VERSION, is_reached, token_hash).encode()
-        others = [it for it in remote.members if it.id != old.id]
-        questions = [self._ask(remote, it, url, text) for it in others for url in it.peer_urls]
-        answers = [it for it in await asyncio.gather(*questions) if it is not None]
-        if ACCEPTED in answers:
-            return f"the leader replaces {old.id:x} by {self._own.id:x}"
-        for answer in answers:
-            if answer.startswith(REFUSED):
-                self._refuse(answer.removeprefix(REFUSED))
-                return answer.removeprefix(REFUSED)
-        self._refused_since = None
-        if lost := self._describe_lost(old, remote, findings):
-            return lost
-        if not answers:
-            return f"no member of cluster {remote.cluster_id:x} is responding"
-        reasons = [it.removeprefix(LATER) for it in answers if it.startswith(LATER)]
-        if len(reasons) == len(answers):
-            # Followers only say that another member leads.
-            return max(reasons, key=len)
-        # Earlier releases do not know the question, and answer something else.
-        if not old.name:
-            return self._join(remote, old.id)  # as with -initial-cluster-state existing
-        return (
-            f"some members run an earlier release of pyetcd, which cannot replace {old.id:x};"
-            f" upgrade them, or {how_to_replace(old, self._config, remote)}"
-        )
+    async def _ask_for(self, places: dict[RemoteCluster, Member], responded: set[str]) -> list[str]:
+        """Ask for the old member's place in each list, and return the answers.
 
-    async def _ask(self, remote: RemoteCluster, member: Member, url: str, text: str) -> str | None:
-        """Return the answer of a member, or None."""
+        `responded` are the URLs that have sent a list. The others are asked about every list.
+        """
+        questions = dict.fromkeys(
+            (remote.cluster_id, member.id, url, old.id)
+            for remote, old in places.items()
+            for member in remote.members
+            for url in member.peer_urls
+            if member != old and (url == remote.url or url not in responded)
+        )
+        answers = await asyncio.gather(*(self._ask(*it) for it in questions))
+        return [it for it in answers if it is not None]
+
+    async def _ask(self, cluster: int, recipient: int, url: str, old_id: int) -> str | None:
+        """Return a member's answer to the request to replace `old_id`, or None."""
+        is_reached = any(it.expected_id == old_id for it in self._waiting.dialers)
+        token_hash = hash_token(self._config.initial_cluster_token)
+        text = ReplaceRequest(old_id, COMMAND_VERSION, is_reached, token_hash).encode()
         own = self._own
-        hello = Hello(remote.cluster_id, own.id, member.id, text, own.peer_urls)
+        hello = Hello(cluster, own.id, recipient, text, own.peer_urls)
         try:
             return await self._network.ask(url, hello)
         except MemberRemoved:
@@ -330,3 +344,8 @@ class AutoStart:
             not is_founder,
             tuple(members),
         )
+
+
+def _is_second_voter(member: Member, remote: RemoteCluster) -> bool:
+    voters = [it for it in remote.members if not it.is_learner]
+    return member in voters and len(voters) == 2

@@ -5,17 +5,20 @@ gets the member list from a running one, and finds its own entry by its peer URL
 `-initial-cluster` must contain exactly the members in that list.
 """
 
+import logging
 from typing import Final
 
 from pyetcd.bootstrap.advice import already_bootstrapped, how_to_join
 from pyetcd.bootstrap.identity import BootstrapError, Identity
-from pyetcd.bootstrap.remote import Network, RemoteCluster, first_cluster, same_urls
+from pyetcd.bootstrap.remote import Network, RemoteCluster, first_cluster, probe_seconds, same_urls
 from pyetcd.config import Config
 from pyetcd.parsers.urls import format_urls_map
 from pyetcd.server.membership import Member, Membership
 
 # How long to wait for the first answer of a running member.
 ASK_SECONDS: Final = 10.0
+# How long to wait for another member's list, which only delays an error unless the first is stale.
+_ASK_AGAIN_SECONDS: Final = 1.0
 
 
 async def joining_identity(
@@ -37,8 +40,34 @@ async def joining_identity(
             f" the given urls ({asked}); list the running members in --initial-cluster, or set"
             " --initial-cluster-state new if this is the first start of the whole cluster"
         )
+    errors: list[BootstrapError] = []
+    has_run: set[int] = set()
+    seconds = probe_seconds(config, _ASK_AGAIN_SECONDS)
+    # A member that is cut off has a stale list, so a refusal must hold for all lists.
+    while remote is not None:
+        has_run |= {it.id for it in remote.members if it.client_urls}
+        try:
+            return await _identity_in(config, cluster, member, remote, network, has_run)
+        except BootstrapError as error:
+            errors.append(error)
+        urls.remove(remote.url)
+        remote = await first_cluster(
+            urls, network, timeout_seconds=seconds, failure_level=logging.DEBUG
+        )
+    raise errors[0]
+
+
+async def _identity_in(
+    config: Config,
+    cluster: Membership,
+    member: Member,
+    remote: RemoteCluster,
+    network: Network,
+    has_run: set[int],
+) -> Identity:
+    """Return the identity according to one member's list. Raises BootstrapError."""
     own = await _find_own_entry(config, cluster, member, remote, network)
-    if own.client_urls:
+    if own.id in has_run:
         advertised = config.initial_advertise_peer_urls
         is_given = "initial-advertise-peer-urls" in config.explicit
         if is_given and not await same_urls(advertised, own.peer_urls, network):

@@ -20,6 +20,8 @@ No acknowledged write is lost in any of these scenarios:
   cluster of three does nothing, and a cluster of five replaces both.
 - **The old member is still running.** The leader is connected to it and rejects the request. If
   only the leader cannot reach it, it is removed, and can then neither commit nor confirm a read.
+- **A member that is cut off has a stale member list.** The new member asks each member about the
+  entry in that member's own list, so the leader's list decides.
 - **All members are empty.** One of them bootstraps the cluster, once it has seen all the others
   empty and without a competing claim for three consecutive seconds (`bootstrap/founding.py`).
 - **Members see different backups.** Only the member with the most recent backups restores them, and

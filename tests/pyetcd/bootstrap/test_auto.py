@@ -333,7 +333,7 @@ async def test_silence_is_not_taken_for_an_earlier_release(tmp_path: Path) -> No
 
 @pytest.mark.parametrize("name", ["", "a"])
 @virtual_time
-async def test_member_that_has_run_is_preferred_to_a_lagging_view_of_it(
+async def test_second_voter_does_not_take_an_id_from_a_lagging_list(
     tmp_path: Path, name: str
 ) -> None:
     world = World()
@@ -341,8 +341,85 @@ async def test_member_that_has_run_is_preferred_to_a_lagging_view_of_it(
     world.serve(Membership(RUNNING.id, lagging), B)
     world.serve(Membership(RUNNING.id, {7: OLD._replace(id=7), 2: RUNNING.members[2]}), C)
     world.replies = {B: ["later: there is no leader"]}
-    await reason(world, tmp_path)
-    assert world.questions[0].text.startswith("replace 7 ")
+    assert "have lost their data" in await reason(world, tmp_path)
+
+
+class StaleWorld(World):
+    """Member 3 at C leads with the list `current`, and B is cut off with the list `stale`."""
+
+    def __init__(self, stale: list[Member], current: list[Member], first: str) -> None:
+        super().__init__()
+        self._first = first
+        self.current = Membership(RUNNING.id, {it.id: it for it in current})
+        self.serve(Membership(RUNNING.id, {it.id: it for it in stale}), B)
+        self.serve(self.current, C)
+
+    async def _get(self, url: str) -> Answer:
+        await asyncio.sleep(0 if url.startswith(self._first) else 0.01)
+        return await super()._get(url)
+
+    async def _answer(self, url: str, hello: Hello) -> str:
+        if url != C:
+            return "later: there is no leader"
+        replaced_id = ReplaceRequest.decode(hello.text).replaced_id
+        if replaced_id not in self.current.members:
+            return "later: ID not found"
+        self.current.replace(replaced_id, hello.sender, 2)
+        self.serve(self.current, C)
+        return "accepted"
+
+
+_, CUT_OFF, LEADER = RUNNING.in_order()
+FOURTH = Member(4, "d", ("http://1.0.0.4:1",), ("http://1.0.0.4:2",))
+SUCCESSOR = Member(7, "a", (A,), is_learner=True)
+
+
+@pytest.mark.parametrize("first", [B, C])
+@pytest.mark.parametrize(
+    "stale",
+    [
+        pytest.param([OLD, CUT_OFF, LEADER], id="previous ID"),
+        pytest.param([OLD._replace(name="x"), CUT_OFF, LEADER], id="previous name"),
+        pytest.param([SUCCESSOR, CUT_OFF], id="without the leader"),
+        pytest.param([CUT_OFF, LEADER], id="without this member"),
+        pytest.param([UNNAMED, CUT_OFF], id="second voter"),
+        pytest.param([FOURTH._replace(name="a", peer_urls=(A,)), CUT_OFF, LEADER], id="moved"),
+    ],
+)
+@virtual_time
+async def test_stale_member_neither_blocks_nor_misdirects_a_replacement(
+    tmp_path: Path, stale: list[Member], first: str
+) -> None:
+    world = StaleWorld(stale, [SUCCESSOR, CUT_OFF, LEADER, FOURTH], first)
+    async with asyncio.timeout(5):
+        new_id = (await start(world, tmp_path)).identity.member_id
+    assert set(world.current.members) == {new_id, 2, 3, 4}
+
+
+@pytest.mark.parametrize("first", [B, C])
+@virtual_time
+async def test_advice_follows_the_list_that_most_members_have(tmp_path: Path, first: str) -> None:
+    world = StaleWorld([OLD._replace(name="x"), CUT_OFF, LEADER], [CUT_OFF, LEADER, FOURTH], first)
+    world.serve(world.current, *FOURTH.peer_urls)
+    world.dialers = {Dialer(RUNNING.id, 1, FOURTH.peer_urls)}
+    assert "add this member first" in await reason(world, tmp_path)
+
+
+@pytest.mark.parametrize("first", [B, C])
+@virtual_time
+async def test_stale_member_does_not_block_a_member_that_was_added_again(
+    tmp_path: Path, first: str
+) -> None:
+    world = StaleWorld([OLD, CUT_OFF, LEADER], [UNNAMED._replace(id=7), CUT_OFF, LEADER], first)
+    got = await start(world, tmp_path, extra="-initial-cluster-state existing")
+    assert got.identity.member_id == 7
+
+
+@virtual_time
+async def test_stale_member_does_not_hide_that_a_joining_member_has_run(tmp_path: Path) -> None:
+    world = StaleWorld([UNNAMED, CUT_OFF, LEADER], [OLD, CUT_OFF, LEADER], first=C)
+    with pytest.raises(BootstrapError, match="already been bootstrapped"):
+        await start(world, tmp_path, extra="-initial-cluster-state existing")
 
 
 @pytest.mark.parametrize(("expected_id", "is_reached"), [(1, True), (5, False)])

@@ -41,7 +41,7 @@ class Backups(Protocol):
 
 
 class Hooks(NamedTuple):
-    """What a start with `auto` uses besides the network."""
+    """What a start without data uses besides the network."""
 
     # Draws the IDs.
     random: Random = SystemRandom()
@@ -170,10 +170,7 @@ class Founding:
             try:
                 waiting.backup, waiting.obstacle = await backups.find_newest(), ""
             except BootstrapError as error:
-                waiting.obstacle = (
-                    f"cannot tell whether there are backups: {error}; fix that, or set"
-                    " --if-backups-exist=ignore"
-                )
+                waiting.obstacle = describe_failed_listing(error)
             await asyncio.sleep(BACKUP_SECONDS)
 
     async def _restore(self, identity: Identity, backup: str) -> Identity | str:
@@ -193,6 +190,14 @@ class Founding:
             self._failed_restore = problem, self._loop.time() + BACKUP_SECONDS
             return problem
         return identity
+
+
+def describe_failed_listing(error: BootstrapError) -> str:
+    """Return why a member that cannot list its backups does not bootstrap a cluster."""
+    return (
+        f"cannot tell whether there are backups: {error}; fix that, or set"
+        " --if-backups-exist=ignore"
+    )
 
 
 def _choose_creator(pages: list[WithoutData]) -> WithoutData:

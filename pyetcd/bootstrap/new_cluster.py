@@ -5,10 +5,13 @@ only asks the others whether they run already: then it has lost its data, or the
 cluster.
 """
 
+import asyncio
+import logging
 from contextlib import aclosing
 from typing import Final
 
 from pyetcd.bootstrap.advice import already_bootstrapped, how_to_join
+from pyetcd.bootstrap.founding import BACKUP_SECONDS, Backups, describe_failed_listing
 from pyetcd.bootstrap.identity import BootstrapError, Identity
 from pyetcd.bootstrap.remote import (
     Network,
@@ -17,16 +20,19 @@ from pyetcd.bootstrap.remote import (
     running_clusters,
     same_urls,
 )
+from pyetcd.bootstrap.waiting import Waiting
 from pyetcd.config import Config
 from pyetcd.parsers.urls import format_urls_map
 from pyetcd.server.membership import Member, Membership
+
+log = logging.getLogger(__name__)
 
 # Short, because the other members of a new cluster may not run yet.
 ASK_SECONDS: Final = 1.0
 
 
 async def new_identity(
-    config: Config, cluster: Membership, member: Member, network: Network
+    config: Config, cluster: Membership, member: Member, network: Network, backups: Backups | None
 ) -> Identity:
     """Return the identity of a member in a new cluster.
 
@@ -34,18 +40,11 @@ async def new_identity(
     before: without its votes and its log entries, it could cause the loss of acknowledged writes.
     """
     await check_advertised(config, cluster, member, network)
-    others = [other for other in cluster.in_order() if other.id != member.id]
-    urls = sorted(url for other in others for url in other.peer_urls)
-    # The URLs that answered for another cluster.
-    foreign: set[str] = set()
-    running = running_clusters(urls, network, timeout_seconds=probe_seconds(config, ASK_SECONDS))
-    async with aclosing(running) as clusters:
-        async for remote in clusters:
-            if remote.cluster_id == cluster.id:
-                _check_is_founder(config, member, remote)
-            else:
-                foreign.add(remote.url)
-                _check_is_other(config, cluster, member, remote, foreign)
+    # Unless the flag is set, members start empty, as they do in etcd.
+    if backups and config.if_backups_exist == "wait" and "if-backups-exist" in config.explicit:
+        await _wait_while_backups_exist(config, cluster, member, network, backups)
+    else:
+        await _is_running(config, cluster, member, network)
     return Identity(
         member_id=member.id,
         cluster_id=cluster.id,
@@ -54,6 +53,58 @@ async def new_identity(
         joined=False,
         members=tuple(cluster.in_order()),
     )
+
+
+async def _wait_while_backups_exist(
+    config: Config, cluster: Membership, member: Member, network: Network, backups: Backups
+) -> None:
+    """Return once there are no backups, or the other members have bootstrapped the cluster."""
+    waiting = Waiting(member, cluster.id)
+    waiting.obstacle = "runs with --initial-cluster-state=new; set the same value on all members"
+    async with network.open_ports(waiting):
+        while True:
+            reason = await _describe_backups(backups)
+            # After the listing, because a cluster that has just started saves a backup at once.
+            if await _is_running(config, cluster, member, network) or not reason:
+                return
+            if reason != waiting.reason:
+                waiting.reason = reason
+                log.warning("%s has no data and is waiting: %s", config.name, reason)
+            await asyncio.sleep(BACKUP_SECONDS)
+
+
+async def _describe_backups(backups: Backups) -> str:
+    """Return why the backups prevent an empty cluster, or ""."""
+    try:
+        path = (await backups.find_newest()).path
+    except BootstrapError as error:
+        return describe_failed_listing(error)
+    return path and (
+        f"no cluster is responding, but the backup {path} exists; restart all members with"
+        " --initial-cluster-state=auto --if-backups-exist=restore to restore it, or with"
+        " --if-backups-exist=ignore to bootstrap an empty cluster"
+    )
+
+
+async def _is_running(
+    config: Config, cluster: Membership, member: Member, network: Network
+) -> bool:
+    """Tell whether the cluster runs already. Raises BootstrapError if this member cannot join."""
+    others = [other for other in cluster.in_order() if other.id != member.id]
+    urls = sorted(url for other in others for url in other.peer_urls)
+    # The URLs that answered for another cluster.
+    foreign: set[str] = set()
+    is_running = False
+    running = running_clusters(urls, network, timeout_seconds=probe_seconds(config, ASK_SECONDS))
+    async with aclosing(running) as clusters:
+        async for remote in clusters:
+            if remote.cluster_id == cluster.id:
+                _check_is_founder(config, member, remote)
+                is_running = True
+            else:
+                foreign.add(remote.url)
+                _check_is_other(config, cluster, member, remote, foreign)
+    return is_running
 
 
 async def check_advertised(

@@ -72,12 +72,14 @@ async def plan(
     warning = find_other_log(config)
     config = await _with_found_members(config, network, discovery)
     cluster, member = _initial_cluster(config)
+    hooks = hooks or Hooks()
     if config.initial_cluster_state == AUTO:
         await check_advertised(config, cluster, member, network)
-        identity = await find_identity(config, cluster, member, network, hooks or Hooks(), unusable)
+        identity = await find_identity(config, cluster, member, network, hooks, unusable)
         start = Start.JOIN if identity.joined else Start.NEW
     elif config.initial_cluster_state == "new":
-        start, identity = Start.NEW, await new_identity(config, cluster, member, network)
+        identity = await new_identity(config, cluster, member, network, hooks.backups)
+        start = Start.NEW
     else:
         start, identity = Start.JOIN, await joining_identity(config, cluster, member, network)
     return Plan(start, identity, (warning,) if warning and unusable is None else ())

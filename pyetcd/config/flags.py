@@ -187,8 +187,9 @@ initial-cluster-token TEXT etcd-cluster
     unique name, shared by all members, from which the cluster and member IDs are derived. Ignored
     after the first start, except with --initial-cluster-state=auto
 if-backups-exist wait|restore|ignore wait
-    what to do with --initial-cluster-state=auto if all members are empty but --backup-dir has
-    backups: "wait" for an operator, "restore" the newest, or "ignore" them and start empty
+    what to do if all members are empty but --backup-dir has backups: "wait" for an operator,
+    "restore" the newest (requires --initial-cluster-state=auto), or "ignore" them and start empty;
+    without auto, members wait only if this flag is set
 advertise-client-urls URLS {DEFAULT_CLIENT_URLS}
     URLs at which clients reach this member
 discovery TEXT

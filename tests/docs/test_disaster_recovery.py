@@ -49,6 +49,9 @@ def test_cluster_returns_from_a_directory_by_the_manual(reader: Reader) -> None:
         shell("until ls backup/*.db; do sleep 0.2; done; pyetcdctl snapshot save monday.snapshot")
         + shell("# In terminals infra0, infra1, infra2: press Ctrl-C")
         + shell("rm -r infra?.etcd")
+        + shell("# In terminal infra0:\nenv $(cat infra0.env) pyetcd")
+        + shell("until curl 127.0.0.1:2379/health | grep 'but the backup'; do sleep 0.2; done")
+        + shell("# In terminal infra0: press Ctrl-C")
     )
     reader.read(
         backups["Verify backups"]

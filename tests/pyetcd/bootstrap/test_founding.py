@@ -2,9 +2,12 @@
 
 import asyncio
 from dataclasses import dataclass, field
+from pathlib import Path
 from random import Random
 
-from pyetcd.bootstrap import BootstrapError, Hooks, Identity, NewestBackup
+import pytest
+
+from pyetcd.bootstrap import BootstrapError, Hooks, Identity, NewestBackup, Plan, Start, plan
 from pyetcd.bootstrap.founding import BACKUP_SECONDS, QUIET_SECONDS, Founding
 from pyetcd.bootstrap.remote import Answer, Finding, look
 from pyetcd.bootstrap.waiting import Waiting
@@ -13,6 +16,7 @@ from pyetcd.parsers.urls import parse_urls_map
 from pyetcd.server.membership import Membership, cluster_id
 from raft.testing import virtual_time
 from tests.pyetcd.bootstrap.network import FakeNetwork
+from tests.pyetcd.bootstrap.test_auto import FLAGS_ID, PEERS, A, B, World
 
 FLAGS = Membership.initial(parse_urls_map("a=http://1.0.0.1:1,b=http://1.0.0.2:1"), "token")
 
@@ -150,3 +154,58 @@ async def test_failed_restore_is_retried_and_never_leads_to_an_empty_cluster() -
     identity = await pair.run(2 * BACKUP_SECONDS)
     assert backups.restored == [identity]
     assert backups.restored[0].cluster_id != cluster_id([1, 2]), "the other one would start empty"
+
+
+# ------------------------------------------------------------- with --initial-cluster-state=new
+
+WAIT = "--if-backups-exist=wait"
+
+
+def start_new(
+    world: World, backups: FakeBackups, directory: Path, *flags: str
+) -> asyncio.Task[Plan]:
+    line = f"--name=a --initial-advertise-peer-urls={A} --initial-cluster={PEERS} --backup-dir=b"
+    config = parse([*line.split(), f"--data-dir={directory / 'a'}", *flags], {})
+    return asyncio.create_task(plan(config, None, world.network(), hooks=Hooks(backups=backups)))
+
+
+@pytest.mark.parametrize("obstacle", ["newest", "listing_error"])
+@virtual_time
+async def test_new_member_waits_on_request_while_there_may_be_backups(
+    tmp_path: Path, obstacle: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    world, backups = World(), FakeBackups(**{obstacle: "b/1.db"})
+    task = start_new(world, backups, tmp_path, WAIT)
+    await asyncio.sleep(10 * BACKUP_SECONDS)
+    assert not task.done()
+    assert "b/1.db" in world.waiting.reason
+    assert world.waiting.reason in caplog.text
+    # Members with `auto` must not bootstrap a cluster with it.
+    assert world.waiting.describe().obstacle
+    setattr(backups, obstacle, "")
+    assert (await asyncio.wait_for(task, BACKUP_SECONDS + 1)).start is Start.NEW
+
+
+@pytest.mark.parametrize(
+    ("flags", "newest"), [([], "b/1.db"), (["--if-backups-exist=ignore"], "b/1.db"), ([WAIT], "")]
+)
+@virtual_time
+async def test_other_new_members_start_at_once(
+    tmp_path: Path, flags: list[str], newest: str
+) -> None:
+    task = start_new(World(), FakeBackups(newest), tmp_path, *flags)
+    assert (await asyncio.wait_for(task, 0.1)).identity.cluster_id == FLAGS_ID
+
+
+@virtual_time
+async def test_backups_of_its_running_cluster_do_not_hold_back_a_late_initial_member(
+    tmp_path: Path,
+) -> None:
+    world, backups = World(), FakeBackups("b/1.db")
+    cluster = Membership.initial(parse_urls_map(PEERS), "etcd-cluster")
+    world.serve(cluster, B)
+    assert (await asyncio.wait_for(start_new(world, backups, tmp_path, WAIT), 1)).start is Start.NEW
+    has_run = {it.id: it._replace(client_urls=(A,)) for it in cluster.in_order()}
+    world.serve(Membership(cluster.id, has_run), B)
+    with pytest.raises(BootstrapError, match="already been bootstrapped"):
+        await asyncio.wait_for(start_new(world, backups, tmp_path, WAIT), 1)

@@ -1,4 +1,4 @@
-"""Whatever clients create, a member stays within its memory, and restarts with its data.
+"""Whatever clients do, a member stays within its memory, serves others, and keeps its data.
 
 Random greedy clients try to write more than the member's memory can hold. For a longer run:
 
@@ -7,18 +7,32 @@ Random greedy clients try to write more than the member's memory can hold. For a
 
 import json
 import os
+import queue
 import random
 import re
 import socket
 import sys
+import time
 from base64 import b64encode
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
+import grpc
 import pytest
 
+from pyetcd.v3.messages import Message
+from pyetcd.v3.messages.rpc import (
+    PutRequest,
+    PutResponse,
+    RangeRequest,
+    RangeResponse,
+    WatchCreateRequest,
+    WatchRequest,
+    WatchResponse,
+)
 from tests.cluster.processes import IMPORT_PATH, OTHER_SERVER, Cluster, Member, wait_for
 
 pytestmark = [
@@ -127,14 +141,19 @@ def peak_memory(member: Member) -> int:
     return sizes["VmHWM"] - sizes["RssFile"]
 
 
+def capped_command(directory: Path, monkeypatch: pytest.MonkeyPatch) -> list[str]:
+    """Return the command for a member whose memory limit is enforced."""
+    for name, content in ("proc/self/cgroup", "0::/"), ("sys/fs/cgroup/memory.max", LIMIT_BYTES):
+        (directory / name).parent.mkdir(parents=True)
+        (directory / name).write_text(f"{content}\n")
+    monkeypatch.setenv("PYTHONPATH", IMPORT_PATH)
+    return [sys.executable, "-m", "tests.cluster.capped_member", str(directory)]
+
+
 @pytest.mark.parametrize("seed", range(SEEDS))
 @pytest.mark.parametrize("quota", [8 << 20, 2 << 30], ids=["small quota", "quota that cannot fit"])
 def test_member_survives_greedy_clients_and_restarts(tmp_path, monkeypatch, quota, seed):
-    for name, content in ("proc/self/cgroup", "0::/"), ("sys/fs/cgroup/memory.max", LIMIT_BYTES):
-        (tmp_path / name).parent.mkdir(parents=True)
-        (tmp_path / name).write_text(f"{content}\n")
-    monkeypatch.setenv("PYTHONPATH", IMPORT_PATH)
-    command = [sys.executable, "-m", "tests.cluster.capped_member", str(tmp_path)]
+    command = capped_command(tmp_path, monkeypatch)
     retention = ["--auto-compaction-retention=8"] if seed % 2 == 0 else []
     flags = [f"--quota-backend-bytes={quota}", f"--quota-connection-bytes={24 << 20}", *retention]
     with Cluster(tmp_path, size=1, flags=flags, command=command) as cluster:
@@ -157,3 +176,77 @@ def test_member_survives_greedy_clients_and_restarts(tmp_path, monkeypatch, quot
         assert call(member, "kv/deleterange", marker)["deleted"] == "1"
         assert peak_memory(member) < LIMIT_BYTES
         assert "MemoryError" not in member.log
+
+
+LIST = RangeRequest(b"list/", b"list0")
+LISTED_KEYS = 100
+
+
+class Program:
+    """A gRPC connection with a watch. Any error or long wait of a well-behaved call fails."""
+
+    def __init__(self, member: Member, name: bytes) -> None:
+        options = [
+            ("grpc.max_receive_message_length", -1),
+            ("grpc.use_local_subchannel_pool", 1),
+            # Otherwise, the client would buffer whole responses that the program does not read.
+            ("grpc.http2.bdp_probe", 0),
+        ]
+        self.channel = grpc.insecure_channel(urlsplit(member.client_url).netloc, options)
+        self._name = name
+        self._requests = queue.SimpleQueue()
+        self._requests.put(WatchRequest(WatchCreateRequest(name)))
+        watch = self.channel.stream_stream(
+            "/etcdserverpb.Watch/Watch", Message.encode, WatchResponse.decode
+        )
+        self._events = watch(iter(self._requests.get, None), timeout=120)
+        assert next(self._events).created
+
+    def call(self, name: str, request: Message, response: type[Message]) -> Any:
+        method = self.channel.unary_unary(
+            f"/etcdserverpb.KV/{name}", Message.encode, response.decode
+        )
+        return method(request, timeout=25)
+
+    def list_without_reading(self) -> Any:
+        return self.channel.unary_stream("/etcdserverpb.KV/Range", Message.encode)(LIST)
+
+    def write_watch_and_list(self) -> None:
+        revision = self.call("Put", PutRequest(self._name, b"v"), PutResponse).header.revision
+        assert [it.kv.mod_revision for it in next(self._events).events] == [revision]
+        assert len(self.call("Range", LIST, RangeResponse).kvs) == LISTED_KEYS
+
+    def close(self) -> None:
+        self._requests.put(None)
+        self.channel.close()
+
+
+@pytest.mark.parametrize(
+    "flags", [[], [f"--quota-connection-bytes={8 << 20}"]], ids=["default flags", "small budget"]
+)
+def test_bystanders_do_not_pay_for_clients_that_stop_reading(tmp_path, monkeypatch, flags):
+    command = capped_command(tmp_path, monkeypatch)
+    with Cluster(tmp_path, size=1, flags=flags, command=command) as cluster, ExitStack() as closing:
+        (member,) = cluster.members
+        programs = [Program(member, b"program %d" % number) for number in range(9)]
+        for program in programs:
+            closing.callback(program.close)
+        bystander, *greedy = programs
+        for number in range(LISTED_KEYS + 10):
+            put = PutRequest(b"list/%d" % (number % LISTED_KEYS), bytes(150_000))
+            bystander.call("Put", put, PutResponse)
+        for _ in range(2):
+            stalled = [program.list_without_reading() for program in greedy for _ in range(2)]
+            # Long enough for the member to measure its memory
+            deadline = time.monotonic() + 2.5
+            while time.monotonic() < deadline:
+                bystander.write_watch_and_list()
+                greedy[0].write_watch_and_list()
+            for it in stalled:
+                it.cancel()
+            bystander.write_watch_and_list()
+        assert (
+            bystander.call("Range", RangeRequest(b"list/0", revision=2), RangeResponse).count == 1
+        )
+        assert "alarms" not in call(member, "maintenance/alarm", {})
+        assert peak_memory(member) < LIMIT_BYTES

@@ -165,6 +165,7 @@ bench: $(WHEEL)
 	$(INSTALLED) -m scripts.bench $(BESIDE)
 	$(INSTALLED) -m scripts.failover $(BESIDE)
 	$(INSTALLED) -m scripts.fairness $(BESIDE)
+	$(INSTALLED) -m scripts.large_lists $(BESIDE)
 	$(INSTALLED) -m scripts.scaling
 
 docs: $(TOOLS)

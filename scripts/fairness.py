@@ -115,6 +115,8 @@ class Target:
         self.secure_port = secure_port
         self.address = urlsplit(member.client_url).netloc
         options = [("grpc.max_receive_message_length", -1), ("grpc.max_send_message_length", -1)]
+        # Otherwise, all channels to one address share a connection.
+        options.append(("grpc.use_local_subchannel_pool", 1))
         self.channel = grpc.insecure_channel(self.address, options)
 
     def start(self, name: str, *values: Any, **fields: Any) -> Any:

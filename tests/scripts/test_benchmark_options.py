@@ -31,7 +31,7 @@ def test_extra_bench_has_all_packages_of_the_scripts():
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
     listed = project["dependencies"] + project["optional-dependencies"]["bench"]
     installed = {re.match(r"[\w-]+", it)[0].lower() for it in listed}
-    names = ["failover.py", "fairness.py", "scaling.py", "raft_bench.py"]
+    names = ["failover.py", "fairness.py", "large_lists.py", "scaling.py", "raft_bench.py"]
     paths = [ROOT / "scripts" / name for name in names]
     paths += [*(ROOT / "scripts/bench").glob("*.py"), *(ROOT / "scripts/soak").glob("*.py")]
     paths += [ROOT / "tests/cluster/processes.py", ROOT / "pyetcd/testing/certificates.py"]

@@ -289,3 +289,22 @@ def test_import_leaves_out_a_key_that_was_written_after_the_preview(etcd, page, 
     page.get_by_role("button", name="Undo").click()
     page.get_by_role("button", name="Redo").wait_for()
     assert read(etcd, b"/app/") == {b"/app/a": value}
+
+
+@pytest.mark.parametrize("is_redo", [False, True])
+def test_rename_is_not_reversed_for_a_key_whose_other_name_is_taken(etcd, page, is_redo):
+    write(etcd, {b"/app/a": b"1", b"/app/b": b"2"})
+    page.goto(f"{etcd.url}/ui/#/keys//app/")
+    page.get_by_role("button", name="Copy or rename").click()
+    page.get_by_label("New name").fill("/new/")
+    for button in ("Preview rename", "Rename 2 keys", *["Undo"] * is_redo):
+        page.get_by_role("button", name=button).click()
+    button = page.get_by_role("button", name="Redo" if is_redo else "Undo")
+    button.wait_for()
+    taken, kept = ("/new/", "/app/") if is_redo else ("/app/", "/new/")
+    write(etcd, {f"{taken}a".encode(): b"default"})
+    button.click()
+    page.get_by_text("Incomplete: 2 keys left out").wait_for()
+    page.get_by_text(f"{kept}a is left out: it has the value of {taken}a").wait_for()
+    expected = {f"{taken}a": b"default", f"{taken}b": b"2", f"{kept}a": b"1"}
+    assert {key.decode(): it for key, it in read(etcd, b"/").items()} == expected

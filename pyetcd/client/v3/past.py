@@ -1,12 +1,13 @@
 """The client's methods for reading history and reverting changes, which only pyetcd supports."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import UTC, datetime
 
 from pyetcd.client.v3.gateway import GatewayClient
 from pyetcd.client.v3.wire import (
     Json,
     KeyValue,
+    bytes_of,
     counted,
     encoded,
     event_from,
@@ -44,13 +45,16 @@ class Reverted:
         put: The number of keys that were written.
         deleted: The number of keys that were deleted.
         left_out: The number of keys that were skipped because they belong to expired leases,
-            locks or running programs.
+            locks or running programs, or because they hold a renamed value whose old name could
+            not be restored.
+        left_out_keys: The names of the first 10,000 of those keys.
     """
 
     revision: int
     put: int
     deleted: int
     left_out: int
+    left_out_keys: tuple[str, ...] = field(default=(), compare=False)
 
 
 class Past:
@@ -115,15 +119,18 @@ class Past:
     async def revert_prefix(self, prefix: str, revision: int) -> Reverted:
         """Atomically restore all keys that start with `prefix` to their state at `revision`.
 
-        Keys that were created since then are deleted. Requires pyetcd; etcd refuses this request.
+        Keys that were created since then are deleted. "/app" also matches "/apple", so end the
+        name of a folder with a slash. Requires pyetcd; etcd refuses this request.
         """
         return await self._revert(range_request(prefix), revision)
 
     async def _revert(self, request: Json, revision: int) -> Reverted:
         request = {**request, "revision": counted("revision", revision, 1)}
         answer = await self._gateway.call("history/revert", request)
-        numbers = [integer_of(answer, name) for name in ("put", "deleted", "left_out")]
-        return Reverted(revision_of(answer), *numbers)
+        put, deleted, left_out = (integer_of(answer, it) for it in ("put", "deleted", "left_out"))
+        keys = (bytes_of(it, "key") for it in messages_of(answer, "keys")[:left_out])
+        names = tuple(it.decode(errors="surrogateescape") for it in keys)
+        return Reverted(revision_of(answer), put, deleted, left_out, names)
 
 
 def _change_from(fields: Json) -> Change:

@@ -113,6 +113,8 @@ class Reverted(RareMessage):
 
     key: bytes = field(1, bytes)
     outcome: int = field(2, Outcome)
+    # If set, the key stays because it has the value of this old name, which is not restored.
+    renamed_from: bytes = field(3, bytes)
 
 
 class RevertRequest(RareMessage):

@@ -13,6 +13,7 @@ from pyetcd.server.commands import Sync
 from pyetcd.server.server import MemberServer
 from pyetcd.v3.errors import (
     CLOCKS_DISAGREE,
+    FAILED_PRECONDITION,
     INVALID_ARGUMENT,
     KEY_NOT_PROVIDED,
     RESTORING,
@@ -21,7 +22,8 @@ from pyetcd.v3.errors import (
 )
 from pyetcd.v3.machine.clocks import SECOND
 from pyetcd.v3.machine.commands import Revert, Undo
-from pyetcd.v3.machine.past import MAX_ITEMS, Changes, Comparison, Reversion, count_examined
+from pyetcd.v3.machine.past import MAX_ITEMS, Changes, Comparison, count_examined
+from pyetcd.v3.machine.revert_plan import RevertPlan
 from pyetcd.v3.machine.revision_times import UncertainTime
 from pyetcd.v3.messages import Message
 from pyetcd.v3.messages.history import (
@@ -48,6 +50,10 @@ MAX_REVERTED: Final = 100_000
 MAX_EXAMINED: Final = 500_000
 # What each change or key that a request collects counts towards its client's budget
 ITEM_BYTES: Final = 150
+# The limit on a revert that is proposed as a transaction, which carries its keys and values
+MAX_TRANSACTION_BYTES: Final = 4 << 20
+# How often such a revert is planned while other clients change its keys
+_ATTEMPTS: Final = 5
 
 
 class HistoryService(WaitingService):
@@ -127,22 +133,41 @@ class HistoryService(WaitingService):
         _check_key(request.key)
         command = _command_for(request)
         await self.catch_up(request, call)
-        reversion = Reversion(self.store, command, self.guard.writable(call))
+        for _ in range(_ATTEMPTS):
+            plan = await self._plan(request, call, command)
+            if request.dry_run or plan.size == 0:
+                response = plan.response()
+            elif plan.size > MAX_REVERTED:
+                raise _too_many(f"{plan.size} keys would change")
+            elif not self._quota.admit(max(plan.growth, 0), call):
+                return None  # The quota rejects the call.
+            elif not _needs_transaction(plan, command):
+                response = await self.apply(request, call, command)
+            elif (await self.apply(request, call, plan.transaction())).succeeded:
+                response = plan.response()
+            else:
+                continue
+            response.header = self.header()
+            return response
+        raise V3Error(FAILED_PRECONDITION, "etcdserver: the keys keep changing; try again")
+
+    async def _plan(self, request: RevertRequest, call: Call, command: Revert | Undo) -> RevertPlan:
+        plan = RevertPlan(self.store, command, self.guard.writable(call), self.guard.readable(call))
         examined = count_examined(self.store, command.key, command.range_end, command.revision)
         if examined > MAX_EXAMINED:
             raise _too_many("too much has changed since")
         charge_work(call, ITEM_BYTES * examined)
-        await self._read_past(request, call, reversion.steps())
-        if request.dry_run or reversion.size == 0:
-            response = reversion.response()
-        elif reversion.size > MAX_REVERTED:
-            raise _too_many(f"{reversion.size} keys would change")
-        elif self._quota.admit(max(reversion.growth, 0), call):
-            response = await self.apply(request, call, command)
-        else:
-            return None  # The quota rejects the call.
-        response.header = self.header()
-        return response
+
+        def steps() -> Iterator[None]:
+            charged = examined
+            for _ in plan.steps():
+                if plan.searched > charged:
+                    charge_work(call, ITEM_BYTES * (plan.searched - charged))
+                    charged = plan.searched
+                yield
+
+        await self._read_past(request, call, steps())
+        return plan
 
     async def _read_past(self, request: Message, call: Call, steps: Iterator[object]) -> None:
         """Take steps that read old versions, which a compaction must not free meanwhile."""
@@ -165,6 +190,20 @@ def _command_for(request: RevertRequest) -> Revert | Undo:
         expected = f"up to {MAX_UNDONE_REVISIONS} revisions above 1"
         raise V3Error(INVALID_ARGUMENT, f'etcdserver: "only" takes {expected}, and no "revision"')
     return Undo(request.key, request.range_end, tuple(request.only), request.without_lease)
+
+
+def _needs_transaction(plan: RevertPlan, command: Revert | Undo) -> bool:
+    """Return whether the command could lose a renamed value. Raises V3Error if nothing else can.
+
+    Even if it would not lose one now, a client may write an old name before an undo is applied.
+    """
+    if not (plan.kept or (plan.reverses_rename and isinstance(command, Undo))):
+        return False
+    fits = plan.transaction_bytes <= MAX_TRANSACTION_BYTES
+    if plan.kept and not fits:
+        name = next(iter(plan.kept)).decode(errors="backslashreplace")
+        raise _too_many(f'too much would change to keep "{name}", whose old name is not restored')
+    return fits
 
 
 def _check_key(key: bytes) -> None:

@@ -89,21 +89,26 @@ export class BulkChange {
   async revert(requests, label = "Undo") {
     const reverse = [];
     const leftOut = [];
-    let [restored, deleted] = [0, 0];
+    const revisions = [];
+    let [restored, deleted, skipped] = [0, 0, 0];
     try {
       for (const request of requests) {
         const response = await call("/v3/history/revert", request);
         restored += Number(response.put ?? 0);
         deleted += Number(response.deleted ?? 0);
+        skipped += Number(response.left_out ?? 0);
         leftOut.push(...(response.keys ?? []));
-        const { key, range_end } = request;
-        if (response.put || response.deleted) reverse.unshift({ key, range_end, only: [response.header.revision] });
+        if (!response.put && !response.deleted) continue;
+        // Each request lists all revisions, so that the member sees both halves of a rename.
+        revisions.push(response.header.revision);
+        reverse.unshift({ key: request.key, range_end: request.range_end, only: revisions });
       }
     } finally {
       this.onChange();
     }
     const button = this.#button(label, () => this.revert(reverse, label === "Undo" ? "Redo" : "Undo"));
-    const report = `${keys(restored)} restored, ${keys(deleted)} deleted.`;
+    const incomplete = skipped ? `Incomplete: ${keys(skipped)} left out. ` : "";
+    const report = `${incomplete}${keys(restored)} restored, ${keys(deleted)} deleted.`;
     this.#show(report, reverse.length ? [button] : [], drawLeftOut(leftOut));
   }
 
@@ -146,7 +151,9 @@ export function describeChange({ key, before, after }) {
 
 function drawLeftOut(outcomes) {
   const left = outcomes.filter(({ outcome }) => outcome in LEFT_OUT);
-  const lines = left.slice(0, SHOWN).map(({ key, outcome }) => `${toLabel(atob(key))} is left out: ${LEFT_OUT[outcome]}.`);
+  const reasonOf = ({ outcome, renamed_from: old }) =>
+    old ? `it has the value of ${toLabel(atob(old))}, which was not restored` : LEFT_OUT[outcome];
+  const lines = left.slice(0, SHOWN).map((it) => `${toLabel(atob(it.key))} is left out: ${reasonOf(it)}.`);
   if (left.length > SHOWN) lines.push("More keys are left out.");
   return lines.map((line) => h("p", {}, line));
 }

@@ -4,7 +4,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from pyetcd.client import Client
+from pyetcd.client import Client, Delete, Put
 from pyetcd.testing import Server
 
 
@@ -41,3 +41,11 @@ def test_keys_go_back_to_a_moment(etcd: Server) -> None:
     assert etcd.client.get_value("f/b") == b"2"
     with pytest.raises(LookupError, match="history starts at"):
         etcd.client.revision_at(datetime(2020, 1, 1, tzinfo=UTC))
+
+
+def test_revert_keeps_and_names_a_renamed_key_whose_old_name_is_in_use(etcd: Server) -> None:
+    before = etcd.client.put("f/old", "precious")
+    etcd.client.txn([], [Put("f/new", "precious"), Delete("f/old")])
+    etcd.client.put("f/old", "default", ttl_seconds=60)
+    assert etcd.client.revert_prefix("f/", before).left_out_keys == ("f/new", "f/old")
+    assert etcd.client.get_value("f/new") == b"precious"

@@ -127,7 +127,7 @@ def test_error_in_a_step_becomes_the_error_of_the_call(monkeypatch):
     ("name", "request_", "work"),
     [
         ("History.Changes", ChangesRequest(b"a"), history.Changes),
-        ("History.Revert", RevertRequest(b"a", revision=1), history.Reversion),
+        ("History.Revert", RevertRequest(b"a", revision=1), history.RevertPlan),
     ],
 )
 def test_permission_that_is_revoked_during_long_work_is_noticed(name, request_, work, monkeypatch):

@@ -1,5 +1,6 @@
 """Who changed what, when, and the way back."""
 
+import random
 from pathlib import Path
 from typing import Any
 
@@ -27,6 +28,8 @@ from pyetcd.v3.messages.rpc import (
     CompactionRequest,
     DeleteRangeRequest,
     PutRequest,
+    RequestOp,
+    TxnRequest,
     WatchCreateRequest,
     WatchRequest,
 )
@@ -372,3 +375,128 @@ def test_all_members_revert_in_the_same_way():
     states = [it.v3_state for it in cluster.running()]
     assert len({tuple(it.capture()) for it in states}) == 1
     assert contents(client) == {"a": "1"}
+
+
+# ----------------------------------------------------------------------------------- renames
+
+
+def rename(client: Client, **names: str) -> int:
+    """Rename keys of the folder in one transaction, and return its revision."""
+    operations = []
+    for old, new in names.items():
+        found = client.store.keys.get(f"f/{old}".encode())
+        copy = PutRequest(f"f/{new}".encode(), found.value, found.lease)
+        operations.append(RequestOp(request_put=copy))
+        operations.append(RequestOp(request_delete_range=DeleteRangeRequest(found.key)))
+    return client.ask("KV.Txn", TxnRequest(success=operations)).header.revision
+
+
+def kept(response: Any) -> dict[str, str]:
+    """Return the new names that a revert has left, with their old names."""
+    found = (it for it in response.keys if it.renamed_from)
+    return {it.key.decode()[2:]: it.renamed_from.decode()[2:] for it in found}
+
+
+@pytest.mark.parametrize("values", ["123", "111"])
+def test_undo_keeps_only_the_new_name_whose_old_name_is_taken(values: str):
+    client = start(**dict(zip("abc", values, strict=True)))
+    moved = rename(client, a="x", b="y", c="z")
+    put(client, "b", "default")
+    preview = ask(client, RevertRequest(*FOLDER, only=[moved], dry_run=True))
+    done = ask(client, RevertRequest(*FOLDER, only=[moved]))
+    assert contents(client) == {"a": values[0], "b": "default", "c": values[2], "y": values[1]}
+    assert (done.put, done.deleted, done.left_out, kept(done)) == (2, 2, 2, {"y": "b"})
+    assert (done.keys, done.header.revision) == (preview.keys, moved + 2)
+
+
+def test_undo_does_not_overwrite_the_only_copy_with_what_it_replaced():
+    client = start(a="1", x="replaced")
+    moved = rename(client, a="x")
+    put(client, "a", "default")
+    assert kept(ask(client, RevertRequest(*FOLDER, only=[moved]))) == {"x": "a"}
+    assert contents(client) == {"a": "default", "x": "1"}
+
+
+def test_undo_is_complete_if_the_old_name_has_the_value_again():
+    client = start(a="1")
+    moved = rename(client, a="x")
+    put(client, "a", "default")
+    assert kept(ask(client, RevertRequest(*FOLDER, only=[moved])))
+    put(client, "a", "1")
+    assert ask(client, RevertRequest(*FOLDER, only=[moved])).left_out == 0
+    assert contents(client) == {"a": "1"}
+
+
+def test_new_name_is_deleted_only_after_its_old_name_is_restored():
+    client = start(a="1")
+    moved = rename(client, a="x")
+    assert kept(ask(client, RevertRequest(b"f/x", only=[moved]))) == {"x": "a"}
+    for key in (b"f/a", b"f/x"):
+        assert ask(client, RevertRequest(key, only=[moved])).left_out == 0
+    assert contents(client) == {"a": "1"}
+
+
+@pytest.mark.parametrize("seed", range(30))
+def test_undo_of_several_renames_loses_no_value(seed: int):
+    rng = random.Random(seed)
+    client = start(a="1", b="2", c="3")
+    before, revisions = contents(client), []
+    for _ in range(rng.randint(1, 4)):
+        used = contents(client)
+        new = rng.choice([it for it in "abcde" if it not in used])
+        revisions.append(rename(client, **{rng.choice([*used]): new}))
+    if seed % 3:
+        put(client, rng.choice([it for it in "abcde" if it not in contents(client)]), "default")
+    ask(client, RevertRequest(*FOLDER, only=revisions))
+    assert {*contents(client).values()} >= {*"123"}
+    assert seed % 3 or contents(client) == before
+
+
+def test_revert_keeps_the_new_name_if_a_program_has_leased_the_old_one():
+    client = start(a="1", b="2")
+    before = client.store.revision
+    put(client, "b", "unwanted")
+    rename(client, a="x", b="y")
+    put(client, "unrelated", "1")
+    put(client, "a", "busy", client.ask("Lease.LeaseGrant", LeaseGrantRequest(60)).ID)
+    assert kept(ask(client, RevertRequest(*FOLDER, before))) == {"x": "a"}
+    assert contents(client) == {"a": "busy", "b": "2", "x": "1"}
+
+
+def test_old_name_that_is_written_during_an_undo_keeps_the_new_one(monkeypatch):
+    client = start(a="1", b="2")
+    moved = rename(client, a="x", b="y")
+    steps = history.RevertPlan.steps
+
+    def overtaken(plan):
+        yield from steps(plan)
+        if "a" not in contents(client):
+            client.store.put(PutRequest(b"f/a", b"default"))
+
+    monkeypatch.setattr(history.RevertPlan, "steps", overtaken)
+    assert kept(ask(client, RevertRequest(*FOLDER, only=[moved]))) == {"x": "a"}
+    assert contents(client) == {"a": "default", "b": "2", "x": "1"}
+
+
+@pytest.mark.parametrize("is_taken", [False, True])
+def test_large_undo_is_refused_only_if_it_would_lose_a_value(monkeypatch, is_taken: bool):
+    monkeypatch.setattr(history, "MAX_TRANSACTION_BYTES", 10)
+    client = start(a="1", b="2")
+    moved = rename(client, a="x", b="y")
+    if is_taken:
+        put(client, "a", "default")
+    response = ask(client, RevertRequest(*FOLDER, only=[moved]))
+    if is_taken:
+        assert 'to keep "f/x"' in response[1]
+    expected = {"a": "default", "x": "1", "y": "2"} if is_taken else {"a": "1", "b": "2"}
+    assert contents(client) == expected
+
+
+def test_undo_does_not_confirm_a_guess_of_a_foreign_value():
+    world = secured()
+    store = world.client.store
+    store.put(PutRequest(b"secret", b"1234"))
+    store.delete_range(DeleteRangeRequest(b"secret"))
+    store.put(PutRequest(b"a", b"1234"))
+    request = RevertRequest(b"a", only=[store.revision - 1, store.revision], dry_run=True)
+    assert ask(world.client, request, world.alice).left_out == 0

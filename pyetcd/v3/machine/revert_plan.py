@@ -1,0 +1,164 @@
+"""Plans a revert so that it never removes the only copy of a renamed value.
+
+The commands `Revert` and `Undo` judge each key alone, so they delete the new name of a renamed key
+even if they cannot restore the old one. Their effect is fixed, because members of earlier releases
+apply them too. A plan therefore becomes an ordinary transaction where that matters.
+"""
+
+from collections import defaultdict
+from collections.abc import Generator, Iterable, Iterator
+from itertools import chain, islice
+from typing import TypeAlias
+
+from pyetcd.v3.machine.commands import Revert, Undo
+from pyetcd.v3.machine.past import STEP, Reversion
+from pyetcd.v3.machine.permissions import KeyRanges
+from pyetcd.v3.messages.history import Outcome, Reverted
+from pyetcd.v3.messages.rpc import (
+    Compare,
+    CompareTarget,
+    DeleteRangeRequest,
+    PutRequest,
+    RequestOp,
+    TxnRequest,
+)
+from pyetcd.v3.store import Store
+from pyetcd.v3.store.version import Version
+
+# Old name -> the versions that may be its value under a new name
+Renames: TypeAlias = dict[bytes, list[Version]]
+
+
+class RevertPlan(Reversion):
+    """A reversion that leaves a renamed key alone unless its old name gets the value back."""
+
+    def __init__(
+        self, store: Store, command: Revert | Undo, writable: KeyRanges, readable: KeyRanges
+    ) -> None:
+        """Only old names that are `readable` count, so that the result reveals no other value."""
+        super().__init__(store, command, writable)
+        self._readable = readable
+        # The existing keys that the plan changes, as they were when it examined them
+        self._examined: dict[bytes, Version] = {}
+        self.reverses_rename = False
+        # The new names that stay
+        self.kept: dict[bytes, Reverted] = {}
+        # The number of changes that were searched for renames
+        self.searched = 0
+
+    def steps(self) -> Iterator[None]:
+        """Find out what changes."""
+        yield from super().steps()
+        if not self._examined:
+            return
+        if self._undone:
+            renames = yield from self._find_renames(sorted(self._undone))
+        else:
+            renames = yield from self._find_renames_of_left_out()
+        yield from self._keep_copies(renames)
+
+    def _examine(self, key: bytes) -> None:
+        size = self.size
+        super()._examine(key)
+        if self.size > size and (now := self._store.keys.get(key)) is not None:
+            self._examined[key] = now
+
+    def _find_renames_of_left_out(self) -> Generator[None, None, Renames]:
+        """Return where each key that is left out went when it was first deleted.
+
+        Among all changes since a point in time, other equal values are mostly a coincidence.
+        """
+        by_revision: dict[int, Renames] = {}
+        renames: Renames = {}
+        for count, it in enumerate(self._left_out, 1):
+            deleted_at, version = 0, self._store.keys.newest(it.key)
+            while version is not None and version.mod_revision > self._revision:
+                deleted_at = version.mod_revision if version.is_deletion else deleted_at
+                version = version.previous
+            if deleted_at:
+                if deleted_at not in by_revision:
+                    by_revision[deleted_at] = yield from self._find_renames([deleted_at])
+                if copies := by_revision[deleted_at].get(it.key):
+                    renames[it.key] = copies
+            if count % STEP == 0:
+                yield
+        return renames
+
+    def _find_renames(self, revisions: Iterable[int]) -> Generator[None, None, Renames]:
+        """Match the keys that some revisions deleted with those that got the same content."""
+        first: dict[bytes, Version] = {}
+        last: dict[bytes, Version] = {}
+        changes = chain.from_iterable(self._store.history.between(it, it) for it in revisions)
+        while page := [*islice(changes, STEP)]:
+            for version in page:
+                first.setdefault(version.key, version)
+                last[version.key] = version
+            self.searched += len(page)
+            yield
+        originals: dict[tuple[bytes, int], list[bytes]] = defaultdict(list)
+        copies: dict[tuple[bytes, int], list[Version]] = defaultdict(list)
+        for count, key in enumerate(sorted(first), 1):
+            before, after = first[key].previous, last[key]
+            if first[key].is_deletion and before is not None and self._readable.contain(key):
+                originals[before.value, before.lease].append(key)
+            if not after.is_deletion:
+                copies[after.value, after.lease].append(after)
+            if count % STEP == 0:
+                yield
+        renames: Renames = {}
+        for content in originals.keys() & copies.keys():
+            old, new = originals[content], copies[content]
+            if len(old) == len(new):
+                # Renaming a folder preserves the order of its keys.
+                renames |= {key: [copy] for key, copy in zip(old, new, strict=True)}
+            else:
+                renames |= dict.fromkeys(old, new)
+        return renames
+
+    def _keep_copies(self, renames: Renames) -> Iterator[None]:
+        """Leave out each new name whose old name will not have the value."""
+        self.reverses_rename = bool(renames)
+        restored = {past.key: past for past, _ in self._puts}
+        reasons = {it.key: it.outcome for it in self._left_out}
+        pending = [*renames]
+        while pending:
+            if len(pending) % STEP == 0:
+                yield
+            name = pending.pop()
+            copies = renames.get(name)
+            result = restored.get(name) or self._store.keys.get(name)
+            if not copies or (result is not None and result.value == copies[0].value):
+                continue
+            # Old names can share the list, which one of them is enough to exhaust.
+            while copies:
+                copy = copies.pop()
+                now = self._examined.get(copy.key)
+                if now is not None and now.value == copy.value and copy.key not in self.kept:
+                    outcome = reasons.get(name, Outcome.CHANGED_SINCE)
+                    self.kept[copy.key] = Reverted(copy.key, outcome, renamed_from=name)
+                    past = restored.pop(copy.key, None)
+                    self.growth -= (past.size if past else 0) - now.size
+                    # It may be the old name in another rename, which it now cannot reverse.
+                    pending.append(copy.key)
+        if self.kept:
+            self._puts = [it for it in self._puts if it[0].key not in self.kept]
+            self._deleted = [it for it in self._deleted if it not in self.kept]
+            self._left_out = sorted(self.kept.values(), key=lambda it: it.key) + self._left_out
+
+    @property
+    def transaction_bytes(self) -> int:
+        """The approximate size of `transaction`."""
+        keys = chain(self._deleted, (past.key for past, _ in self._puts))
+        return sum(2 * len(it) + 32 for it in keys) + sum(len(it.value) for it, _ in self._puts)
+
+    def transaction(self) -> TxnRequest:
+        """Return the changes as a transaction that fails if one of its keys has changed since."""
+        conditions = []
+        for key in chain(self._deleted, (past.key for past, _ in self._puts)):
+            revision = self._examined[key].mod_revision if key in self._examined else 0
+            conditions.append(Compare(target=CompareTarget.MOD, key=key, mod_revision=revision))
+        puts = [
+            RequestOp(request_put=PutRequest(it.key, it.value, lease)) for it, lease in self._puts
+        ]
+        deletions = [RequestOp(request_delete_range=DeleteRangeRequest(it)) for it in self._deleted]
+        return TxnRequest(conditions, puts + deletions)

@@ -15,6 +15,7 @@ from pyetcd.ctl.v3.arguments import encoded, selected
 from pyetcd.ctl.v3.command import cluster_command
 from pyetcd.ctl.v3.connection import ClusterClient, bad_arguments, with_cluster
 from pyetcd.ctl.v3.keys import FROM_KEY, PREFIX
+from pyetcd.ctl.v3.neighbors import warn_about_neighbors
 from pyetcd.ctl.v3.output import Plain, field_text, header_fields, quoted, range_text, show, text
 from pyetcd.v3.messages import Message, auth_service
 from pyetcd.v3.messages.auth import Permission, Type, UserAddOptions
@@ -274,7 +275,13 @@ def grant_permission(
         raise bad_arguments(f"invalid permission type: {kind}", "expected read, write or readwrite")
     permission = Permission(Type[kind.upper()], *_permitted(keys, prefix, from_key))
     request = auth_service.AuthRoleGrantPermissionRequest(name, permission)
-    with_cluster(settings, lambda it: _change(it, request, f"Role {name} updated"))
+
+    async def action(cluster: ClusterClient) -> None:
+        await _change(cluster, request, f"Role {name} updated")
+        if prefix:
+            await warn_about_neighbors(cluster, encoded(keys[0]), "also grants access to")
+
+    with_cluster(settings, action)
 
 
 @role.command("revoke-permission")

@@ -165,10 +165,13 @@ async def _undo_scopes(cluster: ClusterClient, batches: Sequence[Batch]) -> list
     # The ends of the deleted ranges, which are one zero byte after their last key
     deleted = [key for it in batches for d in it.deletions for key in (d.key, d.range_end[:-1])]
     settings = cluster.settings
+    scope = _scope(deleted + written)
     if not (settings.user or settings.cert or settings.auth_jwt_token):
-        scope = _scope(deleted + written)
         return [scope._replace(name=common_folder([scope.name])) if scope.is_prefix else scope]
-    # The user may lack permission for a common prefix, which is then split into longer ones.
+    if deleted and not await _is_denied(cluster, scope.name):
+        return [scope]
+    # The user may lack permission for a common prefix, which is then split into longer ones. The
+    # old names come first, because a new name stays until its old name is restored.
     scopes = [_scope(deleted)] if deleted else []
     pending = [sorted(written)]
     while pending:

@@ -12,6 +12,7 @@ from pyetcd.ctl.settings import Settings, pass_settings
 from pyetcd.ctl.v3.arguments import encoded
 from pyetcd.ctl.v3.connection import ClusterClient, bad_arguments, with_cluster
 from pyetcd.ctl.v3.keys import PREFIX
+from pyetcd.ctl.v3.neighbors import warn_about_neighbors
 from pyetcd.ctl.v3.transactions import read_keys
 from pyetcd.v3.key_files.writing import to_text
 
@@ -35,6 +36,8 @@ def export(settings: Settings, /, args: tuple[str, ...], prefix: bool) -> None:
 
     async def action(cluster: ClusterClient) -> None:
         answer = await read_keys(cluster, encoded(args[0]), prefix=prefix)
+        if prefix:
+            await warn_about_neighbors(cluster, encoded(args[0]), "also exports")
         content = to_text(answer.kvs, as_yaml=as_yaml)
         try:
             _write(name, content)

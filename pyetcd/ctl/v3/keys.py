@@ -309,6 +309,10 @@ def delete(
         time.sleep(_DELAY_SECONDS)
 
     async def action(cluster: ClusterClient) -> None:
+        if prefix:
+            from pyetcd.ctl.v3.neighbors import warn_about_neighbors
+
+            await warn_about_neighbors(cluster, encoded(args[0]), "also deletes")
         answer = await cluster.call(
             rpc.DeleteRangeRequest(key, end, prev_kv), rpc.DeleteRangeResponse
         )

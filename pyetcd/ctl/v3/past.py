@@ -1,6 +1,8 @@
 """The command revert, which etcdctl does not have."""
 
+import sys
 from collections.abc import Iterator
+from copy import copy
 from typing import Final
 
 import click
@@ -15,8 +17,9 @@ from pyetcd.ctl.v3.connection import ClusterClient, bad_arguments, failure
 from pyetcd.ctl.v3.differences import value_diff
 from pyetcd.ctl.v3.keys import PREFIX
 from pyetcd.ctl.v3.moment import EXAMPLES, NO_PAST, find_revision, not_offered
-from pyetcd.ctl.v3.output import key_text, show
-from pyetcd.ctl.v3.transactions import read_each
+from pyetcd.ctl.v3.neighbors import neighbor_ranges, warn_about
+from pyetcd.ctl.v3.output import key_text, quoted, show
+from pyetcd.ctl.v3.transactions import counted, read_each
 from pyetcd.ctl.v3.undo import lacks_undo, parse_revisions, undo_command
 from pyetcd.parsers.folder import as_folder
 from pyetcd.v3.messages.history import (
@@ -47,7 +50,10 @@ _REASONS: Final = {
 )
 @preview_flags
 @switch("--without-lease", text="also restore keys whose lease has expired")
-@cluster_command("<key>", "revert command needs one key, or --prefix and the beginning of some")
+@switch("--literal", text="do not ask if the prefix also matches keys outside its folder")
+@cluster_command(
+    "<key>", "revert command needs one key, or --prefix and the beginning of some", limited=False
+)
 async def revert(
     cluster: ClusterClient,
     name: str,
@@ -57,11 +63,13 @@ async def revert(
     dry_run: bool,
     with_diff: bool,
     without_lease: bool,
+    literal: bool,
 ) -> None:
     """Atomically revert keys to an earlier time or revision.
 
     Keys that did not exist then are deleted. Keys that running programs have written with a lease
-    are left unchanged. The last line of the output is a command that undoes the revert.
+    are left unchanged. The last line of the output is a command that undoes the revert. The
+    exit code is 1 if --only leaves out any key, or if a renamed key has to keep its new name.
     """
     if not moment and only is None:
         raise bad_arguments("--to is missing", f"pass {EXAMPLES}")
@@ -83,6 +91,8 @@ async def revert(
             f'--to "{moment}" means now, so nothing would change', f"pass {EXAMPLES}"
         )
     try:
+        if prefix and not literal:
+            await _check_neighbors(cluster, encoded(name), request)
         answer = await cluster.call(request, RevertResponse)
     except (Refused, NotEtcd) as error:
         if request.only and lacks_undo(error):
@@ -96,6 +106,30 @@ async def revert(
     is_empty = not (answer.put or answer.deleted or answer.left_out)
     if is_empty and not prefix and await _is_folder(cluster, key):
         click.echo("Warning: this selects a single key; for the folder, add --prefix", err=True)
+    is_partial = answer.left_out if request.only else any(it.renamed_from for it in answer.keys)
+    if is_partial and not request.dry_run:
+        names = f"{counted(answer.left_out)}, such as" if answer.left_out > 1 else "the key"
+        raise failure(f"the revert is incomplete: it left out {names} {quoted(answer.keys[0].key)}")
+
+
+async def _check_neighbors(cluster: ClusterClient, prefix: bytes, request: RevertRequest) -> None:
+    """Name the keys outside the folder that would change, and ask on a terminal. Raises Failed."""
+    keys, count = [], 0
+    for key_range in neighbor_ranges(prefix):
+        part = copy(request)
+        part.key, part.range_end, part.dry_run = *key_range, True
+        found = await cluster.call(part, RevertResponse)
+        # The whole revert may restore an old name that this part does not cover.
+        keys += [it.key for it in found.keys if it.outcome not in _REASONS or it.renamed_from]
+        count += found.put + found.deleted + sum(bool(it.renamed_from) for it in found.keys)
+    if not count:
+        return
+    warn_about(prefix, "also reverts", keys, count)
+    if not request.dry_run and sys.stdin.isatty() and sys.stderr.isatty():
+        click.echo("Revert these too? [y/N] ", err=True, nl=False)
+        if sys.stdin.readline().strip().lower() not in ("y", "yes"):
+            hint = f"use {quoted(as_folder(prefix))} for only the folder, or add --literal"
+            raise failure("nothing was changed", hint=f"{hint} for every match")
 
 
 async def _is_folder(cluster: ClusterClient, key: bytes) -> bool:
@@ -139,7 +173,10 @@ def _reverted(
 ) -> Iterator[str]:
     for it in answer.keys:
         outcome, key = Outcome(it.outcome), key_text(it.key, settings.hex)
-        if outcome in _REASONS:
+        if it.renamed_from:
+            old = key_text(it.renamed_from, settings.hex)
+            yield f"left out {key}: it has the value of {old}, which was not restored"
+        elif outcome in _REASONS:
             yield f"left out {key}: {_REASONS[outcome]}"
         elif request.dry_run:
             yield f"{outcome.name.lower()} {key}"

@@ -9,7 +9,9 @@ from typing import Final
 from pyetcd.client.errors import NotEtcd, Refused
 from pyetcd.ctl.settings import Settings
 from pyetcd.ctl.shell import key_command, quote
+from pyetcd.ctl.v3.arguments import encoded
 from pyetcd.ctl.v3.connection import bad_arguments
+from pyetcd.parsers.folder import as_folder
 from pyetcd.v3.messages.history import MAX_UNDONE_REVISIONS
 
 _RANGE: Final = re.compile(r" *([1-9][0-9]{,17})(?:-([1-9][0-9]{,17}))? *")
@@ -24,6 +26,8 @@ def undo_command(
     ordered = sorted(set(revisions))
     command = "pyetcdctl revert --prefix" if is_prefix else "pyetcdctl revert"
     flags = [f"--to {ordered[0] - 1} --only {_format_revisions(ordered)}", *_connection(settings)]
+    if is_prefix and as_folder(encoded(name)) != encoded(name):
+        flags.append("--literal")
     return key_command(command, name, " ".join(flags))
 
 

@@ -12,6 +12,7 @@ from pyetcd.client.errors import Refused, Unavailable
 from pyetcd.client.v3.wire import prefix_end
 from pyetcd.ctl.v3.connection import ClusterClient, failure, receive
 from pyetcd.ctl.v3.mirror.changes import PROGRESS_KEYS, Progress, Step, joined
+from pyetcd.ctl.v3.neighbors import warn_about_neighbors
 from pyetcd.ctl.v3.output import text
 from pyetcd.ctl.v3.transactions import nested
 from pyetcd.step_size import StepSize
@@ -162,6 +163,7 @@ class Mirror:
             if saved.header is not None and saved.header.cluster_id == header.cluster_id:
                 await self._check_clusters()
             await self._check_destination()
+            await warn_about_neighbors(self._source.cluster, self._source.prefix, "also copies")
             self._starts_over = True
         elif progress.revision > header.revision:
             click.echo("the source has lost revisions: comparing all keys")
@@ -228,6 +230,10 @@ class Mirror:
                 "the destination has other keys; pass --overwrite to replace them, or choose a"
                 " --dest-prefix"
             )
+        if found:
+            cluster, prefix = self._destination.cluster, self._destination.prefix
+            verb = "of the destination also replaces"
+            await warn_about_neighbors(cluster, prefix, verb, needs_folder=False)
 
     async def _save(self, step: Step) -> None:
         """Change the destination, and save the progress in the same transaction.

@@ -115,10 +115,38 @@ def test_undo_of_a_revert_keeps_later_writes(etcd: Server, ctl: Ctl) -> None:
     undo = ctl("revert", "--prefix", "shop/", "--to", str(right))[1][-1]
     for key in ("shop/b", "shop/order"):
         etcd.client.put(key, "later")
-    _, lines = ctl(*shlex.split(undo.removeprefix("to undo this: pyetcdctl ")))
+    code, lines = ctl(*shlex.split(undo.removeprefix("to undo this: pyetcdctl ")))
+    assert code == 1
     assert lines[0] == "left out shop/b: it has been changed since"
     values = [it.value for it in etcd.client.get_prefix("shop/").kvs]
     assert values == [b"wrong", b"later", b"later"]
+
+
+def test_undo_of_a_move_keeps_a_value_that_it_cannot_move_back(etcd: Server, ctl: Ctl) -> None:
+    for key in ("db/url", "db/user"):
+        etcd.client.put(key, "prod")
+    undo = ctl("mv", "--prefix", "db/", "database/")[1][-1]
+    etcd.client.put("db/url", "default")
+    args = shlex.split(undo.removeprefix("to undo this: pyetcdctl "))
+    assert ctl(*args, "--dry-run")[0] == 0
+    code, lines = ctl(*args)
+    assert (code, lines[:3], lines[-1]) == (
+        1,
+        [
+            "left out database/url: it has the value of db/url, which was not restored",
+            "left out db/url: it has been changed since",
+            "changed: 1 put, 1 deleted, 2 left out",
+        ],
+        'Error: the revert is incomplete: it left out 2 keys, such as "database/url"',
+    )
+    assert etcd.client.get_value("database/url") == etcd.client.get_value("db/user") == b"prod"
+
+
+def test_revert_to_a_time_succeeds_although_it_leaves_out_leased_keys(etcd, ctl: Ctl) -> None:
+    before = etcd.client.put("f/a", "")
+    etcd.client.put("f/worker", "", ttl_seconds=60)
+    code, lines = ctl("revert", "--prefix", "f/", "--to", str(before))
+    assert (code, lines[-1]) == (0, "changed: 0 put, 0 deleted, 1 left out")
 
 
 def test_revert_previews_the_values_that_it_restores(etcd: Server, ctl: Ctl) -> None:

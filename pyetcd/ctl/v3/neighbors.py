@@ -1,0 +1,54 @@
+"""Finds the neighbors of a folder: the prefix /app matches /apple/a as well as /app/a."""
+
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Final
+
+import click
+
+from pyetcd.client.errors import Refused
+from pyetcd.ctl.v3.arguments import selected
+from pyetcd.ctl.v3.connection import ClusterClient
+from pyetcd.ctl.v3.output import quoted
+from pyetcd.ctl.v3.transactions import counted
+from pyetcd.parsers.folder import as_folder
+from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse
+
+_SHOWN_KEYS: Final = 5
+
+
+def neighbor_ranges(prefix: bytes) -> list[tuple[bytes, bytes]]:
+    """Return the ranges of a prefix that are neither the key nor the folder of that name."""
+    if as_folder(prefix) == prefix:
+        return []
+    # "0" is the character after "/".
+    return [(prefix + b"\0", prefix + b"/"), (prefix + b"0", selected(prefix, b"", True, False)[1])]
+
+
+def warn_about(prefix: bytes, verb: str, keys: Sequence[bytes], count: int) -> None:
+    """Name the first of `count` neighbors on stderr."""
+    names = ", ".join(map(quoted, keys[:_SHOWN_KEYS])) + (", ..." if count > _SHOWN_KEYS else "")
+    outside = f"{counted(count)} outside the folder {quoted(as_folder(prefix))}"
+    click.echo(f"Warning: the prefix {quoted(prefix)} {verb} {outside}: {names}", err=True)
+
+
+async def warn_about_neighbors(
+    cluster: ClusterClient, prefix: bytes, verb: str, *, needs_folder: bool = True
+) -> None:
+    """Name the existing neighbors of a prefix, if the user may read them.
+
+    With `needs_folder`, a prefix that is not the name of a folder is taken to be meant literally.
+    """
+
+    async def read(key: bytes, end: bytes) -> RangeResponse:
+        request = RangeRequest(key, end, limit=_SHOWN_KEYS, keys_only=True)
+        return await cluster.call(request, RangeResponse)
+
+    if not (ranges := neighbor_ranges(prefix)):
+        return
+    with suppress(Refused):
+        if needs_folder and not (await read(*selected(as_folder(prefix), b"", True, False))).kvs:
+            return
+        found = [await read(*it) for it in ranges]
+        if keys := [kv.key for it in found for kv in it.kvs]:
+            warn_about(prefix, verb, keys, sum(it.count for it in found))

@@ -1,0 +1,83 @@
+"""Commands name the keys that a prefix matches outside the folder of that name."""
+
+import io
+import shlex
+import sys
+
+import pytest
+
+from pyetcd.ctl.main import run
+from pyetcd.testing import Server
+
+KEYS = ("/app", "/app-v2/a", "/app/a", "/apple/a")
+NAMED = '2 keys outside the folder "/app/": "/app-v2/a", "/apple/a"'
+
+
+@pytest.fixture
+def ctl(etcd: Server, capsys: pytest.CaptureFixture[str]):
+    """Runs a command line, in which START is the revision before the keys were written."""
+    start = etcd.client.put("other", "")
+    for key in KEYS:
+        etcd.client.put(key, "")
+
+    def command(line: str) -> tuple[int, str, str]:
+        words = shlex.split(line.replace("START", str(start)).replace("URL", etcd.url))
+        return run(["--endpoints", etcd.url, *words]), *capsys.readouterr()
+
+    return command
+
+
+def type_on_terminal(monkeypatch: pytest.MonkeyPatch, typed: str) -> None:
+    monkeypatch.setattr(sys, "stdin", io.StringIO(typed))
+    for stream in (sys.stdin, sys.stderr):
+        monkeypatch.setattr(stream, "isatty", lambda: True)
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "revert --to START",
+        "revert --to START --dry-run",
+        "del",
+        "export",
+        "role grant-permission r read",
+        "mirror URL --once --dest-prefix /copy",
+    ],
+)
+@pytest.mark.parametrize(
+    ("prefix", "is_named"), [("/app", True), ("/app/", False), ("/apple", False)]
+)
+def test_neighbors_are_named(etcd: Server, ctl, line: str, prefix: str, is_named: bool) -> None:
+    etcd.client.role_add("r")
+    code, _, errors = ctl(f"{line} --prefix {prefix}")
+    assert (code, NAMED in errors, "Warning" in errors) == (0, is_named, is_named)
+
+
+def test_mirror_names_the_neighbors_that_it_replaces(ctl) -> None:
+    assert NAMED in ctl("mirror URL --once --prefix other --dest-prefix /app --overwrite")[2]
+
+
+def test_deleting_by_the_start_of_a_name_is_silent(ctl) -> None:
+    assert ctl("del --prefix /ap") == (0, "4\n", "")
+
+
+@pytest.mark.parametrize(("typed", "left"), [("y\n", 0), ("\n", 4), ("no\n", 4), ("", 4)])
+def test_revert_asks_on_a_terminal(etcd: Server, ctl, monkeypatch, typed: str, left: int) -> None:
+    type_on_terminal(monkeypatch, typed)
+    code, _, errors = ctl("revert --prefix /app --to START")
+    assert (code, etcd.client.count_prefix("/app")) == (1 if left else 0, left)
+    assert f"{NAMED}\nRevert these too?" in errors
+
+
+def test_literal_revert_and_its_undo_do_not_ask(etcd: Server, ctl, monkeypatch) -> None:
+    type_on_terminal(monkeypatch, "")
+    _, output, errors = ctl("revert --prefix /app --to START --literal")
+    assert (errors, etcd.client.count_prefix("/app")) == ("", 0)
+    assert ctl(output.partition("to undo this: pyetcdctl ")[2])[2] == ""
+    assert etcd.client.count_prefix("/app") == len(KEYS)
+
+
+def test_revert_ignores_neighbors_that_it_does_not_change(etcd: Server, ctl) -> None:
+    revision = etcd.client.put("/app/a", "wrong")
+    code, _, errors = ctl(f"revert --prefix /app --to {revision - 1}")
+    assert (code, errors, etcd.client.get_value("/app/a")) == (0, "", b"")

@@ -9,6 +9,19 @@ from typing import Final
 
 CLOSED: Final = "the client is closed"
 FORKED: Final = "this process was forked; create a new client after the fork"
+NO_QUORUM: Final = "the cluster may have lost quorum; for a diagnosis, run: pyetcdctl health"
+# How a request fails at a member that is running, but cannot get a quorum to confirm it
+_QUORUM_SYMPTOMS: Final = (
+    "there is no connection available",
+    "has no connection to a majority",
+    "etcdserver: no leader",
+    "has no leader",
+    "does not serve clients yet",
+    "etcdserver: request timed out",
+    "context deadline exceeded",
+    "exceeded header timeout",
+    "responded: Internal Server Error",  # the v2 API for users and roles
+)
 
 
 class ClientError(Exception):
@@ -91,11 +104,13 @@ class Unavailable(ClientError):
 
     @property
     def lines(self) -> list[str]:
-        """The message in the wording of etcd's client, followed by one line per endpoint."""
+        """The message in the wording of etcd's client, followed by the causes and advice."""
         lines = ["client: etcd cluster is unavailable or misconfigured"]
         lines += (f"error #{number}: {it.reason}" for number, it in enumerate(self.attempts))
         if self.maybe_done:
             lines.append("the write may have been applied")
+        if any(text in it.reason for it in self.attempts for text in _QUORUM_SYMPTOMS):
+            lines.append(NO_QUORUM)
         return lines
 
     @property

@@ -9,6 +9,7 @@ from functools import partial
 from typing import Any, Final, TypeAlias
 
 from pyetcd.client.endpoints import Ranked
+from pyetcd.client.errors import NO_QUORUM
 from pyetcd.client.exchange import BlockingTransport, complete
 from pyetcd.client.transport import Transport
 from pyetcd.client.v2 import (
@@ -159,8 +160,8 @@ def server_error(error: Exception) -> Failed:
 
 
 def plain_error(error: Exception) -> Failed:
-    """Return the failure of a command on members, users or roles: one line."""
-    return Failed(Exit.BAD_ARGUMENTS, f"{describe(error)}\n")
+    """Return the failure of a command on members, users or roles."""
+    return Failed(Exit.BAD_ARGUMENTS, f"{describe(error)}\n{_hint(error)}")
 
 
 def only(args: tuple[str, ...], wrong: str) -> str:
@@ -195,4 +196,8 @@ def error_text(error: Exception) -> str:
     """Return an error as etcdctl prints it, with one line for each endpoint."""
     if isinstance(error, Unavailable):
         return "Error:  " + "\n".join(error.lines) + "\n\n"
-    return f"Error:  {describe(error)}\n"
+    return f"Error:  {describe(error)}\n{_hint(error)}"
+
+
+def _hint(error: Exception) -> str:
+    return f"{NO_QUORUM}\n" if isinstance(error, TimeoutError) else ""

@@ -9,6 +9,7 @@ from typing import Any, Final, Self, TypeAlias, TypeVar
 
 from pyetcd.client.endpoints import Endpoints
 from pyetcd.client.errors import (
+    NO_QUORUM,
     BadSetting,
     ClientError,
     NoEndpoints,
@@ -32,7 +33,7 @@ _BAD_LOGINS: Final = (
 )
 # Follow an error on a line of their own, by its type or its text.
 _HINTS: Final[dict[type | str, str]] = {
-    TimeoutError: "see pyetcdctl endpoint health --cluster",
+    TimeoutError: NO_QUORUM,
     NotEtcd: "clients use port 2379; port 2380 is for members",
     "etcdserver: user name is empty": "log in: pyetcdctl --user=NAME",
 }

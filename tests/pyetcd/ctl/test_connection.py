@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from pyetcd.client.errors import NO_QUORUM
 from pyetcd.ctl.main import run
 from pyetcd.ctl.settings import split_user
 from pyetcd.testing.certificates import Authority
@@ -101,7 +102,7 @@ async def test_silent_member_is_limited_by_total_timeout(server: FakeMember, ctl
         server.fail("silent")
     limits = ("--total-timeout", "20ms", "--timeout", "0", "--endpoints", server.url)
     outcome = await ctl(*limits, "get", "a")
-    assert (outcome.code, outcome.err) == (2, "Error:  context deadline exceeded\n")
+    assert (outcome.code, outcome.err) == (2, f"Error:  context deadline exceeded\n{NO_QUORUM}\n")
     outcome = await ctl("--no-sync", *limits, "get", "a")
     assert (outcome.code, outcome.err) == (4, "Error:  context deadline exceeded\n")
 

@@ -8,6 +8,7 @@ import sys
 
 import pytest
 
+from pyetcd.v3.errors import NO_LEADER, NOT_SENT, TIMED_OUT
 from tests.pyetcd.client.v2.fake_member import FakeMember
 from tests.pyetcd.ctl.commands import Ctl
 
@@ -51,8 +52,28 @@ async def test_request_without_an_answer_in_time_names_the_health_check(
     server.fail("silent")
     outcome = await ctl("--command-timeout", "20ms", *command.split())
     warning = "the write may have been applied\n" if is_write else ""
-    hint = "see pyetcdctl endpoint health --cluster"
+    hint = "the cluster may have lost quorum; for a diagnosis, run: pyetcdctl health"
     assert outcome.err == f"Error: context deadline exceeded\n{warning}{hint}\n"
+
+
+@pytest.mark.parametrize("command", ["put a 1", "lease grant 5", "set a 1"])
+@pytest.mark.parametrize(
+    ("message", "has_hint"),
+    [
+        (NOT_SENT[1], True),
+        (NO_LEADER[1], True),
+        (TIMED_OUT[1], True),
+        ("etcdserver: member 1 has no connection to a majority", True),
+        ("etcdserver: no space left on the disk of m1", False),
+    ],
+)
+async def test_lost_quorum_names_the_health_check(
+    server: FakeMember, ctl: Ctl, command: str, message: str, has_hint: bool
+) -> None:
+    server.tell({"code": 14, "message": message}, status=503)
+    errors = (await ctl(*command.split())).err
+    assert message in errors
+    assert ("lost quorum" in errors and "pyetcdctl health" in errors) == has_hint
 
 
 async def test_unknown_command_names_similar_ones_of_the_v3_api(ctl: Ctl) -> None:

@@ -66,7 +66,9 @@ async def find_revision(cluster: ClusterClient, typed: str, *, is_reported: bool
         raise failure("the cluster has no timestamps yet", hint=hint)
     if not found.revision:
         since = f"{show_time(found.first_time)}, revision {found.first_revision}"
-        hint = "to keep more, start all members with a higher --auto-compaction-retention"
+        hint = f"pass a later time, or revision {found.first_revision}"
+        if found.first_revision > 1:
+            hint += "; to keep more, start all members with a higher --auto-compaction-retention"
         raise failure(f"the cluster's history starts at {since}", hint=hint)
     if is_reported:
         resolved = show_with_offset(moment.time or found.now - moment.seconds_ago)

@@ -27,10 +27,11 @@ export function drawPast({ folder, signal, onChange }) {
 
   async function plan(time) {
     const ask = (method, request) => call(`/v3/history/${method}`, request, { signal });
-    const { revision, first_time: first } = await ask("moment", { time: String(Math.floor(time)) });
+    const { revision, first_time: first, first_revision: oldest } = await ask("moment", { time: String(Math.floor(time)) });
     if (!revision) {
+      const advice = Number(oldest) > 1 ? " To keep more, raise --auto-compaction-retention." : "";
       const summary = first
-        ? `The history begins on ${moment(first)}. To keep more, raise --auto-compaction-retention.`
+        ? `The history begins on ${moment(first)}.${advice}`
         : "The times of the changes are not known yet.";
       return { summary };
     }

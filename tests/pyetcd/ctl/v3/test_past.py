@@ -263,11 +263,15 @@ def test_revert_to_zero_explains_that_it_is_not_the_first_revision(ctl: Ctl) -> 
     assert (code, lines[0]) == (128, 'Error: --to "0" means now, so nothing would change')
 
 
-def test_moment_before_the_history_says_since_when_it_is_known(ctl: Ctl) -> None:
+@pytest.mark.parametrize("is_compacted", [False, True])
+def test_moment_before_the_history_says_since_when_it_is_known(etcd, ctl, is_compacted) -> None:
+    revision = etcd.client.put("a", "")
+    if is_compacted:
+        ctl("compaction", str(revision))
     code, lines = ctl("get", "a", "--at", "2 days ago")
     assert code == 1
     assert lines[0].startswith("Error: the cluster's history starts at TIME, revision ")
-    assert "-auto-compaction-retention" in lines[1]
+    assert ("--auto-compaction-retention" in lines[1]) == is_compacted
 
 
 @pytest.mark.parametrize(

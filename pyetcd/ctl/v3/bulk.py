@@ -11,6 +11,7 @@ import click
 from pyetcd.client.errors import ClientError, NotEtcd, Refused, Unavailable
 from pyetcd.ctl.grammar import switch
 from pyetcd.ctl.settings import Settings
+from pyetcd.ctl.signals import deferred_signals
 from pyetcd.ctl.v3.arguments import selected
 from pyetcd.ctl.v3.connection import ClusterClient, failure
 from pyetcd.ctl.v3.differences import value_diff
@@ -75,14 +76,29 @@ def preview(settings: Settings, plan: Iterable[Planned], *, with_diff: bool) -> 
 async def apply(cluster: ClusterClient, batches: Sequence[Batch], verb: str, where: str) -> None:
     """Write the batches in order. Raises Failed or ClientError.
 
-    Progress goes to stdout. A summary and the undo command go to stderr, even after a failure.
+    Progress goes to stdout. A summary and the undo command go to stderr, even after a failure. A
+    signal takes effect between two batches, so that the undo covers all that was written.
     """
     await _validate(cluster, batches)
     scopes = await _undo_scopes(cluster, batches)
+    with deferred_signals() as check_signals:
+        await _write(cluster, batches, scopes, check_signals, verb=verb, where=where)
+
+
+async def _write(
+    cluster: ClusterClient,
+    batches: Sequence[Batch],
+    scopes: list[_Scope],
+    check_signals: Callable[[], None],
+    *,
+    verb: str,
+    where: str,
+) -> None:
     revisions: list[int] = []
     done, has_undo = 0, True
     try:
         for batch in batches:
+            check_signals()
             try:
                 response = await change(cluster, batch.operations(), batch.conditions)
             except BaseException as error:
@@ -112,7 +128,7 @@ async def apply(cluster: ClusterClient, batches: Sequence[Batch], verb: str, whe
 
 
 def _may_be_applied(error: BaseException) -> bool:
-    """Return whether the outcome of a write is unknown, as after a timeout or Ctrl-C."""
+    """Return whether the outcome of a write is unknown, as after a timeout."""
     return error.maybe_done if isinstance(error, Unavailable) else not isinstance(error, Refused)
 
 

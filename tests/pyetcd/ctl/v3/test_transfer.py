@@ -5,6 +5,7 @@ import json
 import re
 import resource
 import shlex
+import signal
 from collections.abc import Callable
 from pathlib import Path
 from typing import TypeAlias
@@ -354,6 +355,40 @@ def test_lost_response_is_not_reported_as_unwritten(etcd, ctl, monkeypatch, erro
     assert (code, len(values(etcd.client, "new/"))) == (1, 1 + is_applied)
     doubt = 'may also have moved 1 key, starting at "new/b", which the undo does not cover'
     assert (doubt in output) == is_applied
+
+
+@pytest.mark.parametrize(
+    ("number", "handler", "moved"),
+    [
+        (signal.SIGINT, signal.default_int_handler, 2),
+        (signal.SIGTERM, signal.default_int_handler, 2),
+        (signal.SIGHUP, signal.default_int_handler, 2),
+        (signal.SIGHUP, signal.SIG_IGN, 3),
+    ],
+)
+def test_signal_stops_a_move_where_it_can_be_undone(
+    etcd, capfd, monkeypatch, request, number, handler, moved
+) -> None:
+    for name in "abc":
+        etcd.client.put(f"old/{name}", name)
+    before, call = values(etcd.client), ClusterClient.call
+
+    async def signal_before_second_response(cluster, *args):
+        response = await call(cluster, *args)
+        if len(values(etcd.client, "new/")) == 2:
+            signal.raise_signal(number)
+        return response
+
+    previous = signal.signal(number, handler)
+    request.addfinalizer(lambda: signal.signal(number, previous))
+    with monkeypatch.context() as patch:
+        patch.setattr("pyetcd.ctl.v3.transactions._MAX_NESTED", 1)
+        patch.setattr(ClusterClient, "call", signal_before_second_response)
+        code = run(["--endpoints", etcd.url, "mv", "--prefix", "old/", "new/"])
+    assert (code, len(values(etcd.client, "new/"))) == (128 + number if moved < 3 else 0, moved)
+    assert signal.getsignal(number) is handler
+    assert run(shlex.split(capfd.readouterr().err.partition("to undo this: pyetcdctl ")[2])) == 0
+    assert values(etcd.client) == before
 
 
 def test_one_level_is_listed(etcd: Server, ctl: Ctl, monkeypatch) -> None:

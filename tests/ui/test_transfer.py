@@ -308,3 +308,19 @@ def test_rename_is_not_reversed_for_a_key_whose_other_name_is_taken(etcd, page, 
     page.get_by_text(f"{kept}a is left out: it has the value of {taken}a").wait_for()
     expected = {f"{taken}a": b"default", f"{taken}b": b"2", f"{kept}a": b"1"}
     assert {key.decode(): it for key, it in read(etcd, b"/").items()} == expected
+
+
+def test_import_replaces_the_exported_folder_and_shows_warnings(etcd, page):
+    write(etcd, {b"/env/b/cart/x": b"old"})
+    page.goto(f"{etcd.url}/ui/#/keys//env/b/")
+    for name, key, expected, is_guess in (
+        ("env-a.json", "/env/a/cart/x", "/env/b/cart/x", False),
+        ("qa (1).json", "/qa/db/y", "/env/b/db/y", False),
+        ("renamed.json", "/env/a/cart/z", "/env/b/cart/z", True),
+    ):
+        choose(page, name, json.dumps({key: "new"}))
+        page.get_by_text(expected).last.wait_for()
+        page.get_by_role("button", name="Write 1 key").wait_for()
+        assert page.get_by_text("this assumes that /env/b/ replaces /env/a/").count() == is_guess
+    choose(page, "theme.yaml", "color: #ff0000")
+    page.get_by_text('Warning: line 1: "#ff0000" starts a comment').wait_for()

@@ -7,7 +7,7 @@ the depth. JSON is not passed to PyYAML, which rejects surrogate pairs and long 
 import binascii
 import json
 import re
-from collections.abc import Generator, Iterator
+from collections.abc import Callable, Generator, Iterator
 from typing import Final, NamedTuple, TypeAlias, TypeVar
 
 import yaml
@@ -20,6 +20,9 @@ _STANDARD_TAG: Final = "tag:yaml.org,2002:"
 _JSON_START: Final = re.compile(r"\s*[{\[]")
 _JSON_SPACE: Final = re.compile(r"[ \t\r\n]*")
 _JSON_SCALARS: Final = json.JSONDecoder(parse_int=str, parse_float=str, parse_constant=str)
+# Comments that look like a value (color: #ff0000), or like its end (title: Issue #42)
+_LOST_VALUE: Final = re.compile(r"[ \t]+(#+[^\s#]\S{,200})")
+_LOST_END: Final = re.compile(r"[ \t]+(#(?:[0-9]+|[0-9a-fA-F]{3}|[0-9a-fA-F]{6,8}))\b")
 # Lines that often explain a syntax error in or just after them
 _MISTAKES: Final = {
     r"\s*```": "is a Markdown fence",
@@ -47,13 +50,16 @@ class Node(NamedTuple):
     content: "str | bytes | list[Node] | dict[str, Node]"
 
 
-def parse(data: bytes) -> Steps[Node | None]:
-    """Return the document in a file, or None if it is empty. Raises InvalidFile."""
+def parse(data: bytes, warn: Callable[[str], None] = lambda _: None) -> Steps[Node | None]:
+    """Return the document in a file, or None if it is empty. Raises InvalidFile.
+
+    `warn` receives what the file may have meant differently.
+    """
     text = _decoded(data)
     try:
         if _JSON_START.match(text):
             return (yield from _Json(text).document())
-        return (yield from _Yaml(text).document())
+        return (yield from _Yaml(text, warn).document())
     except json.JSONDecodeError as error:
         cause = f"invalid JSON in column {error.colno}: {error.msg.removesuffix(' at')}"
         if text[: error.pos].rstrip().endswith(",") and text.startswith(("}", "]"), error.pos):
@@ -125,7 +131,9 @@ def _add(mapping: dict[str, Node], name: Node, value: Node) -> None:
 
 
 class _Yaml:
-    def __init__(self, text: str) -> None:
+    def __init__(self, text: str, warn: Callable[[str], None]) -> None:
+        self._text = text
+        self._warn = warn
         directives = re.finditer(r"%TAG(?<![^\n\r\x85\u2028\u2029]%TAG)", text)
         if any(count == _MAX_DIRECTIVES for count, _ in enumerate(directives)):
             raise InvalidFile(f"the file has more than {_MAX_DIRECTIVES} %TAG directives")
@@ -158,6 +166,12 @@ class _Yaml:
         if tag and not tag.startswith(_STANDARD_TAG) and not (tag == "!" and value):
             raise InvalidFile(f"unknown tag {excerpt(tag)}; quote it if it is text", line)
         node = Node(line, value)
+        if isinstance(event, yaml.ScalarEvent) and not event.style and event.end_mark and depth:
+            pattern = _LOST_END if value else _LOST_VALUE
+            if lost := pattern.match(self._text, event.end_mark.index):
+                result = f"is only {excerpt(value)}" if value else "is empty"
+                cause = f"{excerpt(lost[1])} starts a comment, so the value {result}"
+                self._warn(f"line {event.end_mark.line + 1}: {cause}; quote it if it is text")
         if isinstance(event, yaml.MappingStartEvent):
             node = Node(line, (yield from self._mapping(depth + 1)))
         elif isinstance(event, yaml.SequenceStartEvent):

@@ -15,6 +15,7 @@ from pyetcd.v3.messages.kv import KeyValue
 _FREE_BYTES: Final = 8 << 20
 _GROWTH: Final = 16
 _OVERHEAD_BYTES: Final = 32
+_MAX_WARNINGS: Final = 20
 _RANGE_FIELDS: Final = {"header", "kvs", "more", "count"}
 _LEASE: Final = re.compile(r"-?[0-9]{1,19}")
 _UI_ESCAPES: Final = {it: f"\\x{it:02x}" for it in range(256) if not 0x20 <= it < 0x7F}
@@ -48,7 +49,7 @@ class Reader:
             yield size
 
     def _document(self) -> Steps[None]:
-        root = yield from parse(self._data)
+        root = yield from parse(self._data, self._warn)
         if root is None:
             raise InvalidFile("the file contains no keys")
         if not isinstance(root.content, dict):
@@ -56,6 +57,11 @@ class Reader:
         if (listed := _range_response(root.content)) is not None:
             for node in listed:
                 yield self._add(_listed_key(node), node.line)
+            if listed and not any("value" in _fields(it) for it in listed):
+                raise InvalidFile(
+                    "the file lists keys without values, as get --keys-only does, so importing it"
+                    " would empty them; create the file with pyetcdctl export"
+                )
         else:
             for name, node in root.content.items():
                 if record := _record(name, node):
@@ -66,10 +72,16 @@ class Reader:
         if not self.kvs:
             raise InvalidFile("the file contains no keys")
 
+    def _warn(self, text: str) -> None:
+        if len(self.warnings) < _MAX_WARNINGS:
+            self.warnings.append(text)
+        else:
+            self.warnings[_MAX_WARNINGS:] = ["further warnings are not shown"]
+
     def _warn_if_ambiguous(self, name: str, record: Node) -> None:
         """An export never writes `name: {text: x}`, so it may be ordinary nested data."""
         if isinstance(record.content, dict) and record.content.keys() == {"text"}:
-            self.warnings.append(
+            self._warn(
                 f'line {record.line}: "text" is taken as the value of {excerpt(name)}; to store it'
                 f" under its own key, name it {excerpt(f'{name}/text')} at the top level"
             )
@@ -174,8 +186,12 @@ def _range_response(root: dict[str, Node]) -> list[Node] | None:
     return [] if isinstance(header, dict) and "cluster_id" in header else None
 
 
+def _fields(node: Node) -> dict[str, Node]:
+    return node.content if isinstance(node.content, dict) else {}
+
+
 def _listed_key(node: Node) -> KeyValue:
-    fields = node.content if isinstance(node.content, dict) else {}
+    fields = _fields(node)
     wanted = {name: fields[name].content for name in ("key", "value", "lease") if name in fields}
     try:
         if all(isinstance(it, str) for it in wanted.values()):

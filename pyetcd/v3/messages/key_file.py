@@ -17,3 +17,5 @@ class ParseFileResponse(RareMessage):
     """The keys, in the order of the file."""
 
     kvs: list[KeyValue] = field(1, [KeyValue])
+    # What the file may have meant differently
+    warnings: list[str] = field(2, [str])

@@ -58,7 +58,8 @@ class KeyFileService(WaitingService):
         if len(largest.key) + len(largest.value) > self.config.max_request_bytes:
             name = excerpt(largest.key.decode(errors="backslashreplace"))
             raise V3Error(INVALID_ARGUMENT, f"{name} is larger than --max-request-bytes")
-        return listing("kvs", ParseFileResponse(), [reader.kvs], size_of, ParseFileResponse)
+        first = ParseFileResponse(warnings=reader.warnings)
+        return listing("kvs", first, [reader.kvs], size_of, ParseFileResponse)
 
 
 def _too_large(problem: str) -> V3Error:

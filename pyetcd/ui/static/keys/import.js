@@ -7,7 +7,7 @@ import { ApiError } from "../errors.js";
 import { prefixRange } from "../ranges.js";
 import { readAll, toEntry } from "./batch.js";
 import { describeChange, openBulkChange } from "./bulk.js";
-import { fromText, keys, toLabel, toText } from "./names.js";
+import { fromText, keys, toFileName, toLabel, toText } from "./names.js";
 
 // The member's limit; see pyetcd/v3/services/key_file.py.
 const MAX_FILE_BYTES = 1536 * 1024;
@@ -42,23 +42,39 @@ function showImport(file, { place, folder, onChange }) {
     bulk.preview(async () => plan(await read(), folder, bulk));
   };
   bulk.preview(async () => {
-    const entries = await read();
-    const names = entries.map(({ key }) => key);
-    if (names.some((it) => it.startsWith(folder))) return plan(entries, folder, bulk);
-    // An export of another folder replaces its own folder by this one. Relative names are kept whole.
-    const common = commonPrefix(names);
-    strip.value = common.startsWith("/") ? toText(common.slice(0, common.lastIndexOf("/") + 1)) : "";
+    const parsed = await read();
+    const names = parsed.entries.map(({ key }) => key);
+    if (names.some((it) => it.startsWith(folder))) return plan(parsed, folder, bulk);
+    const { exported, isGuess } = exportedFolder(commonPrefix(names), file.name, folder);
+    strip.value = toText(exported);
     prefix.value = toText(folder);
-    return plan(await read(), folder, bulk);
+    const { entries, warnings } = await read();
+    if (isGuess) warnings.push(`this assumes that ${toLabel(folder)} replaces ${toLabel(exported)} in each name`);
+    return plan({ entries, warnings }, folder, bulk);
   });
 }
 
-// Returns the entries {key, value, lease} of a file.
+// Returns which folder of the `common` prefix of a file's keys the open `folder` replaces. An export is named after
+// its folder. For a file with another name, the best guess is the folder that is as deep as the open one.
+function exportedFolder(common, fileName, folder) {
+  // Relative names are kept whole.
+  if (!common.startsWith("/")) return { exported: "", isGuess: false };
+  const parents = [...common.matchAll(/\//g)].map(({ index }) => common.slice(0, index + 1));
+  // Browsers add a number to the name of a repeated download.
+  const stem = fileName.replace(/( ?\(\d+\))?\.\w+$/, "");
+  const named = parents.find((it) => (toFileName(it) || "keys") === stem);
+  if (named) return { exported: named, isGuess: false };
+  const depth = folder.split("/").filter(Boolean).length;
+  return { exported: parents[depth] ?? parents.at(-1), isGuess: parents.length > 1 };
+}
+
+// Returns the `entries` {key, value, lease} of a file, and `warnings` about it.
 async function parse(file, strip, prefix) {
   if (file.size > MAX_FILE_BYTES) throw new ApiError(TOO_LARGE);
   const request = { content: await toBase64(file), strip_prefix: btoa(strip), prefix: btoa(prefix) };
   try {
-    return (await call("/ui/keys/parse", request)).kvs.map(toEntry);
+    const { kvs, warnings = [] } = await call("/ui/keys/parse", request);
+    return { entries: kvs.map(toEntry), warnings };
   } catch (error) {
     throw error instanceof ApiError ? new ApiError(`Cannot import ${file.name}: ${error.message}`) : error;
   }
@@ -73,7 +89,7 @@ function toBase64(file) {
   });
 }
 
-async function plan(entries, folder, bulk) {
+async function plan({ entries, warnings }, folder, bulk) {
   // Without its lease, the key of a lock would block the lock for ever.
   const wanted = entries.filter(({ lease }) => !lease);
   const current = await readAll(wanted.map(({ key }) => key));
@@ -88,6 +104,7 @@ async function plan(entries, folder, bulk) {
     `${keys(changes.length - replaced)} new, ${keys(replaced)} changed, ${keys(wanted.length - changes.length)} unchanged.`,
     leased && `${keys(leased)} with a lease left out.`,
     outside && `Warning: this writes ${keys(outside)} outside ${toLabel(folder)}.`,
+    ...warnings.map((it) => `Warning: ${it}.`),
   ];
   const apply = () => {
     // As narrow as possible, because an undo needs permission for its whole range.

@@ -4,9 +4,11 @@ import json
 from contextlib import suppress
 
 import pytest
+import yaml
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
+from pyetcd.v3.key_files import documents
 from pyetcd.v3.key_files.documents import InvalidFile, Node, parse
 from pyetcd.v3.key_files.reading import Reader
 from pyetcd.v3.key_files.writing import to_text
@@ -151,3 +153,37 @@ def test_json_is_parsed_as_by_the_standard_library_after_any_typo() -> None:
                 except InvalidFile:
                     pass
                 assert found == expected, text
+
+
+@pytest.mark.parametrize(
+    ("content", "warning"),
+    [
+        ("color: #ff0000", 'line 1: "#ff0000" starts a comment, so the value is empty'),
+        ("ü😀: 本\r\nrooms:\r\n  - #general\r\n", 'line 3: "#general" starts a comment'),
+        ("\ufeffborder: 1px #ccc", 'line 1: "#ccc" starts a comment, so the value is only "1px"'),
+        ("title: Issue #42", '"#42" starts a comment'),
+        ("a: # none\nb: 80 #port\nc: '#f00' #123\nd: x#1\ne: #section\n  f: 1\n#g: 2", ""),
+    ],
+)
+@pytest.mark.parametrize("loader", [documents._LOADER, yaml.BaseLoader])
+def test_comment_that_looks_like_a_value_is_reported(monkeypatch, loader, content, warning) -> None:
+    monkeypatch.setattr(documents, "_LOADER", loader)
+    reader = Reader(content.encode())
+    reader.read()
+    assert [warning in it for it in reader.warnings] == [True] * bool(warning)
+
+
+def test_warnings_are_limited() -> None:
+    reader = Reader("".join(f"k{it}: #fff\n" for it in range(50)).encode())
+    reader.read()
+    assert reader.warnings[20:] == ["further warnings are not shown"]
+
+
+def test_list_of_keys_without_any_value_is_refused() -> None:
+    with pytest.raises(InvalidFile, match="--keys-only"):
+        read('{"kvs": [{"key": "YQ=="}, {"key": "Yg=="}]}')
+    # An empty value is omitted, too.
+    assert read('{"kvs": [{"key": "YQ=="}, {"key": "Yg==", "value": "eA=="}]}') == {
+        "a": "",
+        "b": "x",
+    }

@@ -29,6 +29,7 @@ from pyetcd.config.flags import (
 )
 from pyetcd.parsers.go_duration import to_seconds
 from pyetcd.parsers.redaction import redacted_value
+from pyetcd.parsers.units import MILLISECOND, SECOND, YEAR, nanoseconds, parse_size, parse_time
 from pyetcd.parsers.urls import (
     UrlError,
     Urls,
@@ -40,8 +41,8 @@ from pyetcd.parsers.urls import (
 from pyetcd.system.logs import one_line
 from pyetcd.version import ETCD_VERSION, IS_COMPILED, VERSION
 
-# A str for TEXT, CHOICE and ADDRESS, an int for NUMBER and LIMIT, a bool for SWITCH, a tuple for
-# URLS, and seconds for DURATION.
+# A str for TEXT, CHOICE and ADDRESS, an int for NUMBER_KINDS, a bool for SWITCH, a tuple for URLS,
+# and seconds for DURATION.
 Value: TypeAlias = str | int | float | bool | Urls
 
 # Exit status of Go programs for a syntax error in the command line.
@@ -53,6 +54,7 @@ _TRUE: Final = frozenset(("1", "t", "true", "y", "yes", "on"))
 _FALSE: Final = frozenset(("0", "f", "false", "n", "no", "off"))
 _DIGITS: Final = re.compile("[0-9][0-9a-zA-Z_]*")
 _MAX_NUMBER: Final = 2**64 - 1
+_TIME_UNITS: Final = {Kind.MILLISECONDS: MILLISECOND, Kind.SECONDS: SECOND, Kind.YEARS: YEAR}
 
 
 # Flags that have no effect unless one of the first ones is set.
@@ -119,7 +121,7 @@ class Settings:
         return value
 
     def number(self, name: str) -> int:
-        """Return the value of a flag of kind NUMBER or LIMIT."""
+        """Return the value of a flag with one of the NUMBER_KINDS."""
         value = self.values[name]
         assert isinstance(value, int), f"--{name} is {value!r}, not a number"
         return value
@@ -422,8 +424,12 @@ def _value(row: Flag, text: str) -> Value:
             return text
         case Kind.NUMBER:
             return parse_number(text)
-        case Kind.LIMIT:
-            return -1 if re.fullmatch("-[1-9][0-9]*", text) else parse_number(text)
+        case Kind.LIMIT if re.fullmatch("-[1-9][0-9]*", text):
+            return -1
+        case Kind.BYTES | Kind.LIMIT:
+            return parse_number(text, parse_size)
+        case Kind.MILLISECONDS | Kind.SECONDS | Kind.YEARS:
+            return parse_number(text, lambda it: parse_time(it, _TIME_UNITS[row.kind]))
         case Kind.DURATION:
             return parse_seconds(text)
         case Kind.SWITCH:
@@ -451,24 +457,32 @@ def _value(row: Flag, text: str) -> Value:
 
 
 def parse_seconds(text: str) -> float:
-    """Return the seconds of a duration in Go's notation, such as 1h30m. Raises ValueError."""
+    """Return the seconds of a duration such as 1h30m or 7d. Raises ValueError."""
+    if (total := nanoseconds(text)) is not None:
+        return total / SECOND
+    # Go's notation also has signs, and a plain 0.
     seconds = to_seconds(text.lower())
     if seconds < 0:
         raise ValueError("expected a non-negative duration, such as 10m")
     return seconds
 
 
-def parse_number(text: str) -> int:
-    """Return a whole number in Go's notation, such as 10_000 or 0x0a. Raises ValueError."""
+def parse_number(text: str, with_unit: Callable[[str], int] | None = None) -> int:
+    """Return a whole number in Go's notation, such as 10_000 or 0x0a. Raises ValueError.
+
+    `with_unit` parses any other text.
+    """
     # Go reads 012 as an octal number, too.
-    text = re.sub("^0(?=[0-9_])", "0o", text)
+    digits = re.sub("^0(?=[0-9_])", "0o", text)
     try:
         # Python refuses to convert thousands of digits.
-        number = int(text[:99], 0) if _DIGITS.fullmatch(text) else -1
+        number = int(digits[:99], 0) if _DIGITS.fullmatch(digits) else -1
     except ValueError:
         number = -1
     if number < 0:
-        raise ValueError("expected an integer, such as 100")
+        if with_unit is None:
+            raise ValueError("expected an integer, such as 100")
+        number = with_unit(text)
     if number > _MAX_NUMBER:
         raise ValueError(f"the maximum is {_MAX_NUMBER}")
     return number

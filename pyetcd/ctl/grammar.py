@@ -6,7 +6,8 @@ between and after the arguments, until `--`. A value may begin with a dash.
 
 import re
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
-from functools import wraps
+from contextlib import suppress
+from functools import partial, wraps
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, ClassVar, Final
 
@@ -16,6 +17,7 @@ from click.core import ParameterSource, augment_usage_errors
 from pyetcd.ctl import synonyms
 from pyetcd.ctl.settings import Exit, Failed, Settings, is_v2_selected, pass_settings
 from pyetcd.parsers.go_duration import to_seconds
+from pyetcd.parsers.units import SECOND, nanoseconds, parse_size, parse_time
 
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
@@ -201,6 +203,20 @@ def number(*names: str, text: str, default: int = 0) -> Callable[[Any], Any]:
     )
 
 
+def size(*names: str, text: str) -> Callable[[Any], Any]:
+    """Add a flag with a number of bytes, or a size such as 64MiB."""
+    callback = partial(_to_number, with_unit=parse_size)
+    return click.option(*names, default="0", callback=callback, metavar="SIZE", help=text)
+
+
+def whole_seconds(*names: str, text: str, default: int = 0) -> Callable[[Any], Any]:
+    """Add a flag with a number of seconds, or a duration such as 5m."""
+    callback = partial(_to_number, with_unit=partial(parse_time, unit=SECOND))
+    return click.option(
+        *names, default=str(default), callback=callback, metavar="SECONDS", help=text
+    )
+
+
 def duration(*names: str, text: str, default: str) -> Callable[[Any], Any]:
     """Add a flag with a duration such as 500ms or 1m30s; the command receives seconds."""
     return click.option(
@@ -209,7 +225,9 @@ def duration(*names: str, text: str, default: str) -> Callable[[Any], Any]:
 
 
 def parse_duration(text: str) -> float | None:
-    """Return a duration in Go's form as seconds, or None if it is invalid."""
+    """Return a duration in Go's form, or one such as 7d, as seconds; None if it is invalid."""
+    if (total := nanoseconds(text)) is not None:
+        return total / SECOND
     try:
         return to_seconds(text)
     except ValueError:
@@ -335,12 +353,21 @@ def _not_empty(context: click.Context, param: click.Parameter, text: str) -> str
     return text
 
 
-def _to_number(_ctx: click.Context, param: click.Parameter, text: str) -> int:
-    try:
+def _to_number(
+    _ctx: click.Context,
+    param: click.Parameter,
+    text: str,
+    with_unit: Callable[[str], int] | None = None,
+) -> int:
+    with suppress(ValueError):
         return int(text, 0)
-    except ValueError:
-        reason = f'strconv.ParseInt: parsing "{text}": invalid syntax'
-        raise _not_parsed(param, text, reason, "expected an integer, such as 60") from None
+    hint = "expected an integer, such as 60"
+    if with_unit is not None:
+        try:
+            return with_unit(text)
+        except ValueError as error:
+            hint = str(error)
+    raise _not_parsed(param, text, f'strconv.ParseInt: parsing "{text}": invalid syntax', hint)
 
 
 def _to_seconds(_ctx: click.Context, param: click.Parameter, text: str) -> float:

@@ -9,7 +9,7 @@ import click
 
 from pyetcd.ctl import synonyms
 from pyetcd.ctl.commands import SHARED, V2, V3, Commands
-from pyetcd.ctl.grammar import GoGroup, Misuse, duration, number, string, switch
+from pyetcd.ctl.grammar import GoGroup, Misuse, duration, size, string, switch
 from pyetcd.ctl.settings import FORMATS, Exit, Failed, Settings, is_v2_selected
 from pyetcd.system.process import open_standard_streams
 from pyetcd.version import VERSION
@@ -143,8 +143,8 @@ _COMMANDS: Final = Commands(V3, V2, SHARED)
 )
 @duration("--keepalive-time", default="2s", text="ignored; accepted for compatibility")
 @duration("--keepalive-timeout", default="6s", text="ignored; accepted for compatibility")
-@number("--max-request-bytes", text="ignored; accepted for compatibility")
-@number("--max-recv-bytes", text="ignored; accepted for compatibility")
+@size("--max-request-bytes", text="ignored; accepted for compatibility")
+@size("--max-recv-bytes", text="ignored; accepted for compatibility")
 @switch("--no-sync", text="v2: use only the given endpoints, not the member list")
 @click.version_option(VERSION, "--version", "-v", message="%(prog)s version %(version)s")
 @click.pass_context

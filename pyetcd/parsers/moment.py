@@ -5,25 +5,12 @@ import time
 from datetime import datetime, timedelta
 from typing import Final
 
+from pyetcd.parsers.units import SECOND, nanoseconds
+
 EXAMPLES: Final = 'a time such as 07:17 or "2026-12-24 07:17", or a duration such as "10m ago"'
 
 _TIME_OF_DAY: Final = re.compile(r"(yesterday )? *(\d{1,2}):(\d\d)(?::(\d\d))?", re.IGNORECASE)
 _DATE_WITH_SHORT_HOUR: Final = re.compile(r"(\d{4}-\d\d-\d\d[T ])(\d:.*)")
-_DURATION_PART: Final = re.compile(r"([0-9]{1,15}(?:\.[0-9]*)?|\.[0-9]+) ?([^\W\d]+) *")
-_UNIT_SECONDS: Final = {
-    unit: seconds
-    for units, seconds in {
-        "ns": 1e-9,
-        "us µs μs": 1e-6,
-        "ms": 1e-3,
-        "s sec secs second seconds": 1,
-        "m min mins minute minutes": 60,
-        "h hs hour hours": 3600,
-        "d ds day days": 86_400,
-        "w ws week weeks": 7 * 86_400,
-    }.items()
-    for unit in units.split()
-}
 
 
 class _UnclearTime(ValueError):
@@ -57,15 +44,8 @@ def seconds_ago(text: str) -> float | None:
     rest = re.sub(r"^[-+]| +ago$", "", text.strip(), flags=re.IGNORECASE)
     if rest == "0":
         return 0.0
-    total, position = 0.0, 0
-    while found := _DURATION_PART.match(rest, position):
-        # A single letter keeps its case, because M often stands for months.
-        unit = found[2].lower() if len(found[2]) > 2 else found[2]
-        if unit not in _UNIT_SECONDS:
-            return None
-        total += float(found[1]) * _UNIT_SECONDS[unit]
-        position = found.end()
-    return total if rest and position == len(rest) else None
+    total = nanoseconds(rest)
+    return None if total is None else total / SECOND
 
 
 def show_moment(seconds: float) -> str:

@@ -7,7 +7,7 @@ import click
 
 from pyetcd.client.errors import NotEtcd
 from pyetcd.client.v2 import Client, Event, Node
-from pyetcd.ctl.grammar import GoCommand, arguments, number, string, switch
+from pyetcd.ctl.grammar import GoCommand, arguments, number, string, switch, whole_seconds
 from pyetcd.ctl.other_api import note_on_v3, v3_command
 from pyetcd.ctl.settings import (
     Exit,
@@ -76,7 +76,7 @@ def ls(
 
 
 @click.command("set", cls=GoCommand)
-@number("--ttl", text=TTL_TEXT)
+@whole_seconds("--ttl", text=TTL_TEXT)
 @string("--swap-with-value", text="set the key only if it has this value")
 @number("--swap-with-index", text="set the key only if it has this modified index")
 @arguments("<key> <value>")
@@ -110,7 +110,7 @@ def set_(
 
 @click.command("mk", cls=GoCommand)
 @switch("--in-order", text="create a sequentially numbered key in the directory <key>")
-@number("--ttl", text=TTL_TEXT)
+@whole_seconds("--ttl", text=TTL_TEXT)
 @arguments("<key> <value>")
 @pass_settings
 def mk(settings: Settings, args: tuple[str, ...], in_order: bool, ttl: int) -> None:
@@ -127,7 +127,7 @@ def mk(settings: Settings, args: tuple[str, ...], in_order: bool, ttl: int) -> N
 
 
 @click.command("update", cls=GoCommand)
-@number("--ttl", text=TTL_TEXT)
+@whole_seconds("--ttl", text=TTL_TEXT)
 @arguments("<key> <value>")
 @pass_settings
 def update(settings: Settings, args: tuple[str, ...], ttl: int) -> None:
@@ -145,7 +145,7 @@ def _directory_command(name: str, text: str, prev_exist: bool | None) -> click.C
     """Return a command that creates or changes a directory."""
 
     @click.command(name, cls=GoCommand, help=text)
-    @number("--ttl", text=TTL_TEXT)
+    @whole_seconds("--ttl", text=TTL_TEXT)
     @arguments("<key>")
     @pass_settings
     def command(settings: Settings, args: tuple[str, ...], ttl: int) -> None:

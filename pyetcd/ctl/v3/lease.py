@@ -8,7 +8,7 @@ import click
 
 from pyetcd.client.errors import Attempt, ClientError, Refused, Unavailable
 from pyetcd.client.reasons import closed
-from pyetcd.ctl.grammar import GoGroup, arguments, parse_duration, switch
+from pyetcd.ctl.grammar import GoGroup, arguments, switch
 from pyetcd.ctl.settings import Settings, pass_settings
 from pyetcd.ctl.v3.arguments import integer
 from pyetcd.ctl.v3.command import cluster_command
@@ -21,6 +21,7 @@ from pyetcd.ctl.v3.connection import (
     with_cluster,
 )
 from pyetcd.ctl.v3.output import LeaseId, go_fields, header_fields, show, show_json, text
+from pyetcd.parsers.units import SECOND, parse_time
 from pyetcd.v3.messages.lease import (
     LeaseGrantRequest,
     LeaseGrantResponse,
@@ -51,13 +52,14 @@ def lease() -> None:
 @lease.command("grant")
 @cluster_command("<ttl>", "lease grant command needs TTL argument")
 async def grant(cluster: ClusterClient, ttl_text: str) -> None:
-    """Create a lease that expires after <ttl> seconds unless it is renewed."""
+    """Create a lease that expires after <ttl>, such as 60 or 5m, unless it is renewed."""
     try:
         ttl = integer(ttl_text)
     except ValueError as error:
-        seconds = parse_duration(ttl_text)
-        hint = f"specify the TTL in seconds: {seconds:.0f}" if seconds else ""
-        raise bad_arguments(f"bad TTL ({error})", hint) from error
+        try:
+            ttl = parse_time(ttl_text, SECOND)
+        except ValueError as hint:
+            raise bad_arguments(f"bad TTL ({error})", str(hint)) from error
     try:
         answer = await cluster.call(LeaseGrantRequest(ttl), LeaseGrantResponse)
     except ClientError as error:

@@ -10,7 +10,7 @@ import click
 
 from pyetcd.client.v3.lease import Lease, LeaseLost, hold
 from pyetcd.client.v3.lock import Lock, acquire, owned
-from pyetcd.ctl.grammar import GoCommand, arguments, number, switch
+from pyetcd.ctl.grammar import GoCommand, arguments, switch, whole_seconds
 from pyetcd.ctl.settings import Settings, pass_settings
 from pyetcd.ctl.v3.arguments import encoded
 from pyetcd.ctl.v3.connection import ClusterClient, bad_arguments, failure, receive, with_cluster
@@ -25,7 +25,9 @@ _SIGNALED: Final = 255
 
 
 @click.command("lock", cls=GoCommand)
-@number("--ttl", default=_TTL_SECONDS, text="seconds until the lock expires if its holder crashes")
+@whole_seconds(
+    "--ttl", default=_TTL_SECONDS, text="seconds until the lock expires if its holder crashes"
+)
 @arguments("<name> [program args...]")
 @pass_settings
 def lock(settings: Settings, args: tuple[str, ...], ttl: int) -> None:

@@ -1,11 +1,15 @@
 """Tests of the syntax of the command line and the environment, which is that of etcd."""
 
 import logging
+import re
 
 import pytest
 
 from pyetcd.config import ConfigError, Note, ShowAndExit
 from pyetcd.config.command_line import SYNTAX_STATUS, read
+from pyetcd.config.flags import FLAGS, Kind
+from pyetcd.config.proxies import GATEWAY, GRPC_PROXY
+from pyetcd.discovery.options import DISCOVERY
 
 LOGGER = "pyetcd.config.command_line"
 
@@ -230,3 +234,47 @@ def test_flag_without_effect_is_a_warning(argv: list[str], line: str) -> None:
     settings = read(argv, {})
     settings.check_support()
     assert settings.notes == [Note(LOGGER, logging.WARNING, line)]
+
+
+@pytest.mark.parametrize(
+    ("name", "text", "value"),
+    [
+        ("quota-backend-bytes", "64MiB", 64 << 20),
+        ("max-request-bytes", "2 MB", 2_000_000),
+        ("max-request-bytes", "0x1B", 27),
+        ("election-timeout", "5s", 5000),
+        ("auth-token-ttl", "10m", 600),
+        ("self-signed-cert-validity", "2y", 2),
+        ("backup-interval", "1d", 86_400),
+    ],
+)
+def test_unit_is_read_from_flags_variables_and_files(tmp_path, name: str, text: str, value) -> None:
+    (tmp_path / "file").write_text(f"{name}: {text}")
+    for argv, environ in (
+        ([f"--{name}={text}"], {}),
+        ([], {FLAGS[name].environment: text}),
+        ([f"--config-file={tmp_path / 'file'}"], {}),
+    ):
+        assert read(argv, environ).values[name] == value
+
+
+def test_every_number_of_bytes_or_seconds_accepts_a_unit() -> None:
+    rows = [*FLAGS.values(), *DISCOVERY.flags, *GATEWAY.flags, *GRPC_PROXY.flags]
+    with_unit = [it for it in rows if re.search(r"in (bytes|\w*seconds|years)", it.about)]
+    assert with_unit
+    assert not [it.name for it in with_unit if it.kind is Kind.NUMBER]
+
+
+@pytest.mark.parametrize(
+    ("flag", "advice"),
+    [
+        ("--quota-backend-bytes=2G", "use 2GiB"),
+        ("--quota-backend-bytes=99999999TB", "the maximum is"),
+        ("--heartbeat-interval=500us", "whole milliseconds, such as 100, 100ms or 5s"),
+        ("--auth-token-ttl=1M", "minutes or months"),
+        ("--snapshot-count=5s", "expected an integer"),
+    ],
+)
+def test_unclear_unit_is_refused_with_valid_forms(flag: str, advice: str) -> None:
+    with pytest.raises(ConfigError, match=advice):
+        read([flag], {})

@@ -41,8 +41,8 @@ from pyetcd.parsers.urls import (
 from pyetcd.system.logs import one_line
 from pyetcd.version import ETCD_VERSION, IS_COMPILED, VERSION
 
-# A str for TEXT, CHOICE and ADDRESS, an int for NUMBER_KINDS, a bool for SWITCH, a tuple for URLS,
-# and seconds for DURATION.
+# A str for TEXT, CHOICE and ADDRESS, an int for NUMBER and LIMIT, a bool for SWITCH, a tuple for
+# URLS, and seconds for DURATION.
 Value: TypeAlias = str | int | float | bool | Urls
 
 # Exit status of Go programs for a syntax error in the command line.
@@ -54,7 +54,14 @@ _TRUE: Final = frozenset(("1", "t", "true", "y", "yes", "on"))
 _FALSE: Final = frozenset(("0", "f", "false", "n", "no", "off"))
 _DIGITS: Final = re.compile("[0-9][0-9a-zA-Z_]*")
 _MAX_NUMBER: Final = 2**64 - 1
-_TIME_UNITS: Final = {Kind.MILLISECONDS: MILLISECOND, Kind.SECONDS: SECOND, Kind.YEARS: YEAR}
+# By `Flag.unit`
+_UNIT_PARSERS: Final[dict[str, Callable[[str], int] | None]] = {
+    "": None,
+    "bytes": parse_size,
+    "milliseconds": lambda text: parse_time(text, MILLISECOND),
+    "seconds": lambda text: parse_time(text, SECOND),
+    "years": lambda text: parse_time(text, YEAR),
+}
 
 
 # Flags that have no effect unless one of the first ones is set.
@@ -121,7 +128,7 @@ class Settings:
         return value
 
     def number(self, name: str) -> int:
-        """Return the value of a flag with one of the NUMBER_KINDS."""
+        """Return the value of a flag of kind NUMBER or LIMIT."""
         value = self.values[name]
         assert isinstance(value, int), f"--{name} is {value!r}, not a number"
         return value
@@ -422,14 +429,10 @@ def _value(row: Flag, text: str) -> Value:
     match row.kind:
         case Kind.TEXT | Kind.WORDS:
             return text
-        case Kind.NUMBER:
-            return parse_number(text)
         case Kind.LIMIT if re.fullmatch("-[1-9][0-9]*", text):
             return -1
-        case Kind.BYTES | Kind.LIMIT:
-            return parse_number(text, parse_size)
-        case Kind.MILLISECONDS | Kind.SECONDS | Kind.YEARS:
-            return parse_number(text, lambda it: parse_time(it, _TIME_UNITS[row.kind]))
+        case Kind.NUMBER | Kind.LIMIT:
+            return parse_number(text, _UNIT_PARSERS[row.unit])
         case Kind.DURATION:
             return parse_seconds(text)
         case Kind.SWITCH:

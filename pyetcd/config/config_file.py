@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 
 import yaml
 
-from pyetcd.config.flags import FLAGS, NUMBER_KINDS, Flag, Kind, flag_named
+from pyetcd.config.flags import FLAGS, Flag, Kind, flag_named
 
 # Sections of the file -> what comes before the names of their settings in a flag.
 _SECTIONS: Final = {
@@ -188,7 +188,7 @@ def _text(value: yaml.Node, where: str, flag: Flag) -> str:
     text = ",".join(word.value for word in words)
     if flag.kind is Kind.DURATION and text.isdecimal():
         return f"{int(text) / 1e9:f}s"  # Go writes durations as nanoseconds
-    if flag.kind in NUMBER_KINDS and _YAML_NUMBER.fullmatch(text):
+    if flag.kind in (Kind.NUMBER, Kind.LIMIT) and _YAML_NUMBER.fullmatch(text):
         return f"{Decimal(text):f}".removesuffix(".0")
     return text
 

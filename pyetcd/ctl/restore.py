@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from pyetcd.ctl.archive import full_backups, is_file, local_path, parse_source, read_location
-from pyetcd.ctl.grammar import GoCommand, arguments, past_time, size, string, switch
+from pyetcd.ctl.grammar import GoCommand, arguments, past_time, string, switch
 from pyetcd.ctl.long_work import Notes, progress, text_of
 from pyetcd.ctl.v3.connection import bad_arguments, failure
 from pyetcd.parsers.backup_location import S3Url
@@ -54,7 +54,7 @@ CLIENT_PORT: Final = 2379
 @switch("--skip-hash-check", text="accept a copy of etcd's member/snap/db, which has no hash")
 @string("--bump-revision", text="amount to add to the revision (default: one billion)")
 @switch("--mark-compacted", text="compact earlier revisions; required with --bump-revision")
-@size("--initial-memory-map-size", text="ignored; accepted for compatibility")
+@string("--initial-memory-map-size", text="ignored; accepted for compatibility")
 @past_time("--at", text="restore the state at this time, from a --backup-dir")
 @click.option("--from", "start", default="", help="full backup to start from, in a --backup-dir")
 @interrupted_by_signals()
@@ -69,7 +69,7 @@ def restore(
     skip_hash_check: bool,
     bump_revision: str,
     mark_compacted: bool,
-    initial_memory_map_size: int,
+    initial_memory_map_size: str,
     at: str,
     start: str,
 ) -> None:

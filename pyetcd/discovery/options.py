@@ -23,7 +23,7 @@ data-dir TEXT discovery.etcd
     directory for the tokens, unless --etcd is set
 url TEXT
     public base URL for new tokens; required behind a reverse proxy
-ttl SECONDS 604800
+ttl NUMBER/seconds 604800
     lifetime of a new token in seconds, at least 60
 max-size NUMBER 100
     maximum number of members in a cluster

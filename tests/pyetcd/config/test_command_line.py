@@ -260,9 +260,10 @@ def test_unit_is_read_from_flags_variables_and_files(tmp_path, name: str, text: 
 
 def test_every_number_of_bytes_or_seconds_accepts_a_unit() -> None:
     rows = [*FLAGS.values(), *DISCOVERY.flags, *GATEWAY.flags, *GRPC_PROXY.flags]
-    with_unit = [it for it in rows if re.search(r"in (bytes|\w*seconds|years)", it.about)]
-    assert with_unit
-    assert not [it.name for it in with_unit if it.kind is Kind.NUMBER]
+    for row in rows:
+        named = re.search(r"in (bytes|\w*seconds|years)", row.about)
+        if row.kind in (Kind.NUMBER, Kind.LIMIT):
+            assert row.unit == (named[1] if named else ""), row.name
 
 
 @pytest.mark.parametrize(

@@ -107,10 +107,10 @@ class Unavailable(ClientError):
         """The message in the wording of etcd's client, followed by the causes and advice."""
         lines = ["client: etcd cluster is unavailable or misconfigured"]
         lines += (f"error #{number}: {it.reason}" for number, it in enumerate(self.attempts))
-        if self.maybe_done:
-            lines.append("the write may have been applied")
         if any(text in it.reason for it in self.attempts for text in _QUORUM_SYMPTOMS):
             lines.append(NO_QUORUM)
+        if self.maybe_done:
+            lines.append("the write may have been applied")
         return lines
 
     @property

@@ -104,7 +104,7 @@ async def test_silent_member_is_limited_by_total_timeout(server: FakeMember, ctl
     outcome = await ctl(*limits, "get", "a")
     assert (outcome.code, outcome.err) == (2, f"Error:  context deadline exceeded\n{NO_QUORUM}\n")
     outcome = await ctl("--no-sync", *limits, "get", "a")
-    assert (outcome.code, outcome.err) == (4, "Error:  context deadline exceeded\n")
+    assert (outcome.code, outcome.err) == (4, f"Error:  context deadline exceeded\n{NO_QUORUM}\n")
 
 
 async def test_unanswered_write_warns_that_it_may_be_applied(server: FakeMember, ctl: Ctl) -> None:

@@ -15,7 +15,7 @@ class ClusterTime:
     """The cluster time of one leader.
 
     Invariants:
-      1. It never decreases, and never advances by more than the clock does.
+      1. It never decreases, even if the clock does, and never advances by more than the clock.
     """
 
     __slots__ = ("_clock", "_longest_step", "_now", "_read_at")
@@ -35,7 +35,7 @@ class ClusterTime:
         their clients, which may have been suspended too, can refresh them.
         """
         moment = self._clock()
-        step = min(moment - self._read_at, self._longest_step)
+        step = min(max(moment - self._read_at, 0), self._longest_step)
         self._now = min(self._now + step, LAST_TIME)
         self._read_at = moment
         return self._now

@@ -30,6 +30,15 @@ def test_suspended_process_adds_one_longest_step() -> None:
     assert time.advance() == SECOND + 5
 
 
+def test_time_stands_still_while_its_clock_goes_back_and_then_continues() -> None:
+    moment = 7_000 * SECOND
+    time = ClusterTime(50, lambda: moment, longest_step=SECOND)
+    moment = -SECOND
+    assert time.advance() == 50
+    moment += 30
+    assert time.advance() == 80
+
+
 def test_time_stops_at_the_highest_value_that_can_be_stored() -> None:
     """A forged entry may have brought it there."""
     moment = 0

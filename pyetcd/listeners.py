@@ -2,7 +2,6 @@
 
 import asyncio
 import logging
-import time
 from collections.abc import Callable, Iterable
 from contextlib import ExitStack
 from functools import partial
@@ -27,6 +26,7 @@ from pyetcd.monitoring.tolerance import tolerance_metrics
 from pyetcd.pages import Ports
 from pyetcd.parsers.urls import address, is_secure
 from pyetcd.server.server import MemberServer
+from pyetcd.system import real_time as time
 from pyetcd.system.process import descriptor_limit
 from pyetcd.v2.api import V2Api
 from pyetcd.v2.state import V2State

@@ -7,7 +7,6 @@ the data directory and starts the parts. It writes nothing before the flags have
 import asyncio
 import logging
 import random
-import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack
 from dataclasses import replace
@@ -39,6 +38,7 @@ from pyetcd.server.membership import Membership
 from pyetcd.server.memory_guard import MemoryGuard, quota_warning
 from pyetcd.server.server import MemberServer
 from pyetcd.server.traffic import CountedTransport
+from pyetcd.system import real_time as time
 from pyetcd.v2.state import V2State
 from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.orphaned_alarms import clear_orphaned_alarms

@@ -7,7 +7,6 @@ get the reason why they have to wait, and the process counts as alive.
 
 import asyncio
 import json
-import time
 from collections.abc import Coroutine, Iterable
 from random import Random
 from typing import Any, Final, NamedTuple, NoReturn, Self, cast
@@ -21,6 +20,7 @@ from pyetcd.http.ports import Port, serve
 from pyetcd.http.tls_port import PeerNetwork
 from pyetcd.parsers.urls import Urls, address, is_secure
 from pyetcd.server.membership import Member
+from pyetcd.system import real_time as time
 from raft.transport import Network
 from raft.transport.handshake import UNAVAILABLE, Hello, Refusal, decode_hello
 from raft.transport.listener import PeerListener

@@ -6,7 +6,6 @@ They run at the end of each TLS handshake, so a refused connection never reaches
 import logging
 import re
 import ssl
-import time
 from collections.abc import Mapping
 from contextvars import ContextVar
 from ipaddress import ip_address
@@ -14,6 +13,7 @@ from itertools import chain
 from typing import Any, Final, NamedTuple
 
 from pyetcd.certificates.pem import read_blocks
+from pyetcd.system import real_time as time
 
 log = logging.getLogger(__name__)
 

@@ -7,8 +7,9 @@ import errno
 import os
 import selectors
 import socket
-import time
 from typing import Any, Final, cast
+
+from pyetcd.system import real_time as time
 
 # How long an address is tried alone before the next one starts (RFC 8305).
 HEAD_START_SECONDS: Final = 0.25

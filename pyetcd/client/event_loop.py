@@ -6,6 +6,8 @@ import sys
 from collections.abc import Callable
 from typing import Any
 
+from pyetcd.system import real_time
+
 
 def new_event_loop() -> asyncio.AbstractEventLoop:
     """Return an event loop that can run beside others in one thread.
@@ -27,4 +29,5 @@ def new_event_loop() -> asyncio.AbstractEventLoop:
 
     selector.select = wait  # type: ignore[method-assign]
     loop = asyncio.SelectorEventLoop(selector)
+    loop.time = real_time.monotonic  # type: ignore[method-assign]
     return loop

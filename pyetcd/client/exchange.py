@@ -5,7 +5,6 @@ This lets pyetcdctl start faster, and spares the blocking client a thread switch
 
 import socket
 import sys
-import time
 from collections.abc import Callable, Coroutine, Mapping
 from functools import partial
 from typing import TYPE_CHECKING, Final, TypeVar
@@ -24,6 +23,7 @@ from pyetcd.client.transport import (
     OnHeader,
     split_url,
 )
+from pyetcd.system import real_time as time
 from pyetcd.system.socket_options import try_options
 
 if TYPE_CHECKING:

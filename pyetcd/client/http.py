@@ -5,12 +5,12 @@ command, and a request through aiohttp needs twice the CPU time.
 """
 
 import socket
-import time
 from collections.abc import Callable, Mapping
 from enum import Enum, auto
 from typing import Final, Generic, Protocol, TypeVar
 
 from pyetcd.client.reasons import is_tls_error
+from pyetcd.system import real_time as time
 
 _MAX_LINE_BYTES: Final = 1 << 16
 _MAX_HEADERS: Final = 1000

@@ -1,11 +1,11 @@
 """Answers as bytes: status lines, header lines, chunks, and streams of chunks."""
 
 from collections.abc import Callable, Mapping
-from time import gmtime, strftime
 from typing import Final, Protocol
 
 from pyetcd.http.budget import Account
 from pyetcd.http.outbox import OPEN, Outbox
+from pyetcd.system.real_time import gmtime, strftime
 
 # The reason phrases of Go's net/http.
 REASONS: Mapping[int, bytes] = {

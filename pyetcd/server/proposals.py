@@ -22,7 +22,6 @@ take effect long after its client was told that it failed.
 
 import asyncio
 import logging
-import time
 from collections.abc import Callable
 from functools import partial
 from typing import Final, TypeVar, cast
@@ -37,6 +36,7 @@ from pyetcd.server.request_ids import RequestIds, peek_request_id
 from pyetcd.server.slow_requests import SlowRequests
 from pyetcd.server.timeouts import Timeouts
 from pyetcd.server.waiting import Done, Place, Proposal, Result, Waiter
+from pyetcd.system import real_time as time
 from raft import (
     CONFIG,
     LEARNER_BEHIND,

@@ -8,7 +8,6 @@ changes of the membership. The rest is in `readiness.py`, `first_election.py`, `
 
 import asyncio
 import logging
-import time
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final, TypeAlias
 
@@ -58,6 +57,7 @@ from pyetcd.server.replacement import OwnVote, Replacements
 from pyetcd.server.snapshots import MemberSnapshots
 from pyetcd.server.traffic import Traffic
 from pyetcd.server.waiting import Done, Result
+from pyetcd.system import real_time as time
 from pyetcd.version import CLUSTER_VERSION
 from raft import (
     NO_ROOM,

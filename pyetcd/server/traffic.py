@@ -5,11 +5,11 @@ computed when they ask. Times are seconds of a monotonic clock, and are argument
 """
 
 import math
-import time
 from collections import deque
 from dataclasses import dataclass, field
 from typing import Final
 
+from pyetcd.system import real_time as time
 from raft import Append, Durations, Envelope, Transport
 
 # etcd computes rates from this many messages.

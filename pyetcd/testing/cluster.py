@@ -1,19 +1,20 @@
 """A cluster of etcd servers in this process."""
 
 import threading
-import time
 from collections.abc import Iterable
 from contextlib import ExitStack
 from random import Random
 from typing import Final
 from unittest import SkipTest
 
+from pyetcd.system import real_time as time
 from pyetcd.testing.certificates import certificates
 from pyetcd.testing.executable import Executable
 from pyetcd.testing.in_process import InProcess
 from pyetcd.testing.network import Clock, Network, Port
 from pyetcd.testing.server import Backend, Server
 from pyetcd.testing.startable import Startable
+from pyetcd.testing.thread import sleep
 
 # Short, so that tests of failures are fast. A busy machine may delay heartbeats for some of them.
 _HEARTBEAT_MILLISECONDS: Final = 50
@@ -116,7 +117,7 @@ class Cluster(Startable):
         while (leader := self._find_leader()) is None:
             if time.monotonic() > deadline:
                 raise TimeoutError(f"the cluster has no leader after {seconds:g} s")
-            time.sleep(_POLL_SECONDS)
+            sleep(_POLL_SECONDS)
         return leader
 
     def _find_leader(self) -> Server | None:

@@ -5,17 +5,18 @@ import shutil
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import Iterable
 from pathlib import Path
 from tempfile import mkdtemp
 from typing import Final
 from unittest import SkipTest
 
+from pyetcd.system import real_time as time
 from pyetcd.testing import gateway
 from pyetcd.testing.network import Port, client_flags
 from pyetcd.testing.next_write import NextWrite
 from pyetcd.testing.other_process import OtherProcess
+from pyetcd.testing.thread import sleep
 from pyetcd.testing.write_relay import WriteRelay
 
 # A server starts in less than a second, but the machine may be busy.
@@ -121,7 +122,7 @@ class Executable(OtherProcess):
             if self._running.poll() is not None or time.monotonic() > deadline:
                 command = shlex.join(self._arguments)
                 raise RuntimeError(f"this server does not start: {command}\n{self.log}")
-            time.sleep(_POLL_SECONDS)
+            sleep(_POLL_SECONDS)
 
     def transfer_leadership(self, member_id: int) -> None:
         try:

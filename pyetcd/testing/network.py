@@ -1,11 +1,11 @@
 """The ports and the clock of members in one process, and the network between them."""
 
 import socket
-import time
 from collections.abc import Iterable
 from random import SystemRandom
 from typing import Final
 
+from pyetcd.system import real_time as time
 from raft import Envelope, Transport
 from raft.transport.addresses import address_text
 

@@ -1,7 +1,6 @@
 """What tests can do with any server in another process: it needs only the API of etcd."""
 
 import sys
-import time
 from collections.abc import Callable
 from typing import Final, NoReturn
 from unittest import SkipTest
@@ -9,6 +8,7 @@ from urllib.error import HTTPError
 
 from pyetcd.testing import gateway
 from pyetcd.testing.next_write import NextWrite
+from pyetcd.testing.thread import sleep
 
 # etcd can delete an expired lease half a second late.
 _EXPIRY_SECONDS: Final = 1.0
@@ -55,7 +55,7 @@ class OtherProcess:
             f"etcd: advance({seconds:g}) sleeps for {sleep_seconds:g} seconds, because the server"
             f" at {self.url} is another process"
         )
-        time.sleep(sleep_seconds)
+        sleep(sleep_seconds)
         gateway.revoke(self.url, leases, self._password)
 
     def membership(self) -> object:

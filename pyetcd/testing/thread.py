@@ -14,6 +14,11 @@ PATIENCE_SECONDS: Final = 30.0
 T = TypeVar("T")
 
 
+def sleep(seconds: float) -> None:
+    """Wait even if the test has mocked `time.sleep`. Under gevent, other greenlets run."""
+    threading.Event().wait(seconds)
+
+
 class LoopThread:
     """Runs coroutines for the other threads of a program."""
 

@@ -5,7 +5,6 @@ what it has received since the last event. If no page is open, nothing is counte
 """
 
 import json
-import time
 from collections import Counter
 from collections.abc import Callable, Sequence
 from typing import Final
@@ -13,6 +12,7 @@ from typing import Final
 from pyetcd.http import Request, Stream, chunk, error
 from pyetcd.monitoring.activity import Activity
 from pyetcd.server.server import MemberServer
+from pyetcd.system import real_time as time
 from pyetcd.version import VERSION
 from raft import Durations, Envelope, Leadership, PreVoteResponse, VoteResponse
 

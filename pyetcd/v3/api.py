@@ -2,13 +2,13 @@
 
 from collections.abc import Callable
 from functools import partial
-from time import perf_counter
 from typing import Final
 
 from pyetcd.authentication.passwords import Passwords
 from pyetcd.config import Config
 from pyetcd.monitoring.activity import Activity
 from pyetcd.server.server import MemberServer
+from pyetcd.system.real_time import perf_counter
 from pyetcd.v3.compaction import AutoCompaction
 from pyetcd.v3.leader_clock import LeaderClock
 from pyetcd.v3.load import Load

@@ -12,7 +12,6 @@ import os
 import queue
 import sys
 import threading
-import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
@@ -22,6 +21,7 @@ from typing import Protocol, TypeAlias
 from raft.durations import DiskDurations
 from raft.errors import CaptureFailed
 from raft.interfaces import Write
+from raft.runtime import real_time as time
 from raft.runtime.driver import Driver
 from raft.storage.disk import DiskStorage
 from raft.storage.filesystem import NoRoom, is_full

@@ -4,7 +4,6 @@ Not by gRPC, because that needs an HTTP/2 library, and because proxies often sup
 """
 
 import json
-import time
 from collections.abc import Awaitable, Callable
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final, TypeVar
@@ -13,6 +12,7 @@ from pyetcd.client.endpoints import NEEDS_LEADER, Endpoints
 from pyetcd.client.errors import Refused, Unavailable
 from pyetcd.client.lines import Lines
 from pyetcd.client.request import JSON, Answer, Request, json_object, reason_in, text_of
+from pyetcd.system import real_time as time
 
 if TYPE_CHECKING:
     import asyncio

@@ -3,7 +3,6 @@
 import asyncio
 import logging
 import secrets
-import time
 from collections.abc import AsyncIterator
 from typing import Any, Final
 
@@ -11,6 +10,7 @@ from pyetcd.client.errors import ClientError, NotEtcd, Refused, Unavailable
 from pyetcd.client.v3.block import async_block
 from pyetcd.client.v3.gateway import GatewayClient
 from pyetcd.client.v3.wire import Compare, Json, counted, integer_of, put_request, txn_request
+from pyetcd.system import real_time as time
 
 log = logging.getLogger(__name__)
 

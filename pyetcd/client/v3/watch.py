@@ -1,7 +1,6 @@
 """`EventStream` returns all events of a key or prefix, also if it changes to another member."""
 
 import asyncio
-import time
 from collections import deque
 from typing import Self
 
@@ -25,6 +24,7 @@ from pyetcd.client.v3.wire import (
     messages_of,
     revision_of,
 )
+from pyetcd.system import real_time as time
 
 
 class Compacted(ClientError):

@@ -1,8 +1,8 @@
 """Counts the calls of the v3 API for `/metrics`, and passes their messages to the sampler."""
 
-from time import perf_counter
 from typing import Final
 
+from pyetcd.system.real_time import perf_counter
 from pyetcd.v3.errors import OK
 from pyetcd.v3.transport.sampler import Sampler
 from raft import Durations

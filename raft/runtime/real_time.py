@@ -1,0 +1,13 @@
+"""The clocks that measure the disk, out of reach of freezegun and `mock.patch` in users' tests."""
+
+from collections.abc import Callable
+from importlib.machinery import BuiltinImporter, ModuleSpec
+from importlib.util import module_from_spec
+from typing import Final
+
+# Tests patch only the instance of the module that is in `sys.modules`.
+_time: Final = module_from_spec(ModuleSpec("time", BuiltinImporter()))
+BuiltinImporter.exec_module(_time)
+
+monotonic: Final[Callable[[], float]] = _time.monotonic
+perf_counter: Final[Callable[[], float]] = _time.perf_counter

@@ -84,7 +84,7 @@ class Listeners:
         self._config = config
         self._server = server
         self._announcing: asyncio.Task[None] | None = None
-        passwords = Bcrypt(rounds=config.bcrypt_cost)
+        self._passwords = passwords = Bcrypt(rounds=config.bcrypt_cost)
         v2_api = V2Api(server, v2, passwords, v3.auth)
         v2_access = v2_api.open_access if config.enable_v2 else str
         self._v3_api = v3_api = V3Api(server, v3, config, passwords, v2_access, wrap_methods)
@@ -182,3 +182,4 @@ class Listeners:
         self._cluster_health.stop()
         for listener in (self._clients, self._metrics, self._peers):
             await listener.close(grace_seconds=0)
+        self._passwords.close()

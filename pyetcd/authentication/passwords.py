@@ -82,6 +82,11 @@ class Bcrypt:
         self._start_next()
         return partial(self._waiting.remove, check)
 
+    def close(self) -> None:
+        """Drop the waiting checks, and let the threads exit."""
+        self._threads = 0
+        self._pool.shutdown(wait=False)
+
     def _start_next(self) -> None:
         """Give a check to each idle thread. The others wait here, in a fair order."""
         while self._running < self._threads and (check := self._waiting.take()) is not None:

@@ -1,5 +1,6 @@
 """Runs the program of a real etcd in a process of its own."""
 
+import os
 import shlex
 import shutil
 import signal
@@ -56,12 +57,20 @@ class Executable(OtherProcess):
                 f"--initial-advertise-peer-urls={peer_url}",
                 f"--initial-cluster={name}={peer_url}",
             ]
+        # For restarts, because tests can change both, and etcd reads its flags from variables too.
+        self._working_directory = Path.cwd()
+        self._variables = dict(os.environ)
         self._process: subprocess.Popen[bytes] | None = None
 
     def start(self) -> None:
         with self._log_path.open("ab") as output:
             self._process = subprocess.Popen(
-                self._arguments, stdin=subprocess.DEVNULL, stdout=output, stderr=output
+                self._arguments,
+                stdin=subprocess.DEVNULL,
+                stdout=output,
+                stderr=output,
+                cwd=self._working_directory,
+                env=self._variables,
             )
         if self.next_write is not None:
             self._relay = WriteRelay(self._own_url, self.url, self.next_write)

@@ -3,6 +3,7 @@
 import json
 import urllib.request
 from collections.abc import Iterable
+from functools import cache
 from typing import TYPE_CHECKING, Any, Final
 from urllib.error import HTTPError
 from urllib.parse import quote
@@ -25,9 +26,8 @@ def call(url: str, method: str, *, token: str = "", **fields: object) -> Any:
 def _send(method: str, url: str, body: bytes | None = None, token: str = "") -> Any:
     headers = {"Authorization": token} if token else {}
     request = urllib.request.Request(url, body, headers, method=method)
-    context = certificates().context() if url.startswith("https") else None
     try:
-        with urllib.request.urlopen(request, timeout=_SECONDS, context=context) as response:
+        with _opener(url.startswith("https")).open(request, timeout=_SECONDS) as response:
             return json.load(response)
     except HTTPError as error:
         try:
@@ -35,6 +35,13 @@ def _send(method: str, url: str, body: bytes | None = None, token: str = "") -> 
         except (ValueError, TypeError, KeyError):
             pass  # The status has to do.
         raise
+
+
+@cache
+def _opener(is_https: bool) -> urllib.request.OpenerDirector:
+    """Unlike `urlopen`, this ignores the proxy variables and the opener that a test has set."""
+    https = urllib.request.HTTPSHandler(context=certificates().context() if is_https else None)
+    return urllib.request.build_opener(urllib.request.ProxyHandler({}), https)
 
 
 def _log_in(url: str, password: str) -> str:

@@ -86,6 +86,11 @@ class Clock:
         return time.monotonic_ns() + self.ahead
 
 
+def wall_clock() -> int:
+    """Return nanoseconds since 1970, within 64 bits even if time-machine has moved the date."""
+    return min(max(time.time_ns(), 0), 2**63 - 1)
+
+
 class Network:
     """The connections between members, by their IDs."""
 

@@ -1,7 +1,10 @@
 """Context managers that start a server or a cluster, and close it at the end."""
 
 import asyncio
-from typing import Self
+from collections.abc import Callable
+from typing import Self, TypeVar
+
+T = TypeVar("T")
 
 
 class Startable:
@@ -27,7 +30,18 @@ class Startable:
         self.close()
 
     async def __aenter__(self) -> Self:
-        return await asyncio.to_thread(self.__enter__)
+        return await _call(self.__enter__)
 
     async def __aexit__(self, *_error: object) -> None:
-        await asyncio.to_thread(self.close)
+        await _call(self.close)
+
+
+async def _call(function: Callable[[], T]) -> T:
+    """Call a function in a thread under asyncio, and directly under other frameworks like trio."""
+    try:
+        asyncio.get_running_loop()
+    except RuntimeError:
+        pass
+    else:
+        return await asyncio.to_thread(function)
+    return function()

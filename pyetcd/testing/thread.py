@@ -1,15 +1,21 @@
-"""An event loop in a thread of its own, which can be paused."""
+"""An event loop in a thread of its own, which can be paused.
 
+The thread is a native one even under gevent, where a greenlet would share asyncio's per-thread
+state with other event loops. It is therefore synchronized with native locks only.
+"""
+
+import _thread
 import asyncio
+import sys
 import threading
-from collections.abc import Coroutine
-from concurrent.futures import Future
+from collections.abc import Callable, Coroutine
 from typing import Any, Final, TypeVar
 
 from pyetcd.client.event_loop import new_event_loop
 
 # No call of a test takes so long, also on a busy machine.
 PATIENCE_SECONDS: Final = 30.0
+_YIELD_SECONDS: Final = 0.005
 
 T = TypeVar("T")
 
@@ -19,50 +25,125 @@ def sleep(seconds: float) -> None:
     threading.Event().wait(seconds)
 
 
+def _has_gevent() -> bool:
+    monkey = sys.modules.get("gevent.monkey")
+    return monkey is not None and bool(monkey.is_module_patched("threading"))
+
+
+def _native(name: str) -> Any:
+    """Return a function of `_thread` as it was before gevent patched it."""
+    monkey = sys.modules.get("gevent.monkey")
+    return getattr(_thread, name) if monkey is None else monkey.get_original("_thread", name)
+
+
+class _Signal:
+    """Wakes up one waiting thread, once."""
+
+    def __init__(self) -> None:
+        self._lock = _native("allocate_lock")()
+        self._lock.acquire()
+
+    def send(self, *_: object) -> None:
+        self._lock.release()
+
+    def wait(self, seconds: float = PATIENCE_SECONDS) -> None:
+        """Raises TimeoutError, unless `seconds` is -1."""
+        if not self._lock.acquire(timeout=seconds):
+            raise TimeoutError(f"the thread of an etcd server did not respond in {seconds:g} s")
+
+
 class LoopThread:
     """Runs coroutines for the other threads of a program."""
 
     def __init__(self, name: str) -> None:
-        self._continue = threading.Event()
-        self._continue.set()
-        started: Future[asyncio.AbstractEventLoop] = Future()
-        # A daemon, so that a test that forgets the server does not keep the process alive.
-        self._thread = threading.Thread(target=self._run, args=[started], name=name, daemon=True)
-        self._thread.start()
-        self._loop = started.result(PATIENCE_SECONDS)
+        self._resumed: _Signal | None = None
+        self._had_gevent = _has_gevent()
+        started, self._ended = _Signal(), _Signal()
+        self._thread: threading.Thread | None = None
+        if self._had_gevent:
+            _native("start_new_thread")(self._run, (name, started))
+        else:
+            # A daemon, so that a test that forgets the server does not keep the process alive.
+            self._thread = threading.Thread(
+                target=self._run, args=[name, started], name=name, daemon=True
+            )
+            self._thread.start()
+        started.wait()
+
+    @property
+    def predates_gevent(self) -> bool:
+        """Whether gevent has patched the process since, which breaks the loop's thread pools."""
+        return _has_gevent() and not self._had_gevent
 
     def call(self, coroutine: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine in the thread, and return its result."""
-        return asyncio.run_coroutine_threadsafe(coroutine, self._loop).result(PATIENCE_SECONDS)
+        return self._submit(coroutine)()
 
     def end(self, coroutine: Coroutine[Any, Any, None]) -> None:
         """Run a last coroutine, also in a paused thread, and wait until the thread has ended."""
-        last = asyncio.run_coroutine_threadsafe(coroutine, self._loop)
+        wait = self._submit(coroutine)
+        if self.predates_gevent:
+            self._loop.call_soon_threadsafe(self._yield_to_greenlets)
         # Only now, so that the coroutine comes before anything that has arrived during the pause.
         self.resume()
         try:
-            last.result(PATIENCE_SECONDS)
+            wait()
         finally:
             self._loop.call_soon_threadsafe(self._loop.stop)
-            self._thread.join(PATIENCE_SECONDS)
+            self._ended.wait()
+            if self._thread is not None and not self.predates_gevent:
+                self._thread.join()
 
     def pause(self) -> None:
         """Stop the thread, as SIGSTOP stops a process. Its connections stay open."""
-        paused = threading.Event()
-        self._continue.clear()
-        self._loop.call_soon_threadsafe(self._wait, paused)
-        paused.wait(PATIENCE_SECONDS)
+        paused, resumed = _Signal(), _Signal()
+        self._resumed = resumed
+
+        def wait() -> None:
+            paused.send()
+            resumed.wait(-1)
+
+        self._loop.call_soon_threadsafe(wait)
+        paused.wait()
 
     def resume(self) -> None:
         """Continue after `pause`."""
-        self._continue.set()
+        resumed, self._resumed = self._resumed, None
+        if resumed is not None:
+            resumed.send()
 
-    def _wait(self, paused: threading.Event) -> None:
-        paused.set()
-        self._continue.wait()
+    def _submit(self, coroutine: Coroutine[Any, Any, T]) -> Callable[[], T]:
+        """Start a coroutine in the thread, and return a function that waits for its result."""
+        done = _Signal()
+        tasks: list[asyncio.Task[T]] = []
 
-    def _run(self, started: Future[asyncio.AbstractEventLoop]) -> None:
-        with asyncio.Runner(loop_factory=new_event_loop) as runner:
-            loop = runner.get_loop()
-            started.set_result(loop)
-            loop.run_forever()
+        def start() -> None:
+            tasks.append(self._loop.create_task(coroutine))
+            tasks[0].add_done_callback(done.send)
+
+        def wait() -> T:
+            done.wait()
+            return tasks[0].result()
+
+        self._loop.call_soon_threadsafe(start)
+        return wait
+
+    def _yield_to_greenlets(self) -> None:
+        """Let the threads run that the shutdown starts, which are now greenlets of this one."""
+        sys.modules["gevent"].sleep(0)
+        self._loop.call_later(_YIELD_SECONDS, self._yield_to_greenlets)
+
+    def _run(self, name: str, started: _Signal) -> None:
+        threading.current_thread().name = name
+        try:
+            with asyncio.Runner(loop_factory=new_event_loop) as runner:
+                self._loop = runner.get_loop()
+                started.send()
+                self._loop.run_forever()
+            if self._had_gevent:
+                gevent = sys.modules["gevent"]
+                # Helper threads are greenlets of this one, and must exit before their hub.
+                gevent.sleep(_YIELD_SECONDS)
+                gevent.get_hub().destroy()
+        finally:
+            self._ended.send()

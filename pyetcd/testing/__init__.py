@@ -12,7 +12,8 @@
 
 import pyetcd.system.installation  # noqa: F401 (checks it)
 from pyetcd.testing.cluster import Cluster
+from pyetcd.testing.link import ClientLink
 from pyetcd.testing.next_write import Fault
 from pyetcd.testing.server import Server
 
-__all__ = ["Server", "Cluster", "Fault"]
+__all__ = ["Server", "Cluster", "ClientLink", "Fault"]

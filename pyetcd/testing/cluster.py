@@ -11,6 +11,8 @@ from pyetcd.system import real_time as time
 from pyetcd.testing.certificates import certificates
 from pyetcd.testing.executable import Executable
 from pyetcd.testing.in_process import InProcess
+from pyetcd.testing.lease_holders import LeaseHolders
+from pyetcd.testing.link import ClientLink
 from pyetcd.testing.network import Clock, Network, Port
 from pyetcd.testing.server import Backend, Server
 from pyetcd.testing.startable import Startable
@@ -40,6 +42,7 @@ class Cluster(Startable):
             flags += (*certificates().flags,)
         self._network = Network()
         self._clock = Clock()
+        self._holders = LeaseHolders()
         self._peer_ports = [Port() for _ in range(size)]
         urls = [f"http://{port.address}" for port in self._peer_ports]
         cluster = ",".join(f"etcd{number}={url}" for number, url in enumerate(urls))
@@ -64,12 +67,16 @@ class Cluster(Startable):
     def _make_member(self, name: str, flags: list[str]) -> Backend:
         if self._command:
             return Executable(self._command, name, flags)
-        return InProcess(name, flags, self._clock, self._network)
+        return InProcess(name, flags, self._clock, self._network, self._holders)
 
     @property
     def endpoints(self) -> list[str]:
         """The client URLs of all members."""
         return [member.url for member in self.members]
+
+    def link(self) -> ClientLink:
+        """Return separate endpoints for one client, so that it can be crashed or cut off."""
+        return ClientLink(self.members)
 
     def start(self) -> None:
         """Start all stopped members, and wait until they serve requests."""
@@ -184,11 +191,12 @@ class Cluster(Startable):
     def reset(self) -> None:
         """Delete all keys, leases, users and added members, and cancel all watches.
 
-        Afterwards, all members are running and connected, and revisions start again from the
-        beginning.
+        Afterwards, all members are running and connected, all links are healed, and revisions
+        start again from the beginning.
         """
         self.heal()
         for member in self.members:
+            member._heal_links()
             if member.is_paused:
                 member.resume()
         if self._command or self._memberships() != self._first_memberships:
@@ -207,9 +215,9 @@ class Cluster(Startable):
     def _memberships(self) -> list[object]:
         return [backend.membership() for backend in self._backends]
 
-    def advance(self, seconds: float) -> None:
-        """Advance the clock for leases and TTLs. Anything that expires is gone on return."""
-        self.leader.advance(seconds)
+    def advance(self, seconds: float, *, keep_alive: bool = False) -> None:
+        """Advance the clock for leases and TTLs on all members; see `Server.advance`."""
+        self.leader.advance(seconds, keep_alive=keep_alive)
         self._catch_up()
 
     def _check_in_process(self, action: str) -> None:

@@ -7,7 +7,8 @@ from collections.abc import Callable, Coroutine, Iterable
 from dataclasses import replace
 from typing import Any, Final
 
-from pyetcd.config import IN_MEMORY, parse
+from pyetcd.config import IN_MEMORY, Config, parse
+from pyetcd.embed import _with_absolute_paths
 from pyetcd.errors import EtcdError
 from pyetcd.member import Environment, RunningMember
 from pyetcd.server.apply import ApiState
@@ -16,12 +17,16 @@ from pyetcd.server.expiry import SYNC_LIMIT
 from pyetcd.server.waiting import Result
 from pyetcd.step_size import StepSize
 from pyetcd.testing import gateway
-from pyetcd.testing.network import Clock, Network, Port, client_flags
+from pyetcd.testing.lease_holders import LeaseHolders
+from pyetcd.testing.network import Clock, Network, Port, client_flags, wall_clock
 from pyetcd.testing.next_write import NextWrite
 from pyetcd.testing.reset import Reset, Resetting
 from pyetcd.testing.thread import LoopThread
+from pyetcd.testing.watch_streams import WatchStreams
 from pyetcd.v2.state import V2State
+from pyetcd.v3.machine.commands import RenewLeases
 from pyetcd.v3.machine.state import V3State
+from pyetcd.v3.transport.call import Methods
 from raft import MemoryFiles, RaftError
 
 # Everything that the member has proposed before is applied when this is.
@@ -45,14 +50,19 @@ class InProcess:
         flags: Iterable[str],
         clock: Clock | None = None,
         network: Network | None = None,
+        holders: LeaseHolders | None = None,
     ) -> None:
-        """The members of a cluster share `clock` and `network`."""
+        """The members of a cluster share `clock`, `network` and `holders`."""
         self.name = name
         self._port = Port()
         self.url, flags = client_flags(self._port, flags)
         self._flags = [f"--name={name}", f"--data-dir={IN_MEMORY}", *flags]
         self._clock = clock or Clock()
         self._network = network or Network()
+        self.holders = holders or LeaseHolders()
+        self._watch_streams = WatchStreams()
+        # Parsed at the first start, because tests can change the working directory later
+        self._config: Config | None = None
         self._files = MemoryFiles()
         self.next_write = NextWrite()
         # None while the server does not run.
@@ -105,16 +115,17 @@ class InProcess:
         thread.end(end(self._member))
 
     async def _start(self) -> None:
-        config = parse(self._flags, {})
+        self._config = config = self._config or _with_absolute_paths(parse(self._flags, {}))
         is_alone = "listen-peer-urls" not in config.explicit
         if is_alone:
             config = replace(config, listen_peer_urls=())
         environment = Environment(
             files=self._files,
             clock=self._clock,
+            wall_clock=wall_clock,
             wrap_transport=self._network.wrap,
             states=self._add_resetting,
-            wrap_methods=self.next_write.wrap,
+            wrap_methods=self._wrap_methods,
         )
         self._member = await RunningMember.start(
             config, die=self._fail, on_removed=self._on_removed, environment=environment
@@ -122,6 +133,9 @@ class InProcess:
         if is_alone:
             await self._propose(_NOTHING)
             self._first_membership = self._first_membership or self.membership()
+
+    def _wrap_methods(self, methods: Methods) -> Methods:
+        return self.next_write.wrap(self.holders.wrap(self.name, self._watch_streams.wrap(methods)))
 
     def _add_resetting(self, v2: V2State, v3: V3State) -> list[ApiState]:
         self._resetting = Resetting(v2, v3)
@@ -161,26 +175,40 @@ class InProcess:
         return members, sorted(cluster.removed)
 
     def reset(self) -> None:
-        if self._failure or self._first_membership not in (None, self.membership()):
-            # An added member that does not run would prevent each later write.
+        self.holders.clear()
+        # An added member that does not run would prevent each later write.
+        has_other_members = self._first_membership not in (None, self.membership())
+        if self._failure or has_other_members or self._running.predates_gevent:
             self.erase()
             self.start()
             return
         # Each member was added and has published its URLs, and the cluster has a version.
         hidden_keys = 2 * len(self._member.server.cluster.members) + 1
-        self._running.call(self._propose(Reset(hidden_keys)))
+        self._running.call(self._reset(hidden_keys))
 
     def enable_auth(self, password: str) -> None:
         gateway.enable_auth(self.url, password)
 
-    def advance(self, seconds: float) -> None:
-        self._running.call(self._advance(round(seconds * 1e9)))
+    def advance(self, seconds: float, *, keep_alive: bool) -> None:
+        self._running.call(self._advance(round(seconds * 1e9), keep_alive))
 
     def watched(self) -> list[str]:
         async def read() -> list[str]:
             return self._resetting.watched
 
         return self._running.call(read())
+
+    def ever_watched(self) -> list[str]:
+        """Like `watched`, but includes cancelled watches whose client has not closed its stream."""
+
+        async def read() -> list[str]:
+            return self._resetting.watched + self._watch_streams.keys()
+
+        return self._running.call(read())
+
+    async def _reset(self, hidden_keys: int) -> None:
+        self._watch_streams.forget_closed()
+        await self._propose(Reset(hidden_keys))
 
     async def _catch_up(self) -> None:
         server = self._member.server
@@ -196,20 +224,30 @@ class InProcess:
         if isinstance(result, EtcdError):
             raise RuntimeError(f"{self.name} did not apply {command}: {result.cause}")
 
-    async def _advance(self, nanoseconds: int) -> None:
+    async def _advance(self, nanoseconds: int, keep_alive: bool) -> None:
         server, clock = self._member.server, self._clock
         config = server.config
         # A leader does not count more time than this between two entries.
         longest_step = config.election_ticks * config.heartbeat_milliseconds * 1_000_000
         steps, rest = divmod(nanoseconds, longest_step)
         sync = encode(0, Sync(SYNC_LIMIT))
+        # The shortest TTL is longer than a step, so one renewal per step keeps a lease alive.
+        renew = self._renew_connected if keep_alive else lambda: None
+        renew()
         for number in range(1, steps + 1):
             clock.ahead += longest_step
+            renew()
             server.node.propose(sync)
             if number % _BATCH == 0:
                 await self._propose(Sync(SYNC_LIMIT))
         clock.ahead += rest
+        renew()
         await self._propose(Sync(SYNC_LIMIT))
         applier = server.applier
         while (applier.next_expiration() or math.inf) <= applier.time:
             await self._propose(Sync(SYNC_LIMIT))
+
+    def _renew_connected(self) -> None:
+        server = self._member.server
+        renewal = RenewLeases(self.holders.connected())
+        server.node.propose(encode(0, renewal, server.applier.auth_revision(renewal)))

@@ -7,6 +7,7 @@ from unittest import SkipTest
 from urllib.error import HTTPError
 
 from pyetcd.testing import gateway
+from pyetcd.testing.lease_holders import LeaseHolders
 from pyetcd.testing.next_write import NextWrite
 from pyetcd.testing.thread import sleep
 
@@ -29,6 +30,8 @@ class OtherProcess:
     def __init__(self, url: str) -> None:
         self.url = url
         self.member_id = 0
+        # Stays empty, because clients renew their own leases while `advance` sleeps.
+        self.holders = LeaseHolders()
         # Of the user root; "" if clients need no user
         self._password = ""
 
@@ -44,10 +47,12 @@ class OtherProcess:
         gateway.enable_auth(self.url, password)
         self._password = password
 
-    def advance(self, seconds: float) -> None:
-        """Sleep, and then revoke the leases that exist only because clients have renewed them."""
+    def advance(self, seconds: float, *, keep_alive: bool) -> None:
+        """Sleep. Without `keep_alive`, then revoke the leases that only renewals have preserved."""
         try:
-            leases = gateway.expiring_leases(self.url, seconds, self._password)
+            leases = (
+                [] if keep_alive else gateway.expiring_leases(self.url, seconds, self._password)
+            )
         except HTTPError as error:
             raise SkipTest(f"the server does not list its leases: {error}") from None
         sleep_seconds = seconds + _EXPIRY_SECONDS
@@ -63,3 +68,5 @@ class OtherProcess:
 
     def watched(self) -> NoReturn:
         raise SkipTest("only servers in the process of the tests tell which keys are watched")
+
+    ever_watched = watched

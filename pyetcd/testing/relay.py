@@ -29,6 +29,8 @@ class Relay:
         """Without a `url` for clients, the system chooses the port."""
         self._server = urlsplit(server_url)
         own = urlsplit(url)
+        # Empty while connections are refused
+        self._listeners: list[asyncio.Server] = []
         self._thread = LoopThread("etcd relay")
         try:
             port = self._thread.call(self._listen(own.hostname or loopback(), own.port or 0))
@@ -46,12 +48,13 @@ class Relay:
         raise NotImplementedError
 
     async def _listen(self, host: str, port: int) -> int:
-        self._listener = await asyncio.start_server(self._serve, host, port, limit=READ_BYTES)
-        chosen: int = self._listener.sockets[0].getsockname()[1]
+        listener = await asyncio.start_server(self._serve, host, port, limit=READ_BYTES)
+        self._listeners.append(listener)
+        chosen: int = listener.sockets[0].getsockname()[1]
         return chosen
 
     async def _close(self) -> None:
-        await close_ports([self._listener])
+        await close_ports(self._listeners)
         connections = asyncio.all_tasks() - {asyncio.current_task()}
         for connection in connections:
             connection.cancel()

@@ -1,5 +1,6 @@
 """An etcd server for tests, in this process or in another one."""
 
+from collections.abc import Collection
 from typing import TYPE_CHECKING, TypeAlias
 from unittest import SkipTest
 from urllib.parse import urlsplit
@@ -9,6 +10,7 @@ from pyetcd.testing.certificates import certificates
 from pyetcd.testing.executable import Executable
 from pyetcd.testing.faults import Faults
 from pyetcd.testing.in_process import InProcess
+from pyetcd.testing.link import ClientLink, Route
 from pyetcd.testing.next_write import Fault
 from pyetcd.testing.startable import Startable
 
@@ -48,6 +50,7 @@ class Server(Startable):
         # Of the user root; "" if clients need no user.
         self._password = ""
         self._faults: Faults | None = None
+        self._routes: list[Route] = []
         self.is_running = False
         self.is_paused = False
 
@@ -91,6 +94,10 @@ class Server(Startable):
             self._client = gateway.client_of(self._backend.url, self._password)
         return self._client
 
+    def link(self) -> ClientLink:
+        """Return a separate address for one client, so that it can be crashed or cut off."""
+        return ClientLink([self])
+
     # ------------------------------------------------------------------------------- start, stop
 
     def start(self) -> None:
@@ -99,18 +106,21 @@ class Server(Startable):
             raise RuntimeError(f"the etcd server {self.name} is already running")
         self._backend.start()
         self.is_running = True
+        self._update_routes()
 
     def stop(self) -> None:
         """Shut down gracefully, finishing requests in flight and transferring leadership."""
         self._check_answers()
         self._backend.stop()
         self.is_running = False
+        self._update_routes()
 
     def kill(self) -> None:
         """Stop abruptly, as with SIGKILL. Clients lose their connections without a response."""
         self._check_runs()
         self._backend.kill()
         self.is_running = self.is_paused = False
+        self._update_routes()
 
     def pause(self) -> None:
         """Freeze the server, as with SIGSTOP. Connections stay open but get no responses."""
@@ -132,6 +142,7 @@ class Server(Startable):
         try:
             self._warn_of_unused_fault()
         finally:  # Warnings can be configured to raise.
+            self._close_links()
             self.end_faults()
             self._set_password("")
             self.is_running = self.is_paused = False
@@ -140,11 +151,12 @@ class Server(Startable):
     # ------------------------------------------------------------------------------------- tests
 
     def reset(self) -> None:
-        """Delete all keys, leases, users and added members, and cancel all watches.
+        """Delete all keys, leases, users and added members, cancel all watches, and heal all links.
 
         Revisions start again from the beginning. Raises RuntimeError if the server refuses.
         """
         self._check_answers()
+        self._heal_links()
         self._backend.reset()
         if self._password:
             self._set_password("")
@@ -158,10 +170,14 @@ class Server(Startable):
         self._backend.enable_auth(password)
         self._set_password(password)
 
-    def advance(self, seconds: float) -> None:
-        """Advance the clock for leases and TTLs. Anything that expires is gone on return."""
+    def advance(self, seconds: float, *, keep_alive: bool = False) -> None:
+        """Advance the clock for leases and TTLs. Anything that expires is gone on return.
+
+        Clients get no chance to renew their leases in that time. With `keep_alive`, the server does
+        so for every lease that was last granted or renewed through a `link` that is connected.
+        """
         self._check_answers()
-        self._backend.advance(seconds)
+        self._backend.advance(seconds, keep_alive=keep_alive)
 
     def inject_faults(self, seed: int) -> None:
         """Randomly delay or drop responses, reproducibly for a given seed.
@@ -244,6 +260,20 @@ class Server(Startable):
         """Wait until the member has published its URLs and applied all earlier writes."""
         self._check_answers()
         self._backend.catch_up()
+
+    def _update_routes(self) -> None:
+        for route in self._routes:
+            route.update()
+
+    def _heal_links(self) -> None:
+        for route in self._routes:
+            if not route.link.is_connected:
+                route.link.crash()  # Requests that were held up must not arrive after a reset.
+                route.link.heal()
+
+    def _close_links(self, keep: Collection[Route] = ()) -> None:
+        for route in [it for it in self._routes if it not in keep]:
+            route.link.close()
 
     def _set_password(self, password: str) -> None:
         """Use another password from now on; "" for none."""

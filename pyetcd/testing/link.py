@@ -1,0 +1,150 @@
+"""A route from one client to the servers, which a test can break without affecting others."""
+
+import asyncio
+from asyncio import StreamReader
+from collections.abc import Coroutine, Iterable
+from typing import TYPE_CHECKING, Any, Literal, cast
+from urllib.parse import urlsplit
+
+from pyetcd.testing.network import Port
+from pyetcd.testing.relay import Link, Relay, copy
+from raft.transport.addresses import close_ports
+
+if TYPE_CHECKING:
+    from pyetcd.testing.server import Server
+
+
+class ClientLink:
+    """Addresses for one client, which a test can then crash or cut off on its own.
+
+    Create one with `Server.link` or `Cluster.link`. It forwards TCP connections, so it works with
+    any library or process, and with TLS.
+    """
+
+    def __init__(self, servers: Iterable["Server"]) -> None:
+        """Use `Server.link` or `Cluster.link` instead."""
+        self._state: Literal["connected", "cut", "crashed", "closed"] = "connected"
+        self._routes = [Route(self, server) for server in servers]
+
+    @property
+    def endpoints(self) -> list[str]:
+        """The URLs for the client, one for each server."""
+        return [route.url for route in self._routes]
+
+    @property
+    def url(self) -> str:
+        """The first of `endpoints`."""
+        return self.endpoints[0]
+
+    @property
+    def host(self) -> str:
+        """The host part of `url`."""
+        return urlsplit(self.url).hostname or ""
+
+    @property
+    def port(self) -> int:
+        """The port of `url`."""
+        return urlsplit(self.url).port or 0
+
+    @property
+    def is_connected(self) -> bool:
+        """Whether traffic passes through the link."""
+        return self._state == "connected"
+
+    def crash(self) -> None:
+        """Drop the client's connections and refuse new ones.
+
+        To the servers, this looks as if the client's process had been killed. The client itself
+        keeps running, but cannot renew or release anything.
+        """
+        self._change("crashed")
+
+    def cut(self) -> None:
+        """Hold up all traffic, as a network partition does. Requests time out rather than fail."""
+        self._change("cut")
+
+    def heal(self) -> None:
+        """Undo `crash` or `cut`. Traffic that `cut` has held up is delivered."""
+        self._change("connected")
+
+    def close(self) -> None:
+        """Remove the link. This also happens when its server is closed, or its test is over."""
+        if self._state != "closed":
+            self._state = "closed"
+            for route in self._routes:
+                route.close()
+
+    def _change(self, state: Literal["connected", "cut", "crashed"]) -> None:
+        if self._state == "closed":
+            raise RuntimeError(f"the link {self.url} is closed; create another one with link()")
+        self._state = state
+        for route in self._routes:
+            route.update()
+
+
+class Route(Relay):
+    """The part of a `ClientLink` that leads to one server."""
+
+    def __init__(self, link: ClientLink, server: "Server") -> None:
+        self.link = link
+        self._target = server
+        self._port = Port()
+        self._flowing = asyncio.Event()
+        url = server._backend.url
+        super().__init__(url, f"{urlsplit(url).scheme}://{self._port.address}")
+        server._routes.append(self)
+        self.update()
+
+    def update(self) -> None:
+        """Follow a change in the state of the link or the server."""
+        self._thread.call(self._update())
+
+    def close(self) -> None:
+        self._target._routes.remove(self)
+        super().close()
+        self._port.close()
+
+    async def _update(self) -> None:
+        if self.link.is_connected:
+            self._flowing.set()
+        else:
+            self._flowing.clear()
+        if self.link._state == "crashed":
+            await self._close()
+        elif self.link.is_connected and not self._target.is_running:
+            # Clients retry a write on another member only if the connection was refused.
+            await close_ports(self._listeners)
+        elif not self._listeners:
+            await self._listen(urlsplit(self.url).hostname or "", self._port.number)
+
+    async def directions(self, link: Link) -> Iterable[Coroutine[Any, Any, None]]:
+        link = link._replace(requests=self._gate(link.requests), answers=self._gate(link.answers))
+        if (faults := self._target._faults) is not None:
+            copies = await faults.directions(link)
+        else:
+            copies = copy(link.requests, link.server), copy(link.answers, link.client)
+        return self._identify(link.server.get_extra_info("sockname")[1]), *copies
+
+    def _gate(self, source: StreamReader) -> StreamReader:
+        return cast("StreamReader", _GatedReader(source, self._flowing))
+
+    async def _identify(self, port: int) -> None:
+        """Tell the server whose connection comes from this port, for as long as it is open."""
+        with self._target._backend.holders.connection(self._target.name, port, self.link):
+            await asyncio.Event().wait()
+
+
+class _GatedReader:
+    """Holds back data, and the end of the connection, until an event is set."""
+
+    def __init__(self, source: StreamReader, flowing: asyncio.Event) -> None:
+        self._source = source
+        self._flowing = flowing
+
+    async def read(self, limit: int) -> bytes:
+        try:
+            data = await self._source.read(limit)
+        except OSError:
+            data = b""
+        await self._flowing.wait()
+        return data

@@ -1,0 +1,42 @@
+"""Wrappers that let the fixtures observe calls of the v3 API without changing them."""
+
+from collections.abc import Callable
+from typing import Any, cast
+
+from pyetcd.v3.transport.call import Call, Methods, Receiver, StreamMethod
+
+
+def tap_stream(methods: Methods, name: str, observe: Callable[[Any, Call], None]) -> Methods:
+    """Return methods that also pass each request of the streaming method `name` to `observe`."""
+    method = cast("StreamMethod", methods[name])
+    return methods | {name: lambda call: _TappedStream(method(call), call, observe)}
+
+
+class _TappedStream:
+    def __init__(
+        self, receiver: Receiver, call: Call, observe: Callable[[Any, Call], None]
+    ) -> None:
+        self._receiver = receiver
+        self._call = call
+        self._observe = observe
+        self.on_end = receiver.on_end
+        self.on_cancel = receiver.on_cancel
+
+    def on_message(self, request: Any) -> None:
+        self._observe(request, self._call)
+        self._receiver.on_message(request)
+
+
+class TappedCall:
+    """A call that also passes its response to `observe`."""
+
+    def __init__(self, call: Call, observe: Callable[[Any], None]) -> None:
+        self._call = call
+        self._observe = observe
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._call, name)
+
+    def answer(self, response: Any) -> None:
+        self._observe(response)
+        self._call.answer(response)

@@ -1,0 +1,237 @@
+"""A test can crash or cut off one client, and let only that client's leases expire."""
+
+import asyncio
+import socket
+import ssl
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, closing, contextmanager, suppress
+
+import aetcd
+import etcd3gw
+import pytest
+
+from pyetcd.client import AsyncClient, Client, LeaseLost, Unavailable
+from pyetcd.testing import ClientLink, Cluster, Server
+from pyetcd.testing.gateway import call
+from tests.pyetcd.client.v3.servers import command_of
+from tests.pyetcd.testing.calls import SECONDS, put_for
+
+Worker = Callable[[ClientLink, str], AbstractContextManager[object]]
+
+PUT = b'POST /v3/kv/put HTTP/1.1\r\nHost: etcd\r\nContent-Length: 15\r\n\r\n{"key": "aw=="}'
+PROGRAM = """
+import sys
+from pyetcd.client import Client
+
+with Client(sys.argv[1]) as client, client.register(sys.argv[2], "", ttl_seconds=30):
+    print(flush=True)
+    input()
+"""
+
+
+@contextmanager
+def our_client(link: ClientLink, key: str) -> Iterator[None]:
+    with Client(link.endpoints) as client, client.register(key, "", ttl_seconds=30):
+        yield
+
+
+@contextmanager
+def grpc_client(link: ClientLink, key: str) -> Iterator[None]:
+    async def register() -> aetcd.Client:
+        client = aetcd.Client(link.host, link.port)
+        await client.put(key.encode(), b"", await client.lease(30))
+        return client
+
+    with closing(asyncio.new_event_loop()) as loop:
+        client = loop.run_until_complete(register())
+        yield
+        loop.run_until_complete(client.close())
+
+
+@contextmanager
+def json_client(link: ClientLink, key: str) -> Iterator[None]:
+    client = etcd3gw.client(link.host, link.port)
+    with client.session:
+        client.put(key, "", client.lease(30))
+        yield
+
+
+@contextmanager
+def process(link: ClientLink, key: str) -> Iterator[None]:
+    command = [sys.executable, "-c", PROGRAM, link.url, key]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as child:
+        try:
+            assert child.stdout.readline()
+            yield
+        finally:
+            child.kill()
+
+
+def wait_until(condition: Callable[[], bool]) -> None:
+    while not condition():
+        time.sleep(0.001)
+
+
+def keys(etcd: Server) -> list[str]:
+    return [kv.key for kv in etcd.client.get_prefix("").kvs]
+
+
+@pytest.mark.parametrize(
+    ("worker", "fail"),
+    [
+        (our_client, ClientLink.crash),
+        (our_client, ClientLink.cut),
+        (json_client, ClientLink.crash),
+        (grpc_client, ClientLink.cut),
+        pytest.param(process, ClientLink.crash, marks=pytest.mark.slow),
+    ],
+)
+def test_failed_worker_disappears_and_the_healthy_one_stays(
+    etcd: Server, worker: Worker, fail: Callable[[ClientLink], None]
+) -> None:
+    link = etcd.link()
+    with worker(etcd.link(), "healthy"), worker(link, "failed"):
+        put_for(etcd, "unrenewed", ttl=60)
+        fail(link)
+        etcd.advance(20, keep_alive=True)
+        assert keys(etcd) == ["failed", "healthy", "unrenewed"]
+        etcd.advance(10, keep_alive=True)
+        assert keys(etcd) == ["healthy", "unrenewed"]
+        etcd.advance(100, keep_alive=True)
+        assert keys(etcd) == ["healthy"]
+        etcd.advance(30)
+        assert keys(etcd) == []
+        link.heal()
+
+
+def test_lease_belongs_to_the_client_that_renewed_it_last(etcd: Server) -> None:
+    supervisor, worker = etcd.link(), etcd.link()
+    for key, granter, renewer in (
+        ("handed over", supervisor.url, worker.url),
+        ("taken over", worker.url, supervisor.url),
+        ("without a link", supervisor.url, etcd.url),
+    ):
+        lease = call(granter, "lease/grant", TTL=30)["ID"]
+        etcd.client.put(key, "", lease=int(lease))
+        call(renewer, "lease/keepalive", ID=lease)
+    worker.crash()
+    etcd.advance(30, keep_alive=True)
+    assert keys(etcd) == ["taken over"]
+
+
+@pytest.mark.slow
+def test_shortest_lease_is_kept_alive_with_tls_and_users() -> None:
+    with Server("--bcrypt-cost=4", tls=True) as etcd:
+        etcd.enable_auth("secret")
+        tls = ssl.create_default_context(cafile=etcd.ca_file)
+        client = Client(etcd.link().url, username="root", password="secret", tls=tls)
+        with client:
+            client.put("k", "v", ttl_seconds=1)
+            etcd.advance(1500.5, keep_alive=True)
+            assert keys(etcd) == ["k"]
+
+
+@pytest.mark.asyncio
+async def test_lock_passes_to_the_next_waiter(etcd: Server) -> None:
+    link = etcd.link()
+
+    async def wait_for_lock() -> int:
+        async with AsyncClient(etcd.link().url) as client, client.lock("l") as lock:
+            return lock.token
+
+    async with AsyncClient(link.url) as holder:
+        with suppress(LeaseLost):
+            async with holder.lock("l") as lock:
+                waiter = asyncio.create_task(wait_for_lock())
+                await asyncio.to_thread(wait_until, lambda: lock.key in etcd.watched())
+                link.crash()
+                etcd.advance(10, keep_alive=True)
+                assert await waiter > lock.token
+
+
+def test_crash_drops_connections_and_refuses_new_ones_until_healed(etcd: Server) -> None:
+    link = etcd.link()
+    with Client(link.url) as client, client.watch("k"):
+        assert etcd.watched() == ["k"]
+        link.crash()
+        with pytest.raises(Unavailable, match="refused"):
+            client.put("k", "v")
+        wait_until(lambda: not etcd.watched())
+        link.heal()
+        client.put("k", "v")
+
+
+@contextmanager
+def held_up_put(link: ClientLink) -> Iterator[socket.socket]:
+    with socket.create_connection((link.host, link.port), timeout=0.05) as connection:
+        link.cut()
+        connection.sendall(PUT)
+        with pytest.raises(TimeoutError):
+            connection.recv(1)
+        connection.settimeout(SECONDS)
+        yield connection
+
+
+def test_cut_holds_up_requests_until_healed(etcd: Server) -> None:
+    link = etcd.link()
+    with held_up_put(link) as connection:
+        assert keys(etcd) == []
+        link.heal()
+        assert connection.recv(12) == b"HTTP/1.1 200"
+        assert keys(etcd) == ["k"]
+
+
+def test_reset_heals_links_and_discards_what_they_held_up(etcd: Server) -> None:
+    link = etcd.link()
+    with held_up_put(link) as connection:
+        etcd.reset()
+        with suppress(ConnectionResetError):
+            assert connection.recv(1) == b""
+    assert "kvs" not in call(link.url, "kv/range", key="aw==")
+
+
+def test_link_refuses_connections_while_its_server_is_down(etcd: Server) -> None:
+    """Otherwise a client could not know that its write was not applied, and would not retry."""
+    with Client(etcd.link().url) as client:
+        etcd.kill()
+        with pytest.raises(Unavailable, match="refused"):
+            client.put("k", "v")
+        etcd.start()
+        client.put("k", "v")
+
+
+@pytest.mark.slow
+def test_injected_faults_affect_links(etcd: Server) -> None:
+    link = etcd.link()
+    etcd.inject_faults(seed=1)
+    with pytest.raises(ConnectionError):
+        [call(link.url, "kv/put", key="aw==") for _ in range(100)]
+
+
+@pytest.mark.slow
+def test_healthy_worker_stays_although_its_member_has_failed(etcd_cluster: Cluster) -> None:
+    healthy, failed = etcd_cluster.link(), etcd_cluster.link()
+    with our_client(healthy, "healthy"), our_client(failed, "failed"):
+        failed.crash()
+        etcd_cluster.members[0].kill()
+        etcd_cluster.advance(60, keep_alive=True)
+        assert [keys(member) for member in etcd_cluster.members[1:]] == [["healthy"]] * 2
+        for endpoint in failed.endpoints:
+            with pytest.raises(OSError, match="refused"):
+                call(endpoint, "kv/range", key="aw==")
+
+
+@pytest.mark.slow
+def test_clients_of_real_etcd_renew_their_own_leases() -> None:
+    flags = "--heartbeat-interval=10", "--election-timeout=100"
+    with (
+        Server(*flags, command=command_of("etcd")) as etcd,
+        Client(etcd.link().url) as healthy,
+        healthy.register("healthy", "", ttl_seconds=3),
+    ):
+        put_for(etcd, "unrenewed", ttl=1)
+        etcd.advance(2, keep_alive=True)
+        assert keys(etcd) == ["healthy"]

@@ -8,18 +8,17 @@ type. pytest 6 can load this module, because it is also installed where no test 
 from __future__ import annotations
 
 import logging
+import socket
 import sys
-import threading
-import time
 import warnings
 from collections.abc import Callable, Generator, Iterator, Sequence
-from contextlib import ExitStack, contextmanager, nullcontext, suppress
+from contextlib import ExitStack, contextmanager, nullcontext
 from functools import partial
 from importlib.machinery import ModuleSpec, PathFinder
 from pathlib import Path
 from types import ModuleType
 from typing import TYPE_CHECKING, Final
-from weakref import WeakKeyDictionary
+from weakref import WeakKeyDictionary, WeakSet
 
 import pytest
 
@@ -27,18 +26,18 @@ if TYPE_CHECKING:
     from pluggy import Result
 
     from pyetcd.testing import Cluster, Server
+    from pyetcd.testing.leaks import LeakCheck
 
-# Clients need a moment to end their watches and threads.
-_LEAK_SECONDS: Final = 0.2
-_POLL_SECONDS: Final = 0.005
-# Threads of servers, and of event loops that are still in use.
-_OTHER_THREADS: Final = ("etcd", "wal", "snapshot_", "bcrypt_", "asyncio_")
+_FIXTURES: Final = {"etcd_server", "etcd_factory", "etcd_cluster_factory"}
 _INSTALLED_IN: Final = str(Path(__file__).parents[1])
 
 # The servers of each test, whose logs are in its report.
 _servers: Final[WeakKeyDictionary[pytest.Item, list[Server]]] = WeakKeyDictionary()
 # The last test that used the fixture `etcd`, by its server.
 _last_tests: Final[WeakKeyDictionary[Server, str]] = WeakKeyDictionary()
+_leak_checks: Final[dict[Server, LeakCheck]] = {}
+# The sessions in which a fixture that outlives a test has used `etcd_server`.
+_with_programs: Final[WeakSet[pytest.Session]] = WeakSet()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -87,6 +86,34 @@ def pytest_configure(config: pytest.Config) -> None:
     )
 
 
+@pytest.hookimpl(tryfirst=True)
+def pytest_fixture_setup(
+    fixturedef: pytest.FixtureDef[object], request: pytest.FixtureRequest
+) -> None:
+    """Let fixtures reach etcd, and note those that run a program for several tests."""
+    _allow_loopback(request.config, [fixturedef.argname, *request.fixturenames])
+    if fixturedef.scope != "function" and "etcd_server" in fixturedef.argnames:
+        _with_programs.add(request.session)
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_call(item: pytest.Item) -> None:
+    """Let the test reach etcd, even if all its fixtures were set up for earlier tests."""
+    _allow_loopback(item.config, getattr(item, "fixturenames", ()))
+
+
+def _allow_loopback(config: pytest.Config, fixtures: Sequence[str]) -> None:
+    """If pytest-socket blocks the sockets of a test that uses etcd, block only other hosts.
+
+    pytest-socket lifts all restrictions after each test.
+    """
+    if socket.socket.__module__ == "pytest_socket" and not _FIXTURES.isdisjoint(fixtures):
+        guard = sys.modules["pytest_socket"]
+        guard.enable_socket()
+        allows_unix = config.getoption("--allow-unix-socket", default=False)
+        guard.socket_allow_hosts(["127.0.0.1", "::1"], allow_unix_socket=allows_unix)
+
+
 @pytest.hookimpl(hookwrapper=True)
 def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Result[pytest.TestReport]]:
     """Add the logs of the servers to the report of a failed test."""
@@ -114,8 +141,12 @@ def _logged() -> Iterator[None]:
 @pytest.fixture(scope="session")
 def etcd_server(pytestconfig: pytest.Config) -> Generator[Server, None, None]:
     """A server shared by the whole test session. Most tests should use `etcd`, which resets it."""
+    from pyetcd.testing.leaks import LeakCheck
+
     with _make_server(pytestconfig) as server:
+        _leak_checks[server] = LeakCheck(server)
         yield server
+        _warn(_leak_checks.pop(server).end_session())
 
 
 @pytest.fixture
@@ -125,11 +156,16 @@ def etcd(etcd_server: Server, request: pytest.FixtureRequest) -> Generator[Serve
     Connect to `etcd.url`, or use the ready-made `etcd.client`. The server is shared between tests
     and reset before each one. The fixture warns if a test leaks a watch or a thread.
     """
+    from pyetcd.testing.leaks import LeakCheck
+
     etcd_server.end_faults()
     if etcd_server.is_paused:
         etcd_server.resume()
     if not etcd_server.is_running:
         etcd_server.start()
+    # A project can override `etcd_server`.
+    leaks = _leak_checks.get(etcd_server) or LeakCheck(etcd_server)
+    leaks.begin_test()
     last_test = _last_tests.get(etcd_server, "")
     _last_tests[etcd_server] = request.node.nodeid
     try:
@@ -138,10 +174,13 @@ def etcd(etcd_server: Server, request: pytest.FixtureRequest) -> Generator[Serve
         error.add_note(f"The last test that used the server is {last_test}.")
         raise
     _servers[request.node] = [etcd_server]
-    threads = set(threading.enumerate())
-    with _logged(), _faults(request, etcd_server):
-        yield etcd_server
-    _warn_of_leaks(request.node.nodeid, partial(_leaks, etcd_server, threads))
+    earlier_routes = list(etcd_server._routes)
+    try:
+        with _logged(), _faults(request, etcd_server):
+            yield etcd_server
+        _warn(leaks.end_test(request.node.nodeid, has_program=request.session in _with_programs))
+    finally:
+        etcd_server._close_links(keep=earlier_routes)
 
 
 @pytest.fixture
@@ -240,26 +279,6 @@ def _make_cluster(config: pytest.Config, size: int, *flags: str, tls: bool) -> C
     return Cluster(size, *flags, tls=tls, command=config.getoption("--etcd-exec"))
 
 
-def _leaks(server: Server, threads: set[threading.Thread]) -> list[str]:
-    """Return what the clients of a test have not ended; `threads` ran before the test."""
-    from unittest import SkipTest
-
-    watched: list[str] = []
-    if server.is_running and not server.is_paused:
-        with suppress(SkipTest):  # Only servers in this process know.
-            watched = server.watched()
-    return [f"a watch of {key!r}" for key in watched] + [
-        f"the thread {thread.name!r}"
-        for thread in threading.enumerate()
-        if thread not in threads and not thread.name.startswith(_OTHER_THREADS)
-    ]
-
-
-def _warn_of_leaks(test: str, find: Callable[[], list[str]]) -> None:
-    deadline = time.monotonic() + _LEAK_SECONDS
-    while (leaks := find()) and time.monotonic() < deadline:
-        time.sleep(_POLL_SECONDS)
-    if leaks:
-        cure = "use clients in a with block, or call close()"
-        text = f"{test} did not end {', '.join(leaks)}; {cure}"
+def _warn(texts: list[str]) -> None:
+    for text in texts:
         warnings.warn(pytest.PytestWarning(text), stacklevel=2)

@@ -192,6 +192,91 @@ def test_end():
     assert not any(thread.name == "my poller" for thread in threading.enumerate())
 
 
+PROGRAM = """
+from concurrent.futures import ThreadPoolExecutor
+
+from pyetcd.client import Client
+
+@pytest.fixture(scope="session")
+def program(etcd_server):
+    with Client(etcd_server.link().url) as client, ThreadPoolExecutor() as pool:
+        yield client, client.mapping("config/"), pool
+
+@pytest.mark.parametrize("port", [b"1", b"2"])
+def test_reload(program, etcd, port):
+    client, config, pool = program
+    etcd.client.put("config/port", port)
+    while config.get("config/port") != port or "config/" not in etcd.watched():
+        ended.wait(0.005)
+    # The program also starts a thread and a watch while a test runs.
+    pool.submit(client.mapping, f"{port}/").result()
+"""
+
+
+@pytest.mark.slow
+def test_program_that_outlives_the_tests_is_no_leak(pytester: pytest.Pytester) -> None:
+    run(pytester, PROGRAM).assert_outcomes(passed=2, warnings=0)
+
+
+@pytest.mark.slow
+def test_leaks_beside_such_a_program_are_reported_after_it(pytester: pytest.Pytester) -> None:
+    tests = """
+@pytest.fixture(scope="session", autouse=True)
+def clean_up_after_the_server():
+    yield
+    watch.close()
+    ended.set()
+
+def test_leaks(program, etcd):
+    global watch
+    threading.Thread(target=ended.wait, name="my poller").start()
+    watch = urllib.request.urlopen(f"{etcd.url}/v3/watch", b'{"create_request": {"key": "aw=="}}')
+    watch.readline()
+
+def test_innocent(program, etcd):
+    pass
+"""
+    result = run(pytester, PROGRAM + tests)
+    result.assert_outcomes(passed=4, warnings=1)
+    result.stdout.fnmatch_lines(
+        "*::test_leaks did not end a watch of 'k', the thread 'my poller';*"
+    )
+
+
+@pytest.mark.slow
+def test_leaked_mapping_is_blamed_on_one_test_only(pytester: pytest.Pytester) -> None:
+    tests = """
+def test_leaks(etcd):
+    etcd.client.mapping("k")
+
+def test_innocent(etcd):
+    while not etcd.watched():
+        ended.wait(0.005)
+"""
+    result = run(pytester, tests)
+    result.assert_outcomes(passed=2, warnings=1)
+    result.stdout.fnmatch_lines("*::test_leaks did not end a watch of 'k';*")
+
+
+def test_links_are_closed_with_their_test_or_else_healed(pytester: pytest.Pytester) -> None:
+    tests = """
+@pytest.fixture(scope="session")
+def lasting(etcd_server):
+    return etcd_server.link()
+
+def test_first(etcd, lasting):
+    global own
+    own = etcd.link()
+    lasting.crash()
+
+def test_second(etcd, lasting):
+    urllib.request.urlopen(f"{lasting.url}/version").close()
+    with pytest.raises(RuntimeError, match="is closed"):
+        own.heal()
+"""
+    run(pytester, tests).assert_outcomes(passed=2, warnings=0)
+
+
 def test_factories_start_other_servers_and_clusters(pytester: pytest.Pytester) -> None:
     result = run(
         pytester,

@@ -1,0 +1,82 @@
+"""Finds the watches and threads that tests leave behind on the shared server."""
+
+import threading
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Final, TypeAlias
+from unittest import SkipTest
+
+from pyetcd.system import real_time as time
+from pyetcd.testing.server import Server
+from pyetcd.testing.thread import sleep
+
+# Clients need a moment to close their watches and stop their threads.
+_GRACE_SECONDS: Final = 0.2
+_POLL_SECONDS: Final = 0.005
+# The threads of servers, and the thread pools that event loops keep for reuse
+_OTHER_THREADS: Final = ("etcd", "wal", "snapshot_", "bcrypt_", "asyncio_", "AnyIO ", "Trio ")
+
+# A watched key, or a thread
+Resource: TypeAlias = str | threading.Thread
+
+
+class LeakCheck:
+    """Compares what exists before and after each test.
+
+    A program that outlives the tests can start watches and threads during any of them. With such a
+    program, only what remains after it has stopped is a leak.
+    """
+
+    def __init__(self, server: Server) -> None:
+        self._server = server
+        self._before: list[Resource] = []
+        # The first test after which each resource was found
+        self._suspects: dict[Resource, str] = {}
+
+    def begin_test(self) -> None:
+        """Call this before the server is reset, because clients recreate their watches then."""
+        self._before = self._find(self._server.watched)
+
+    def end_test(self, test: str, *, has_program: bool) -> list[str]:
+        """Return a warning if the test has leaked anything, unless a program may own it."""
+
+        def new() -> list[Resource]:
+            return [it for it in self._find(self._server.watched) if it not in self._before]
+
+        if not has_program:
+            return _warnings(lambda: dict.fromkeys(new(), test))
+        for resource in new():
+            self._suspects.setdefault(resource, test)
+        return []
+
+    def end_session(self) -> list[str]:
+        """Return the postponed warnings. Call this after all programs have stopped."""
+
+        def remaining() -> dict[Resource, str]:
+            found = self._find(self._server._backend.ever_watched)
+            return {it: test for it, test in self._suspects.items() if it in found}
+
+        return _warnings(remaining)
+
+    def _find(self, watched: Callable[[], list[str]]) -> list[Resource]:
+        found: list[Resource] = []
+        if self._server.is_running and not self._server.is_paused:
+            with suppress(SkipTest):  # Only servers in this process know.
+                found += watched()
+        found += [it for it in threading.enumerate() if not it.name.startswith(_OTHER_THREADS)]
+        return found
+
+
+def _warnings(find: Callable[[], dict[Resource, str]]) -> list[str]:
+    """Return one warning for each test whose resources outlast the grace period."""
+    deadline = time.monotonic() + _GRACE_SECONDS
+    while (leaks := find()) and time.monotonic() < deadline:
+        sleep(_POLL_SECONDS)
+    by_test: dict[str, list[str]] = {}
+    for it, test in leaks.items():
+        name = f"a watch of {it!r}" if isinstance(it, str) else f"the thread {it.name!r}"
+        by_test.setdefault(test, []).append(name)
+    return [
+        f"{test} did not end {', '.join(names)}; use clients in a with block, or call close()"
+        for test, names in by_test.items()
+    ]

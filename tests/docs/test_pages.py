@@ -30,7 +30,7 @@ from pyetcd.client.v2.members import Members
 from pyetcd.config import parse
 from pyetcd.errors import BY_CODE
 from pyetcd.system.log_outputs import JOURNAL
-from pyetcd.testing import Cluster, Server
+from pyetcd.testing import ClientLink, Cluster, Server
 from pyetcd.v3 import errors
 from pyetcd.v3.services.cluster import _REFUSALS
 from tests.cluster.processes import OTHER_SERVER
@@ -106,7 +106,7 @@ def test_some_test_runs_the_commands_of_each_page() -> None:
 def test_testing_page_lists_all_fixtures_attributes_and_methods() -> None:
     reference = (ROOT / "docs" / "testing.md").read_text().partition("## Reference")[2]
     named = set(re.findall(r"`(\w+)", reference))
-    for kind in (Server, Cluster):
+    for kind in (Server, Cluster, ClientLink):
         assert {name for name in dir(kind) if name[0] != "_"} - {"close"} <= named
     fixtures = {
         name for name, it in vars(pytest_plugin).items() if hasattr(it, "_fixture_function")

@@ -1,6 +1,6 @@
 """pytest fixtures with etcd servers. docs/testing.md shows how to use them.
 
-Nothing else of pyetcd is imported before a test uses a fixture, so other tests start as fast as
+Nothing else of pyetcd is imported unless a test uses a fixture, so other suites start as fast as
 without this plugin. Fixtures are annotated with `Generator`, because editors understand no other
 type. pytest 6 can load this module, because it is also installed where no test needs etcd.
 """
@@ -14,6 +14,7 @@ import warnings
 from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, nullcontext
 from functools import partial
+from importlib import import_module
 from importlib.machinery import ModuleSpec, PathFinder
 from pathlib import Path
 from types import ModuleType
@@ -84,6 +85,12 @@ def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line(
         "markers", "etcd_faults(seed): delay or drop etcd's responses, and change leaders"
     )
+
+
+def pytest_collection_finish(session: pytest.Session) -> None:
+    """Import the server before any fixture can patch the modules that it imports."""
+    if any(_FIXTURES.intersection(getattr(it, "fixturenames", ())) for it in session.items):
+        import_module("pyetcd.testing")
 
 
 @pytest.hookimpl(tryfirst=True)

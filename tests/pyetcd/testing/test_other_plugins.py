@@ -40,6 +40,23 @@ def test_cluster(etcd_cluster):
     run(pytester, tests, "-p pytest_socket --disable-socket").assert_outcomes(passed=4)
 
 
+def test_time_that_is_frozen_before_the_first_server(pytester: pytest.Pytester) -> None:
+    tests = """
+import freezegun
+
+@pytest.fixture(scope="session", autouse=True)
+def frozen():
+    with freezegun.freeze_time("2024-01-01"):
+        yield
+
+def test_server(etcd):
+    etcd.client.put("k", "v", ttl_seconds=5)
+    etcd.advance(5)
+    assert etcd.client.get("k") is None
+"""
+    run(pytester, tests).assert_outcomes(passed=1)
+
+
 def test_anyio_with_asyncio_and_trio(pytester: pytest.Pytester) -> None:
     tests = """
 import anyio

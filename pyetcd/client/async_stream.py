@@ -5,6 +5,7 @@ import socket
 import ssl
 import sys
 from collections import deque
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from ipaddress import IPv4Address
@@ -36,6 +37,7 @@ class AsyncStream(asyncio.Protocol):
         self._has_changed = asyncio.Event()
         self._is_lost = False
         self._error: Exception | None = None
+        self.remaining: Callable[[], float | None] = lambda: None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
@@ -73,7 +75,8 @@ class AsyncStream(asyncio.Protocol):
             if self._is_paused:
                 self._is_paused = False
                 self._transport.resume_reading()
-            await self._has_changed.wait()
+            async with asyncio.timeout(self.remaining()):
+                await self._has_changed.wait()
         self._buffered_bytes -= len(self._pieces[0])
         return self._pieces.popleft()
 
@@ -89,6 +92,9 @@ class AsyncStream(asyncio.Protocol):
         self._is_lost = True
         if not self._loop.is_closed():
             self._transport.abort()
+
+    def interrupt(self) -> None:
+        self.close()
 
 
 class Resolver:

@@ -27,6 +27,9 @@ class BadAnswer(Exception):
 class Stream(Protocol):
     """The bytes of one connection. In the blocking transport, the coroutines never suspend."""
 
+    # Returns how long the next wait may take, or raises TimeoutError. Each request sets its own.
+    remaining: Callable[[], float | None]
+
     async def send(self, data: bytes) -> None:
         """Send or queue all of the data. Raises OSError."""
 
@@ -41,6 +44,9 @@ class Stream(Protocol):
 
     def close(self) -> None:
         """Close the stream at once."""
+
+    def interrupt(self) -> None:
+        """Make a pending `receive` return, even if it is blocking another thread."""
 
 
 S = TypeVar("S", bound=Stream)
@@ -224,18 +230,6 @@ class Connection(Generic[S]):
         data = bytes(self._received[:size])
         del self._received[:size]
         return data
-
-
-def take_usable(idle: list[Connection[S]]) -> Connection[S] | None:
-    """Remove and return the newest connection that is still usable, closing stale ones."""
-    while True:
-        try:
-            connection = idle.pop()
-        except IndexError:  # Checking first would race with other threads.
-            return None
-        if connection.is_usable():
-            return connection
-        connection.close()
 
 
 def is_silent(sock: socket.socket) -> bool:

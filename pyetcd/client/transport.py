@@ -1,6 +1,7 @@
 """What `Endpoints` needs from the connections to the endpoints.
 
-`connections.py` implements `Transport` with asyncio, and `pyetcd.client.exchange` without it.
+`pool.py` implements `Transport`, on the streams of `connections.py` with asyncio and on those of
+`exchange.py` without it.
 """
 
 from collections.abc import Callable, Mapping

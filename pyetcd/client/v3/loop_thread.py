@@ -213,7 +213,7 @@ def _direct_client(endpoints: Endpoints) -> AsyncClient | None:
     client = AsyncClient(Ranked(endpoints.urls), timeout_seconds=endpoints.timeout_seconds)
     client._endpoints.transport = BlockingTransport(
         system_context,
-        connect_seconds=endpoints.timeout_seconds,
+        connect_seconds=0,
         answer_seconds=endpoints.timeout_seconds,
         total_seconds=0,
     )

@@ -24,7 +24,7 @@ DISK_FULL = {"code": 8, "message": "etcdserver: no space left on the disk of mem
 @pytest.fixture
 def hanging(monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
     """The URL of a stopped process: the kernel accepts its connections, but nobody reads."""
-    for module in ("client.connections", "client.endpoints", "client.exchange"):
+    for module in ("client.endpoints", "client.pool"):
         monkeypatch.setattr(f"pyetcd.{module}.CONTINUE_SECONDS", 0.02)
     with socket.create_server(("127.0.0.1", 0)) as listener:
         yield f"http://127.0.0.1:{listener.getsockname()[1]}"

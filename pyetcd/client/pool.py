@@ -1,0 +1,206 @@
+"""`Pool` sends HTTP requests over reusable connections, with or without an event loop."""
+
+from abc import ABC, abstractmethod
+from collections.abc import Mapping
+from contextlib import suppress
+from functools import partial
+from typing import Generic
+
+from pyetcd.client.errors import Attempt, Closed
+from pyetcd.client.http import BadAnswer, Connection, S, etcd_index
+from pyetcd.client.lines import Lines
+from pyetcd.client.reasons import broken, closed, is_tls_error, refuses_certificate
+from pyetcd.client.request import Answer, Request
+from pyetcd.client.transport import (
+    CONTINUE_SECONDS,
+    Address,
+    NoAnswer,
+    NoSignOfLife,
+    OnHeader,
+    split_url,
+)
+from pyetcd.system import real_time as time
+
+
+class _Deadline:
+    """The time by which the server must next make progress with one request."""
+
+    def __init__(self, latest: float) -> None:
+        """No restart extends the deadline beyond `latest`, unless that is 0."""
+        self._latest = self._at = latest
+
+    def restart(self, seconds: float) -> None:
+        """Allow this much time from now on; 0 means no limit."""
+        at = time.monotonic() + seconds if seconds else 0.0
+        self._at = min(at or self._latest, self._latest or at)
+
+    def remaining(self) -> float | None:
+        """Return the seconds that are left, or None without a limit. Raises TimeoutError."""
+        if not self._at:
+            return None
+        seconds = self._at - time.monotonic()
+        if seconds <= 0:
+            raise TimeoutError
+        return seconds
+
+
+class Pool(ABC, Generic[S]):
+    """A `pyetcd.client.transport.Transport` whose subclasses only have to open streams."""
+
+    def __init__(self, connect_seconds: float, answer_seconds: float) -> None:
+        """`answer_seconds` limits each wait for the server; 0 means no limit.
+
+        `connect_seconds` replaces it while a connection is being opened, unless it is 0.
+        """
+        self._connect_seconds = connect_seconds
+        self._answer_seconds = answer_seconds
+        self._ends_at = 0.0
+        # The most recently used connection comes last. Threads share these without a lock.
+        self._idle: dict[Address, list[Connection[S]]] = {}
+        self._busy: set[Connection[S]] = set()
+        self._is_closed = False
+
+    @abstractmethod
+    async def _open(self, address: Address, seconds: float | None) -> S:
+        """Connect to an address within a time limit. Raises OSError."""
+
+    def limit(self, seconds: float) -> None:
+        """Limit the total time of all requests from now on; 0 means no limit."""
+        self._ends_at = time.monotonic() + seconds if seconds else 0.0
+
+    async def close(self) -> None:
+        """Close all connections. Requests that are waiting for a response raise Closed."""
+        self.abort()
+
+    def abort(self) -> None:
+        """Do the same as `close`, for callers that are not coroutines."""
+        self._is_closed = True
+        for connection in [*self._busy]:
+            connection.stream.interrupt()
+        for idle in [*self._idle.values()]:
+            with suppress(IndexError):
+                while True:
+                    idle.pop().close()
+
+    async def exchange(
+        self,
+        endpoint: str,
+        url: str,
+        request: Request,
+        headers: Mapping[str, str],
+        on_header: OnHeader | None,
+    ) -> tuple[Answer, str]:
+        """Send once to one URL, and return the response and its Location header.
+
+        Raises NoAnswer and Closed, and TimeoutError once the time set with `limit` has passed.
+        """
+        address, target = split_url(endpoint, url)
+        limit = 0 if request.waits else request.timeout_seconds or self._answer_seconds
+        first_limit = limit
+        if "Expect" in headers:
+            first_limit = min(limit or CONTINUE_SECONDS, CONTINUE_SECONDS)
+        deadline = _Deadline(self._ends_at)
+        on_progress = partial(deadline.restart, limit)
+        connection = None
+        try:
+            connection = self._take_idle(address)
+            if connection is None:
+                deadline.restart(self._connect_seconds or first_limit)
+                stream = await self._open(address, deadline.remaining())
+                connection = Connection(stream, address.host_header)
+            self._busy.add(connection)
+            if self._is_closed:
+                raise Closed
+            deadline.restart(first_limit)
+            connection.stream.remaining = deadline.remaining
+            status, fields = await connection.request(
+                request.method, target, headers, request.body, on_progress
+            )
+            if request.streams and status == 200:
+                deadline.restart(0)
+                connection.stream.keep_alive()
+                read, close = partial(self._next, connection), partial(self._discard, connection)
+                return Answer(200, b"", lines=Lines(read, close, endpoint)), ""
+            if on_header is not None:
+                on_header(etcd_index(fields))
+            on_progress()
+            body = await (_event(connection) if request.waits else connection.read_all(on_progress))
+        except BaseException as error:
+            # The response to an abandoned request must not become that of the next one.
+            if connection is not None:
+                self._discard(connection)
+            if isinstance(error, OSError | BadAnswer | ValueError):
+                raise self._failure(endpoint, address, connection, error) from error
+            raise
+        self._release(address, connection)
+        return Answer(status, body, etcd_index(fields)), fields.get("location", "")
+
+    def _take_idle(self, address: Address) -> Connection[S] | None:
+        """Remove and return the newest connection that is still usable, closing stale ones."""
+        idle = self._idle.setdefault(address, [])
+        with suppress(IndexError):
+            while not (connection := idle.pop()).is_usable():
+                connection.close()
+            return connection
+        return None
+
+    def _release(self, address: Address, connection: Connection[S]) -> None:
+        """Keep a connection for reuse, and close those left over from a burst of requests."""
+        self._busy.discard(connection)
+        idle = self._idle[address]
+        if connection.is_open:
+            idle.append(connection)
+        with suppress(IndexError):
+            while idle[0].is_expired:
+                idle.pop(0).close()
+        if self._is_closed:
+            self.abort()  # Another thread has closed the pool in the meantime.
+
+    def _discard(self, connection: Connection[S]) -> None:
+        self._busy.discard(connection)
+        connection.close()
+
+    async def _next(self, connection: Connection[S]) -> bytes:
+        """Return the next bytes of a stream, or none at its end. Raises Closed and TimeoutError."""
+        try:
+            data = await connection.read()
+        except (OSError, BadAnswer) as error:
+            # With an error number, it is the kernel that has given up on the server.
+            if isinstance(error, TimeoutError) and error.errno is None:
+                raise
+            data = b""
+        if not data and self._is_closed:
+            raise Closed
+        return data
+
+    def _failure(
+        self, endpoint: str, address: Address, connection: Connection[S] | None, error: Exception
+    ) -> Exception:
+        """Describe a failed request, including whether the server may have executed it."""
+        if self._is_closed:
+            return Closed()
+        unsent = connection is None or not connection.has_sent or refuses_certificate(error)
+        if isinstance(error, TimeoutError):
+            if self._ends_at and time.monotonic() >= self._ends_at:
+                return TimeoutError()
+            kind = NoSignOfLife if unsent and connection is not None else NoAnswer
+            reason = f"client: endpoint {endpoint} exceeded header timeout"
+            return kind(Attempt(endpoint, reason, unsent, unreachable=False))
+        if connection is None and isinstance(error, OSError):
+            return address.failure(endpoint, error)
+        is_reset = isinstance(error, ConnectionResetError)
+        reason = closed(endpoint) if is_reset else broken(error, endpoint)
+        # Without an error number, the server has closed the connection in an orderly way.
+        unreachable = isinstance(error, OSError) and bool(error.errno) and not is_tls_error(error)
+        return NoAnswer(Attempt(endpoint, reason, unsent, unreachable))
+
+
+async def _event(connection: Connection[S]) -> bytes:
+    """Return the body of a long poll, or nothing if its connection breaks."""
+    connection.stream.keep_alive()
+    try:
+        return await connection.read_all()
+    except (OSError, BadAnswer):
+        # No retry here: the response header tells the caller at which index to continue.
+        connection.close()
+        return b""

@@ -16,6 +16,8 @@ _MAX_LINE_BYTES: Final = 1 << 16
 _MAX_HEADERS: Final = 1000
 # Proxies silently drop older connections, and a write sent there may or may not arrive.
 _MAX_IDLE_SECONDS: Final = 15.0
+# The fields that this client reads and that may be repeated, because their values are lists
+_LIST_FIELDS: Final = ("connection", "transfer-encoding")
 # The constant of `ssl`, which is not imported here because it loads slowly
 _SSL_ERROR_WANT_READ: Final = 2
 
@@ -116,14 +118,14 @@ class Connection(Generic[S]):
             raise ValueError("a header contains a line break")
         head = "\r\n".join([*lines, "", ""]).encode("latin-1")
         self.has_sent = "Expect" not in headers
-        await self.stream.send(head + body if self.has_sent else head)
+        await self._send(head + body if self.has_sent else head)
         status, fields = await self._head()
         while status // 100 == 1:
             if not self.has_sent:
                 self.has_sent = True
                 if on_continue is not None:
                     on_continue()
-                await self.stream.send(body)
+                await self._send(body)
             status, fields = await self._head()
         self._begin_body(status, fields)
         return status, fields
@@ -155,6 +157,13 @@ class Connection(Generic[S]):
                 on_piece()
         return b"".join(pieces)
 
+    async def _send(self, data: bytes) -> None:
+        try:
+            await self.stream.send(data)
+        except ConnectionError:
+            # A server that rejects a large body may respond and close early (RFC 9112, 9.5).
+            self._is_last = True
+
     async def _head(self) -> tuple[int, dict[str, str]]:
         if not self._received and not await self._receive():
             raise ConnectionResetError
@@ -162,26 +171,41 @@ class Connection(Generic[S]):
         version, _, rest = line.partition(b" ")
         if not version.startswith(b"HTTP/1.") or not rest[:3].isdigit():
             raise BadAnswer(f"malformed HTTP response {line[:80]!r}")
-        self._is_last = version == b"HTTP/1.0"
+        fields = await self._fields()
+        self._is_last |= version == b"HTTP/1.0" or "close" in _tokens(fields, "connection")
+        return int(rest[:3]), fields
+
+    async def _fields(self) -> dict[str, str]:
         fields: dict[str, str] = {}
+        name = ""
         for _count in range(_MAX_HEADERS + 1):
-            line = await self._line()
+            line = (await self._line()).decode("latin-1")
             if not line:
-                return int(rest[:3]), fields
-            name, _colon, value = line.decode("latin-1").partition(":")
+                return fields
+            if name and line[0] in " \t":  # It continues the previous line (RFC 9112, 5.2).
+                fields[name] = f"{fields[name]} {line.strip()}".strip()
+                continue
+            name, _colon, value = line.partition(":")
             name, value = name.lower(), value.strip()
             if name == "content-length" and fields.get(name, value) != value:
                 raise BadAnswer("the HTTP response has conflicting Content-Length headers")
+            if name in _LIST_FIELDS and name in fields:
+                value = f"{fields[name]}, {value}"
             fields[name] = value
         raise BadAnswer("the HTTP response has too many headers")
 
     def _begin_body(self, status: int, fields: Mapping[str, str]) -> None:
         # If the request body was never sent, the server would take the next request for it.
-        self._is_last |= not self.has_sent or fields.get("connection", "").lower() == "close"
+        self._is_last |= not self.has_sent
+        codings = [it for it in _tokens(fields, "transfer-encoding") if it != "identity"]
         if status in (204, 304):
             self._end_body()
-        elif fields.get("transfer-encoding", "").lower() == "chunked":
+        elif codings == ["chunked"]:
             self._next = _Part.CHUNK_SIZE
+            # A proxy may disagree about where such a response ends (RFC 9112, 6.3).
+            self._is_last |= "content-length" in fields
+        elif codings:
+            raise BadAnswer(f"unsupported Transfer-Encoding {fields['transfer-encoding'][:80]!r}")
         elif "content-length" in fields:
             self._size = self._unread = _number(fields["content-length"].encode(), 10)
             self._next = _Part.SIZED_BODY
@@ -250,6 +274,11 @@ def etcd_index(fields: Mapping[str, str]) -> int:
     """Return the X-Etcd-Index header, or 0 if it is missing."""
     text = fields.get("x-etcd-index", "")
     return int(text) if text.isascii() and text.isdigit() else 0
+
+
+def _tokens(fields: Mapping[str, str], name: str) -> list[str]:
+    """Return the lower-case items of a comma-separated field, without empty ones."""
+    return [token for item in fields.get(name, "").split(",") if (token := item.strip().lower())]
 
 
 def _number(text: bytes, base: int) -> int:

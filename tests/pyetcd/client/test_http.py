@@ -85,6 +85,50 @@ def test_connection_with_surplus_bytes_is_not_reused() -> None:
     assert not connection.is_usable()
 
 
+@pytest.mark.parametrize(
+    ("fields", "is_reused"),
+    [
+        (b"Connection: close", False),
+        (b"connection: Upgrade,\tCLOSE ,", False),
+        (b"Connection: close\r\nConnection: Upgrade", False),
+        (b"Connection: Upgrade\r\nConnection: close", False),
+        (b"Connection: Upgrade,\r\n close", False),
+        (b"Connection: keep-alive, close", False),
+        (b"Content-Length: 2", False),
+        (b"Connection: keep-alive, Upgrade", True),
+        (b"Connection: x-close, closed", True),
+        (b"Note: a\r\n Connection: close", True),
+        (b"Transfer-Encoding: ,", True),
+    ],
+)
+def test_header_decides_whether_the_connection_is_reused(fields: bytes, is_reused: bool) -> None:
+    connection = started([CHUNKED.replace(OK, OK + fields + b"\r\n")])
+    assert complete(connection.read_all()) == b"ab\r\ncde"
+    assert connection.is_usable() == is_reused
+
+
+def test_close_option_of_an_interim_response_is_remembered() -> None:
+    connection = started([b"HTTP/1.1 100 Continue\r\nConnection: close\r\n\r\n", SIZED])
+    complete(connection.read_all())
+    assert not connection.is_usable()
+
+
+def test_unknown_transfer_coding_is_not_taken_for_the_body() -> None:
+    with pytest.raises(BadAnswer, match="unsupported Transfer-Encoding 'gzip, chunked'"):
+        started([CHUNKED.replace(OK, OK + b"Transfer-Encoding: gzip\r\n")])
+
+
+def test_response_is_read_although_the_server_did_not_take_the_whole_request() -> None:
+    class Rejecting(Scripted):
+        async def send(self, data: bytes) -> None:
+            raise BrokenPipeError
+
+    connection = Connection(Rejecting([SIZED.replace(b"200 OK", b"413 Too Large")]), "host")
+    assert complete(connection.request("POST", "/", {}, b"body"))[0] == 413
+    complete(connection.read_all())
+    assert not connection.is_usable()
+
+
 def test_damaged_responses_raise_nothing_but_bad_answer() -> None:
     random = Random(1)
     refused = 0

@@ -414,7 +414,7 @@ def _server_error(endpoint: str, answer: Answer, *, unsent: bool) -> Attempt:
         cause = ""
     if cause:
         reason = f"client: etcd member {endpoint} responded: {cause}"
-    elif answer.status in (500, 503):
+    elif answer.status in (500, 503) and not answer.body.lstrip().startswith(b"<"):
         reason = f"client: etcd member {endpoint} has no leader"
     else:
         reason = f"client: etcd member {endpoint} returns server error [{answer.status}]"

@@ -53,7 +53,7 @@ class NotEtcd(ClientError):
         return (
             "client: response is invalid json. "
             "The endpoint is probably not valid etcd cluster endpoint."
-        )
+        ) + "".join(f" ({status})" for status in self.args)
 
 
 class Refused(ClientError):

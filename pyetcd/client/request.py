@@ -6,7 +6,7 @@ import shlex
 from collections.abc import Iterable, Mapping
 from typing import Any, Final, NamedTuple
 
-from pyetcd.client.errors import NotEtcd
+from pyetcd.client.errors import NotEtcd, Refused
 from pyetcd.client.lines import Lines
 
 JSON: Final = "application/json"
@@ -68,11 +68,15 @@ class Answer(NamedTuple):
     lines: Lines | None = None
 
 
+class ProxyRefusal(Refused, NotEtcd):
+    """A proxy or another HTTP server rejected the request, with an error page of its own."""
+
+
 def reason_in(answer: Answer) -> str:
     """Return the server's reason for an error; "" if it gives none. Raises NotEtcd."""
     if reason := plain_reason(answer):
         return reason
-    fields = json_object(answer.body)
+    fields = error_object(answer)
     if "errorCode" in fields:  # of the v2 API
         return text_of(fields, "cause")
     # The error of a stream is inside another object.
@@ -87,7 +91,24 @@ def plain_reason(answer: Answer) -> str:
     """
     # JSON comes from etcd, HTML from another server, and 404 from both.
     line = re.match(rb"[^\n<{]{1,200}(?=\n|$)", answer.body.lstrip())
-    return "" if line is None or answer.status == 404 else line[0].decode(errors="replace")
+    if line is None or answer.status == 404:
+        return ""
+    return f"{line[0].decode(errors='replace').rstrip()} (HTTP {answer.status})"
+
+
+def error_object(answer: Answer) -> dict[str, Any]:
+    """Return etcd's description of an error. Raises NotEtcd, with the status, for another body."""
+    try:
+        return json_object(answer.body)
+    except NotEtcd:
+        from http import HTTPStatus  # Imported late, because pyetcdctl starts faster without it.
+
+        phrase = next((it.phrase for it in HTTPStatus if it == answer.status), "")
+        status = f"HTTP {answer.status} {phrase}".rstrip()
+        if answer.status < 400 or answer.status == 404:
+            raise NotEtcd(status) from None
+        text = f"{status}: a proxy or another server that is not etcd rejected the request"
+        raise ProxyRefusal(answer.status, text) from None
 
 
 def json_object(body: bytes) -> dict[str, Any]:

@@ -12,7 +12,15 @@ from typing import Any, Final, TypeAlias
 from urllib.parse import quote, urlencode
 
 from pyetcd.client.errors import NotEtcd, Refused
-from pyetcd.client.request import JSON, Answer, Request, json_object, plain_reason, text_of
+from pyetcd.client.request import (
+    JSON,
+    Answer,
+    Request,
+    error_object,
+    json_object,
+    plain_reason,
+    text_of,
+)
 from pyetcd.errors import BY_CODE, EtcdError
 
 Fields: TypeAlias = Sequence[tuple[str, str]]
@@ -159,7 +167,7 @@ def refusal(answer: Answer) -> EtcdError | Refused:
     """Parse the error in an answer."""
     if reason := plain_reason(answer):
         return Refused(answer.status, reason)
-    fields = json_object(answer.body)
+    fields = error_object(answer)
     kind = BY_CODE.get(number_of(fields, "errorCode"))
     if kind is not None:
         return kind(text_of(fields, "cause"), number_of(fields, "index"))

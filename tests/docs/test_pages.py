@@ -196,7 +196,10 @@ async def test_each_line_of_the_table_for_users_of_pysyncobj_runs() -> None:
         assert cluster.applications[5].state["counter"] == {"total": 5}
 
 
-def test_each_call_for_users_of_other_clients_runs(etcd: Server) -> None:
+def test_each_call_for_users_of_other_clients_runs(
+    etcd: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
     page = (
         (ROOT / "docs" / "python-client.md")
         .read_text()
@@ -217,7 +220,7 @@ def test_each_call_for_users_of_other_clients_runs(etcd: Server) -> None:
             exec(
                 line,
                 {name: getattr(pyetcd.client, name) for name in pyetcd.client.__all__}
-                | {"client": etcd.client},
+                | {"client": etcd.client, "lease": etcd.client.lease_grant(60)},
             )
     finally:
         done.set()

@@ -8,34 +8,56 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
-    from pyetcd.client.v3.admin import Member, Permission, Status
+    from pyetcd.client.v3.admin import Alarm, Member, Permission, Status
     from pyetcd.client.v3.blocking import Client
     from pyetcd.client.v3.client import AsyncClient
     from pyetcd.client.v3.lease import Lease, LeaseLost
+    from pyetcd.client.v3.lease_calls import LeaseStatus
     from pyetcd.client.v3.lock import Lock
     from pyetcd.client.v3.mapping import LiveMapping
     from pyetcd.client.v3.past import Change, Reverted
-    from pyetcd.client.v3.watch import Compacted
-    from pyetcd.client.v3.wire import Compare, Delete, Event, Get, KeyValue, Listing, Put, TxnResult
+    from pyetcd.client.v3.stm import AsyncStm, Stm
+    from pyetcd.client.v3.watch import AsyncWatch, Batch, Compacted, Watch
+    from pyetcd.client.v3.wire import (
+        Compare,
+        Delete,
+        Event,
+        Get,
+        KeyValue,
+        Listing,
+        Put,
+        RangeOptions,
+        Txn,
+        TxnResult,
+    )
 
 __all__ = [
     "Client",
     "AsyncClient",
     "KeyValue",
     "Listing",
+    "RangeOptions",
+    "Watch",
+    "AsyncWatch",
     "Event",
+    "Batch",
     "Change",
     "Reverted",
     "Compare",
     "Get",
     "Put",
     "Delete",
+    "Txn",
     "TxnResult",
+    "Stm",
+    "AsyncStm",
     "Lease",
+    "LeaseStatus",
     "Lock",
     "LiveMapping",
     "Member",
     "Status",
+    "Alarm",
     "Permission",
     "LeaseLost",
     "Compacted",
@@ -43,17 +65,18 @@ __all__ = [
 
 # Name -> its module, which is imported on first use, because pyetcdctl starts faster without it.
 _MODULES: Final = {
-    **dict.fromkeys(("Member", "Permission", "Status"), "admin"),
+    **dict.fromkeys(("Alarm", "Member", "Permission", "Status"), "admin"),
     "Client": "blocking",
     "AsyncClient": "client",
     **dict.fromkeys(("Lease", "LeaseLost"), "lease"),
+    "LeaseStatus": "lease_calls",
     "Lock": "lock",
     "LiveMapping": "mapping",
     **dict.fromkeys(("Change", "Reverted"), "past"),
-    "Compacted": "watch",
-    **dict.fromkeys(
-        ("Compare", "Delete", "Event", "Get", "KeyValue", "Listing", "Put", "TxnResult"), "wire"
-    ),
+    **dict.fromkeys(("AsyncStm", "Stm"), "stm"),
+    **dict.fromkeys(("AsyncWatch", "Batch", "Compacted", "Watch"), "watch"),
+    **dict.fromkeys(("Event", "KeyValue", "Listing", "RangeOptions"), "wire"),
+    **dict.fromkeys(("Compare", "Delete", "Get", "Put", "Txn", "TxnResult"), "wire"),
 }
 
 

@@ -1,11 +1,13 @@
-"""Members, users and history of a cluster. The methods have the names of etcdctl's commands."""
+"""Maintenance, members and users of a cluster. The methods are named after etcdctl's commands."""
 
+import os
 from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final, Literal, TypeAlias
 
 from pyetcd.client.errors import NotEtcd
 from pyetcd.client.request import listed, text_of
+from pyetcd.client.v3 import snapshot
 from pyetcd.client.v3.gateway import GatewayClient
 from pyetcd.client.v3.wire import (
     Json,
@@ -68,6 +70,19 @@ class Status:
 
 
 @dataclass(frozen=True, slots=True)
+class Alarm:
+    """An active alarm, which makes the cluster reject requests until it is disarmed.
+
+    Attributes:
+        member_id: The ID of the member that raised it.
+        kind: "NOSPACE" if the quota was exceeded, or "CORRUPT".
+    """
+
+    member_id: int
+    kind: str
+
+
+@dataclass(frozen=True, slots=True)
 class Permission:
     """A role's access to one key, or to all keys from `key` up to but excluding `range_end`."""
 
@@ -77,7 +92,7 @@ class Permission:
 
 
 class Admin:
-    """The methods of `AsyncClient` that manage members, users and roles."""
+    """The methods of `AsyncClient` that maintain the cluster and manage its users."""
 
     def __init__(self, gateway: GatewayClient) -> None:
         self._gateway = gateway
@@ -107,6 +122,32 @@ class Admin:
     async def compact(self, revision: int) -> None:
         """Discard the history before `revision`, which can then no longer be read or watched."""
         await self._gateway.call("kv/compaction", {"revision": str(revision)})
+
+    async def alarm_list(self) -> tuple[Alarm, ...]:
+        """Return the active alarms."""
+        answer = await self._gateway.call("maintenance/alarm", {"action": "GET"}, idempotent=True)
+        return _alarms_from(answer)
+
+    async def alarm_disarm(self) -> tuple[Alarm, ...]:
+        """Clear all alarms and return them. An alarm is raised again if its cause remains."""
+        cleared: list[Alarm] = []
+        for alarm in await self.alarm_list():
+            request = {
+                "action": "DEACTIVATE",
+                "memberID": str(alarm.member_id),
+                "alarm": alarm.kind,
+            }
+            cleared += _alarms_from(await self._gateway.call("maintenance/alarm", request))
+        return tuple(cleared)
+
+    async def snapshot_save(self, path: str | os.PathLike[str]) -> int:
+        """Save a backup of the whole cluster to a file, and return its size in bytes.
+
+        The file is replaced only after the checksum has been verified, and only its owner can read
+        it. Raises Unavailable if the cluster has no leader or the download is damaged, and OSError
+        if the file cannot be written.
+        """
+        return await snapshot.save(self._gateway, path)
 
     async def member_list(self) -> tuple[Member, ...]:
         """Return all members of the cluster."""
@@ -225,6 +266,11 @@ class Admin:
 
 def _key_range(key: str, is_prefix: bool) -> Json:
     return range_request(key) if is_prefix else {"key": encoded(key)}
+
+
+def _alarms_from(answer: Json) -> tuple[Alarm, ...]:
+    alarms = messages_of(answer, "alarms")
+    return tuple(Alarm(integer_of(it, "memberID"), text_of(it, "alarm")) for it in alarms)
 
 
 def _member_from(fields: object) -> Member:

@@ -7,16 +7,21 @@ signatures in step.
 
 import asyncio
 import ssl
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, Self, TypeVar, Unpack
 
 from pyetcd.client.v3.blocking_admin import BlockingAdmin
 from pyetcd.client.v3.client import DEFAULT_ENDPOINT, DEFAULT_TIMEOUT_SECONDS, AsyncClient
+from pyetcd.client.v3.kv import DEFAULT_PAGE_SIZE
 from pyetcd.client.v3.lease import DEFAULT_TTL_SECONDS, Lease
 from pyetcd.client.v3.lock import Lock
 from pyetcd.client.v3.mapping import LiveMapping, OnChange
-from pyetcd.client.v3.wire import Compare, Event, KeyValue, Listing, Operation, TxnResult
+from pyetcd.client.v3.stm import Stm, run_blocking
+from pyetcd.client.v3.watch import Watch
+from pyetcd.client.v3.wire import Compare, KeyValue, Listing, Operation, RangeOptions, TxnResult
+
+T = TypeVar("T")
 
 _V2_CLIENT: Final = "pyetcd.client.v2.Client, the asyncio client of the v2 API,"
 _V2_NAMES: Final = (
@@ -68,49 +73,132 @@ class Client(BlockingAdmin):
     def __repr__(self) -> str:
         return f"<Client {', '.join(self._client._endpoints.urls)}>"
 
-    def get(self, key: str, *, revision: int = 0) -> KeyValue | None:
+    def namespace(self, prefix: str) -> Self:
+        """Return a view of this client in which every key is relative to `prefix`.
+
+        This includes the keys of watches, transactions, locks, history and role permissions.
+        Leases, revisions, users and maintenance still concern the whole cluster. The view shares
+        this client's connections, and is closed along with it.
+        """
+        return self._namespace(prefix)
+
+    def get(self, key: str, *, revision: int = 0, serializable: bool = False) -> KeyValue | None:
         """Return a key with its value and metadata, or None if it does not exist.
 
-        `revision` reads a past state instead of the current one.
+        `revision` reads a past state instead of the current one. `serializable` reads one member's
+        local state, which works without a quorum but may be stale.
         """
-        return self._call(AsyncClient.get, key, revision=revision)
+        return self._call(AsyncClient.get, key, revision=revision, serializable=serializable)
 
-    def get_value(self, key: str, *, revision: int = 0) -> bytes:
+    def get_value(self, key: str, *, revision: int = 0, serializable: bool = False) -> bytes:
         """Return the value of a key. Raises KeyError if the key does not exist.
 
-        `revision` reads a past state instead of the current one.
+        `revision` reads a past state instead of the current one. `serializable` reads one member's
+        local state, which works without a quorum but may be stale.
         """
-        return self._call(AsyncClient.get_value, key, revision=revision)
+        return self._call(AsyncClient.get_value, key, revision=revision, serializable=serializable)
 
     def get_prefix(
-        self, prefix: str, *, limit: int = 0, keys_only: bool = False, revision: int = 0
+        self,
+        prefix: str,
+        *,
+        limit: int = 0,
+        keys_only: bool = False,
+        revision: int = 0,
+        **options: Unpack[RangeOptions],
     ) -> Listing:
         """Return the keys that start with `prefix`, in ascending order.
 
         A `limit` of 0 returns all keys, `keys_only` omits the values, and `revision` reads a past
-        state. The keys are in the `kvs` attribute of the result.
+        state. `RangeOptions` describes how to sort and filter. The keys are in the `kvs` attribute
+        of the result.
         """
         return self._call(
-            AsyncClient.get_prefix, prefix, limit=limit, keys_only=keys_only, revision=revision
+            AsyncClient.get_prefix,
+            prefix,
+            limit=limit,
+            keys_only=keys_only,
+            revision=revision,
+            **options,
         )
 
     def get_range(
-        self, first: str, end: str, *, limit: int = 0, keys_only: bool = False, revision: int = 0
+        self,
+        first: str,
+        end: str,
+        *,
+        limit: int = 0,
+        keys_only: bool = False,
+        revision: int = 0,
+        **options: Unpack[RangeOptions],
     ) -> Listing:
         r"""Return the keys from `first` up to but excluding `end`, in ascending order.
 
         As in etcd, an `end` of "\0" selects all keys from `first` on, and "" selects only `first`.
 
         A `limit` of 0 returns all keys, `keys_only` omits the values, and `revision` reads a past
-        state. The keys are in the `kvs` attribute of the result.
+        state. `RangeOptions` describes how to sort and filter. The keys are in the `kvs` attribute
+        of the result.
         """
         return self._call(
-            AsyncClient.get_range, first, end, limit=limit, keys_only=keys_only, revision=revision
+            AsyncClient.get_range,
+            first,
+            end,
+            limit=limit,
+            keys_only=keys_only,
+            revision=revision,
+            **options,
         )
 
-    def count_prefix(self, prefix: str, *, revision: int = 0) -> int:
+    def scan_prefix(
+        self,
+        prefix: str,
+        *,
+        page_size: int = DEFAULT_PAGE_SIZE,
+        keys_only: bool = False,
+        revision: int = 0,
+    ) -> Iterator[KeyValue]:
+        """Iterate over any number of keys that start with `prefix`, in ascending order.
+
+        It reads `page_size` keys at a time, all at the same revision: `revision`, or else the
+        current one. The iterator raises Refused if that revision gets compacted.
+        """
+        return self._scan(
+            AsyncClient.scan_prefix,
+            prefix,
+            page_size=page_size,
+            keys_only=keys_only,
+            revision=revision,
+        )
+
+    def scan_range(
+        self,
+        first: str,
+        end: str,
+        *,
+        page_size: int = DEFAULT_PAGE_SIZE,
+        keys_only: bool = False,
+        revision: int = 0,
+    ) -> Iterator[KeyValue]:
+        """Iterate over any number of keys of a range, as in `get_range`, in ascending order.
+
+        It reads `page_size` keys at a time, all at the same revision: `revision`, or else the
+        current one. The iterator raises Refused if that revision gets compacted.
+        """
+        return self._scan(
+            AsyncClient.scan_range,
+            first,
+            end,
+            page_size=page_size,
+            keys_only=keys_only,
+            revision=revision,
+        )
+
+    def count_prefix(self, prefix: str, *, revision: int = 0, serializable: bool = False) -> int:
         """Return the number of keys that start with `prefix`, now or at a past `revision`."""
-        return self._call(AsyncClient.count_prefix, prefix, revision=revision)
+        return self._call(
+            AsyncClient.count_prefix, prefix, revision=revision, serializable=serializable
+        )
 
     def put(
         self,
@@ -123,7 +211,8 @@ class Client(BlockingAdmin):
         """Set a key, and return the revision of the write. A `str` value is stored as UTF-8.
 
         `lease` attaches the key to a lease, given as a `Lease` or as the ID of one that another
-        program keeps alive. Alternatively, `ttl_seconds` makes the key expire after that time.
+        program keeps alive. Alternatively, `ttl_seconds` makes the key expire after that time, by
+        granting a new lease for it.
         """
         return self._call(AsyncClient.put, key, value, lease=lease, ttl_seconds=ttl_seconds)
 
@@ -148,6 +237,19 @@ class Client(BlockingAdmin):
         """
         return self._call(AsyncClient.txn, compare, then, otherwise)
 
+    def stm(self, function: Callable[[Stm], T], *, wait_seconds: float | None = None) -> T:
+        """Run a function as an optimistic transaction, and return its result.
+
+        The function reads and writes keys through its argument. All reads see one revision, and the
+        writes are applied atomically after it returns. If a key that it read has changed by then,
+        it is called again, so it must have no other side effects. If it raises an exception,
+        nothing is written.
+
+        Raises TimeoutError if conflicts continue for `wait_seconds`. If the outcome of the commit
+        is unknown, it raises Unavailable with `maybe_done` instead of trying again.
+        """
+        return run_blocking(self.txn, function, wait_seconds)
+
     def watch(
         self,
         key: str,
@@ -155,18 +257,19 @@ class Client(BlockingAdmin):
         start_revision: int = 0,
         wait_seconds: float | None = None,
         with_previous: bool = False,
-    ) -> AbstractContextManager[Iterator[Event]]:
+    ) -> AbstractContextManager[Watch]:
         """Watch a key for changes.
 
         Use it in a `with` statement, which provides an iterator of `Event` objects. The watch
         starts with the next change, or at `start_revision`. It fails over to other members and
         delivers every event exactly once, in order. `with_previous` adds the previous state of the
-        key to each event.
+        key to each event. To get the events of each revision together, call the iterator's
+        `batches`.
 
         The iterator raises Compacted if the events that it needs have been compacted. It raises
         TimeoutError if no event arrives within `wait_seconds`, and remains usable afterwards.
         """
-        return self._iterate(
+        return self._watch(
             self._client.watch(
                 key,
                 start_revision=start_revision,
@@ -182,18 +285,19 @@ class Client(BlockingAdmin):
         start_revision: int = 0,
         wait_seconds: float | None = None,
         with_previous: bool = False,
-    ) -> AbstractContextManager[Iterator[Event]]:
+    ) -> AbstractContextManager[Watch]:
         """Watch all keys that start with `prefix` for changes.
 
         Use it in a `with` statement, which provides an iterator of `Event` objects. The watch
         starts with the next change, or at `start_revision`. It fails over to other members and
         delivers every event exactly once, in order. `with_previous` adds the previous state of the
-        key to each event.
+        key to each event. To get the events of each revision together, call the iterator's
+        `batches`.
 
         The iterator raises Compacted if the events that it needs have been compacted. It raises
         TimeoutError if no event arrives within `wait_seconds`, and remains usable afterwards.
         """
-        return self._iterate(
+        return self._watch(
             self._client.watch_prefix(
                 prefix,
                 start_revision=start_revision,

@@ -1,16 +1,41 @@
-"""The methods of `Client` for history, members, users and roles."""
+"""The methods of `Client` for history, explicit leases, maintenance, members and users."""
 
+import os
 from collections.abc import Iterable
 from datetime import datetime
 
-from pyetcd.client.v3.admin import Access, Member, Permission, Status
+from pyetcd.client.v3.admin import Access, Alarm, Member, Permission, Status
 from pyetcd.client.v3.client import AsyncClient
+from pyetcd.client.v3.lease import Lease
+from pyetcd.client.v3.lease_calls import LeaseStatus
 from pyetcd.client.v3.loop_thread import LoopThread
 from pyetcd.client.v3.past import Change, Reverted
 
 
 class BlockingAdmin(LoopThread):
-    """The blocking counterparts of the methods of `Past` and `Admin`."""
+    """The blocking counterparts of the methods of `LeaseCalls`, `Past` and `Admin`."""
+
+    def lease_grant(self, ttl_seconds: int) -> int:
+        """Create a lease and return its ID. It expires unless you call `lease_renew` in time."""
+        return self._call(AsyncClient.lease_grant, ttl_seconds)
+
+    def lease_renew(self, lease: Lease | int) -> int:
+        """Restart the TTL of a lease, and return it in seconds. Raises LeaseLost if it is gone."""
+        return self._call(AsyncClient.lease_renew, lease)
+
+    def lease_revoke(self, lease: Lease | int) -> bool:
+        """Revoke a lease, which deletes its keys, and return whether it existed."""
+        return self._call(AsyncClient.lease_revoke, lease)
+
+    def lease_time_to_live(
+        self, lease: Lease | int, *, with_keys: bool = False
+    ) -> LeaseStatus | None:
+        """Return the remaining time of a lease, or None if it has expired or was revoked."""
+        return self._call(AsyncClient.lease_time_to_live, lease, with_keys=with_keys)
+
+    def lease_list(self) -> tuple[int, ...]:
+        """Return the IDs of all leases in the cluster."""
+        return self._call(AsyncClient.lease_list)
 
     def history(self, key: str, *, limit: int = 0) -> tuple[Change, ...]:
         """Return the retained changes to a key, newest first.
@@ -58,6 +83,23 @@ class BlockingAdmin(LoopThread):
     def compact(self, revision: int) -> None:
         """Discard the history before `revision`, which can then no longer be read or watched."""
         self._call(AsyncClient.compact, revision)
+
+    def alarm_list(self) -> tuple[Alarm, ...]:
+        """Return the active alarms."""
+        return self._call(AsyncClient.alarm_list)
+
+    def alarm_disarm(self) -> tuple[Alarm, ...]:
+        """Clear all alarms and return them. An alarm is raised again if its cause remains."""
+        return self._call(AsyncClient.alarm_disarm)
+
+    def snapshot_save(self, path: str | os.PathLike[str]) -> int:
+        """Save a backup of the whole cluster to a file, and return its size in bytes.
+
+        The file is replaced only after the checksum has been verified, and only its owner can read
+        it. Raises Unavailable if the cluster has no leader or the download is damaged, and OSError
+        if the file cannot be written.
+        """
+        return self._run(self._client.snapshot_save(path))
 
     def member_list(self) -> tuple[Member, ...]:
         """Return all members of the cluster."""

@@ -4,47 +4,50 @@
 """
 
 import asyncio
+import copy
 import ssl
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import AbstractAsyncContextManager
-from typing import Final, Self
+from typing import Final, Self, TypeVar, Unpack
 
 from pyetcd.client.endpoints import Endpoints, check_wait, warn
 from pyetcd.client.v3.admin import Admin
 from pyetcd.client.v3.block import async_block
 from pyetcd.client.v3.gateway import GatewayClient
+from pyetcd.client.v3.kv import DEFAULT_PAGE_SIZE, Scan, execute, read
 from pyetcd.client.v3.lease import DEFAULT_TTL_SECONDS, Lease, hold, stay_registered
-from pyetcd.client.v3.lock import Leaders, Lock, acquire, check_name, owned
+from pyetcd.client.v3.lease_calls import LeaseCalls
+from pyetcd.client.v3.lock import Leaders, Lock, acquire, check_name, oldest_candidate, owned
 from pyetcd.client.v3.mapping import LiveMapping, OnChange
 from pyetcd.client.v3.mirror import Mirror
+from pyetcd.client.v3.namespace import Namespace
 from pyetcd.client.v3.past import Past
-from pyetcd.client.v3.watch import EventStream
+from pyetcd.client.v3.stm import AsyncStm, run
+from pyetcd.client.v3.watch import AsyncWatch, EventStream
 from pyetcd.client.v3.wire import (
     Compare,
-    Event,
-    Json,
+    Get,
     KeyValue,
     Listing,
     Operation,
+    RangeOptions,
+    Txn,
     TxnResult,
-    candidates_request,
-    counted,
     encoded,
-    first_key,
+    end_of,
     integer_of,
-    kvs_from,
     put_request,
     range_request,
     revision_of,
-    txn_request,
-    txn_result,
 )
+
+T = TypeVar("T")
 
 DEFAULT_ENDPOINT: Final = "127.0.0.1:2379"
 DEFAULT_TIMEOUT_SECONDS: Final = 5.0
 
 
-class AsyncClient(Past, Admin):
+class AsyncClient(LeaseCalls, Past, Admin):
     """An asyncio client for the keys, watches, leases, locks, elections and users of a cluster.
 
     If a member does not respond, the client fails over to the next one. It never retries a write
@@ -89,6 +92,8 @@ class AsyncClient(Past, Admin):
         super().__init__(GatewayClient(self._endpoints))
         # Of the mappings that are not closed
         self._tasks: set[asyncio.Task[None]] = set()
+        # For a namespace, the client that it came from
+        self._owner: Self | None = None
 
     def __repr__(self) -> str:
         return f"<AsyncClient {', '.join(self._endpoints.urls)}>"
@@ -100,42 +105,69 @@ class AsyncClient(Past, Admin):
         await self.close()
 
     async def close(self) -> None:
-        """Close all connections and mappings."""
+        """Close all connections and mappings. It has no effect on a namespace."""
+        if self._owner is not None:
+            return
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
         await self._endpoints.close()
 
+    def namespace(self, prefix: str) -> Self:
+        """Return a view of this client in which every key is relative to `prefix`.
+
+        This includes the keys of watches, transactions, locks, history and role permissions.
+        Leases, revisions, users and maintenance still concern the whole cluster. The view shares
+        this client's connections, and is closed along with it.
+        """
+        view = copy.copy(self)
+        view._owner = self
+        view._gateway = Namespace(self._gateway, prefix)
+        return view
+
     # -------------------------------------------------------------------------------------- keys
 
-    async def get(self, key: str, *, revision: int = 0) -> KeyValue | None:
+    async def get(
+        self, key: str, *, revision: int = 0, serializable: bool = False
+    ) -> KeyValue | None:
         """Return a key with its value and metadata, or None if it does not exist.
 
-        `revision` reads a past state instead of the current one.
+        `revision` reads a past state instead of the current one. `serializable` reads one member's
+        local state, which works without a quorum but may be stale.
         """
-        request = {"key": encoded(key), "revision": counted("revision", revision)}
-        answer = await self._gateway.call("kv/range", request, idempotent=True)
-        return next(iter(kvs_from(answer)), None)
+        get = Get(key, revision=revision, serializable=serializable)
+        return next(iter((await read(self._gateway, get)).kvs), None)
 
-    async def get_value(self, key: str, *, revision: int = 0) -> bytes:
+    async def get_value(self, key: str, *, revision: int = 0, serializable: bool = False) -> bytes:
         """Return the value of a key. Raises KeyError if the key does not exist.
 
-        `revision` reads a past state instead of the current one.
+        `revision` reads a past state instead of the current one. `serializable` reads one member's
+        local state, which works without a quorum but may be stale.
         """
-        found = await self.get(key, revision=revision)
+        found = await self.get(key, revision=revision, serializable=serializable)
         if found is None:
             raise KeyError(key)
         return found.value
 
     async def get_prefix(
-        self, prefix: str, *, limit: int = 0, keys_only: bool = False, revision: int = 0
+        self,
+        prefix: str,
+        *,
+        limit: int = 0,
+        keys_only: bool = False,
+        revision: int = 0,
+        **options: Unpack[RangeOptions],
     ) -> Listing:
         """Return the keys that start with `prefix`, in ascending order.
 
         A `limit` of 0 returns all keys, `keys_only` omits the values, and `revision` reads a past
-        state. The keys are in the `kvs` attribute of the result.
+        state. `RangeOptions` describes how to sort and filter. The keys are in the `kvs` attribute
+        of the result.
         """
-        return await self._list(range_request(prefix), limit, keys_only, revision)
+        get = Get(
+            prefix, prefix=True, limit=limit, keys_only=keys_only, revision=revision, **options
+        )
+        return await read(self._gateway, get)
 
     async def get_range(
         self,
@@ -145,27 +177,62 @@ class AsyncClient(Past, Admin):
         limit: int = 0,
         keys_only: bool = False,
         revision: int = 0,
+        **options: Unpack[RangeOptions],
     ) -> Listing:
         r"""Return the keys from `first` up to but excluding `end`, in ascending order.
 
         As in etcd, an `end` of "\0" selects all keys from `first` on, and "" selects only `first`.
 
         A `limit` of 0 returns all keys, `keys_only` omits the values, and `revision` reads a past
-        state. The keys are in the `kvs` attribute of the result.
+        state. `RangeOptions` describes how to sort and filter. The keys are in the `kvs` attribute
+        of the result.
         """
-        key_range = {"key": first_key(first), "range_end": encoded(end)}
-        return await self._list(key_range, limit, keys_only, revision)
+        encoded(end)  # Rejects None, which `Get` would take for a single key.
+        get = Get(first, end=end, limit=limit, keys_only=keys_only, revision=revision, **options)
+        return await read(self._gateway, get)
 
-    async def _list(self, key_range: Json, limit: int, keys_only: bool, revision: int) -> Listing:
-        past = counted("revision", revision)
-        options = {"limit": counted("limit", limit), "keys_only": bool(keys_only), "revision": past}
-        answer = await self._gateway.call("kv/range", key_range | options, idempotent=True)
-        return Listing(int(past) or revision_of(answer), kvs_from(answer))
+    def scan_prefix(
+        self,
+        prefix: str,
+        *,
+        page_size: int = DEFAULT_PAGE_SIZE,
+        keys_only: bool = False,
+        revision: int = 0,
+    ) -> AsyncIterator[KeyValue]:
+        """Iterate over any number of keys that start with `prefix`, in ascending order.
 
-    async def count_prefix(self, prefix: str, *, revision: int = 0) -> int:
+        It reads `page_size` keys at a time, all at the same revision: `revision`, or else the
+        current one. The iterator raises Refused if that revision gets compacted.
+        """
+        return self.scan_range(
+            prefix, end_of(prefix), page_size=page_size, keys_only=keys_only, revision=revision
+        )
+
+    def scan_range(
+        self,
+        first: str,
+        end: str,
+        *,
+        page_size: int = DEFAULT_PAGE_SIZE,
+        keys_only: bool = False,
+        revision: int = 0,
+    ) -> AsyncIterator[KeyValue]:
+        """Iterate over any number of keys of a range, as in `get_range`, in ascending order.
+
+        It reads `page_size` keys at a time, all at the same revision: `revision`, or else the
+        current one. The iterator raises Refused if that revision gets compacted.
+        """
+        encoded(end)  # Rejects None, which `Get` would take for a single key.
+        return Scan(
+            self._gateway, Get(first, end=end, keys_only=keys_only, revision=revision), page_size
+        )
+
+    async def count_prefix(
+        self, prefix: str, *, revision: int = 0, serializable: bool = False
+    ) -> int:
         """Return the number of keys that start with `prefix`, now or at a past `revision`."""
-        options = {"count_only": True, "revision": counted("revision", revision)}
-        request = range_request(prefix) | options
+        get = Get(prefix, prefix=True, revision=revision, serializable=serializable)
+        request = get.to_json()["request_range"] | {"count_only": True}
         return integer_of(await self._gateway.call("kv/range", request, idempotent=True), "count")
 
     async def put(
@@ -179,14 +246,13 @@ class AsyncClient(Past, Admin):
         """Set a key, and return the revision of the write. A `str` value is stored as UTF-8.
 
         `lease` attaches the key to a lease, given as a `Lease` or as the ID of one that another
-        program keeps alive. Alternatively, `ttl_seconds` makes the key expire after that time.
+        program keeps alive. Alternatively, `ttl_seconds` makes the key expire after that time, by
+        granting a new lease for it.
         """
         if ttl_seconds is not None:
             if lease is not None:
                 raise ValueError("a key has either a lease or ttl_seconds, not both")
-            # 0 could be mistaken for "never expires".
-            lease = Lease(self._gateway, int(counted("ttl_seconds", ttl_seconds, 1)))
-            await lease.grant()
+            lease = await self.lease_grant(ttl_seconds)
         return revision_of(await self._gateway.call("kv/put", put_request(key, value, lease)))
 
     async def delete(self, key: str) -> bool:
@@ -210,9 +276,22 @@ class AsyncClient(Past, Admin):
         This is the building block for compare-and-swap. A failed comparison raises no exception, so
         check the `succeeded` attribute of the result.
         """
-        request = txn_request(compare, then, otherwise)
-        is_read = all("request_range" in it for it in (*request["success"], *request["failure"]))
-        return txn_result(await self._gateway.call("kv/txn", request, idempotent=is_read))
+        return await execute(self._gateway, Txn(compare, then, otherwise))
+
+    async def stm(
+        self, function: Callable[[AsyncStm], Awaitable[T]], *, wait_seconds: float | None = None
+    ) -> T:
+        """Run a coroutine function as an optimistic transaction, and return its result.
+
+        The function reads and writes keys through its argument. All reads see one revision, and the
+        writes are applied atomically after it returns. If a key that it read has changed by then,
+        it is called again, so it must have no other side effects. If it raises an exception,
+        nothing is written.
+
+        Raises TimeoutError if conflicts continue for `wait_seconds`. If the outcome of the commit
+        is unknown, it raises Unavailable with `maybe_done` instead of trying again.
+        """
+        return await run(self.txn, function, wait_seconds)
 
     # ------------------------------------------------------------------------------------ events
 
@@ -223,13 +302,14 @@ class AsyncClient(Past, Admin):
         start_revision: int = 0,
         wait_seconds: float | None = None,
         with_previous: bool = False,
-    ) -> AbstractAsyncContextManager[AsyncIterator[Event]]:
+    ) -> AbstractAsyncContextManager[AsyncWatch]:
         """Watch a key for changes.
 
         Use it in an `async with` statement, which provides an async iterator of `Event` objects.
         The watch starts with the next change, or at `start_revision`. It fails over to other
         members and delivers every event exactly once, in order. `with_previous` adds the previous
-        state of the key to each event.
+        state of the key to each event. To get the events of each revision together, call the
+        iterator's `batches`.
 
         The iterator raises Compacted if the events that it needs have been compacted. It raises
         TimeoutError if no event arrives within `wait_seconds`, and remains usable afterwards.
@@ -251,13 +331,14 @@ class AsyncClient(Past, Admin):
         start_revision: int = 0,
         wait_seconds: float | None = None,
         with_previous: bool = False,
-    ) -> AbstractAsyncContextManager[AsyncIterator[Event]]:
+    ) -> AbstractAsyncContextManager[AsyncWatch]:
         """Watch all keys that start with `prefix` for changes.
 
         Use it in an `async with` statement, which provides an async iterator of `Event` objects.
         The watch starts with the next change, or at `start_revision`. It fails over to other
         members and delivers every event exactly once, in order. `with_previous` adds the previous
-        state of the key to each event.
+        state of the key to each event. To get the events of each revision together, call the
+        iterator's `batches`.
 
         The iterator raises Compacted if the events that it needs have been compacted. It raises
         TimeoutError if no event arrives within `wait_seconds`, and remains usable afterwards.
@@ -369,10 +450,7 @@ class AsyncClient(Past, Admin):
     async def leader(self, name: str) -> KeyValue | None:
         """Return the key and value of an election's current leader, or None if there is none."""
         check_name(name)
-        request = candidates_request(name)
-        return next(
-            iter(kvs_from(await self._gateway.call("kv/range", request, idempotent=True))), None
-        )
+        return next(iter((await read(self._gateway, oldest_candidate(name))).kvs), None)
 
     @async_block
     async def observe(

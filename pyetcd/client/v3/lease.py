@@ -4,12 +4,14 @@ import asyncio
 import logging
 import secrets
 from collections.abc import AsyncIterator
+from contextlib import suppress
 from typing import Any, Final
 
 from pyetcd.client.errors import ClientError, NotEtcd, Refused, Unavailable
 from pyetcd.client.v3.block import async_block
 from pyetcd.client.v3.gateway import GatewayClient
-from pyetcd.client.v3.wire import Compare, Json, counted, integer_of, put_request, txn_request
+from pyetcd.client.v3.kv import execute
+from pyetcd.client.v3.wire import Compare, Txn, counted, integer_of, put_request
 from pyetcd.system import real_time as time
 
 log = logging.getLogger(__name__)
@@ -20,7 +22,7 @@ _RETRY_SECONDS: Final = 1.0
 # A renewal may fail at two endpoints without losing the lease.
 RENEWALS_PER_TTL: Final = 4
 _EXISTS: Final = "etcdserver: lease already exists"
-_NOT_FOUND: Final = "etcdserver: requested lease not found"
+NOT_FOUND: Final = "etcdserver: requested lease not found"
 
 
 class LeaseLost(ClientError):
@@ -85,31 +87,22 @@ class Lease:
             asked_at = time.monotonic()
             try:
                 async with asyncio.timeout(self._ends_at - asked_at):
-                    seconds = await self._keep_alive() if await self._is_useful() else 0
+                    seconds = await self._renew_once()
             except (ClientError, TimeoutError):
                 continue  # Another attempt may succeed in time.
             self._ends_at = asked_at + seconds
 
-    async def _keep_alive(self) -> int:
-        """Return the seconds that are left; 0 if the lease has ended."""
-        result = (await self._ask("lease/keepalive", {"ID": str(self.id)})).get("result")
-        if not isinstance(result, dict):
-            raise NotEtcd
-        return integer_of(result, "TTL")
-
-    async def _is_useful(self) -> bool:
-        if self.condition is None:
-            return True
-        try:
-            answer = await self._ask("kv/txn", txn_request([self.condition], [], []))
-        except Refused:
-            return True  # The user may write the key, but not read it.
-        # The key can have been released meanwhile.
-        return answer.get("succeeded") is True or self.condition is None
-
-    async def _ask(self, path: str, fields: Json) -> Json:
-        seconds = self.ttl_seconds / RENEWALS_PER_TTL
-        return await self._gateway.call(path, fields, idempotent=True, timeout_seconds=seconds)
+    async def _renew_once(self) -> int:
+        """Return the seconds that are left, or 0 if the lease or the key it guards is gone."""
+        limit = self.ttl_seconds / RENEWALS_PER_TTL
+        if self.condition is not None:
+            with suppress(Refused):  # The user may write the key, but not read it.
+                txn = Txn([self.condition], [])
+                result = await execute(self._gateway, txn, timeout_seconds=limit)
+                # The key can have been released meanwhile.
+                if not result.succeeded and self.condition is not None:
+                    return 0
+        return await keep_alive(self._gateway, self.id, limit)
 
     async def revoke(self) -> bool:
         """Revoke the lease, which deletes its keys. Return False if it was already lost.
@@ -124,18 +117,29 @@ class Lease:
                 try:
                     await self._gateway.call("lease/revoke", fields)
                 except Refused as error:
-                    if error.message == _NOT_FOUND:
+                    if error.message == NOT_FOUND:
                         return False
                     raise
                 except Unavailable:
                     # The first attempt may have revoked the lease, so "not found" is no loss here.
                     await self._gateway.call("lease/revoke", fields, idempotent=True)
         except (ClientError, TimeoutError) as error:
-            self.is_left = seconds_left > 0 and str(error) != _NOT_FOUND
+            self.is_left = seconds_left > 0 and str(error) != NOT_FOUND
             if self.is_left:
                 text = "lease %x was not revoked, so its keys and locks stay for up to %d s: %s"
                 log.warning(text, self.id, self.ttl_seconds, str(error) or "no response")
         return seconds_left > 0
+
+
+async def keep_alive(gateway: GatewayClient, lease_id: int, timeout_seconds: float = 0) -> int:
+    """Renew a lease once. Return its TTL in seconds, or 0 if it no longer exists."""
+    answer = await gateway.call(
+        "lease/keepalive", {"ID": str(lease_id)}, idempotent=True, timeout_seconds=timeout_seconds
+    )
+    result = answer.get("result")
+    if not isinstance(result, dict):
+        raise NotEtcd
+    return integer_of(result, "TTL")
 
 
 @async_block

@@ -12,25 +12,16 @@ import os
 import socket
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from pyetcd.client.endpoints import check_wait, warn
 from pyetcd.client.errors import ClientError, Unavailable
-from pyetcd.client.v3.gateway import GatewayClient
+from pyetcd.client.v3.gateway import GatewayClient, until_answered
+from pyetcd.client.v3.kv import execute
 from pyetcd.client.v3.lease import RENEWALS_PER_TTL, Lease, LeaseLost
 from pyetcd.client.v3.mirror import Mirror
 from pyetcd.client.v3.watch import Compacted, EventStream
-from pyetcd.client.v3.wire import (
-    Compare,
-    Delete,
-    Get,
-    KeyValue,
-    Put,
-    candidates_request,
-    encoded,
-    txn_request,
-    txn_result,
-)
+from pyetcd.client.v3.wire import Compare, Delete, Get, KeyValue, Put, Txn, encoded
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,6 +58,11 @@ def check_name(name: object) -> None:
         warn(f'the name {name!r} is bytes, so its keys start with "{name!r}/"; pass a str')
 
 
+def oldest_candidate(name: str) -> Get:
+    """Return the read of the key that owns a lock or leads an election."""
+    return Get(f"{name}/", prefix=True, limit=1, sort_by="create_revision")
+
+
 async def acquire(
     gateway: GatewayClient,
     name: str,
@@ -86,20 +82,19 @@ async def acquire(
         value = f"{socket.gethostname()}:{os.getpid()}"
     key = f"{name}/{lease.id:x}"
     is_missing = Compare(key, "create_revision", "==", 0)
-    txn = txn_request([is_missing], [Put(key, value, lease)], [Get(key)])
-    result = txn_result(await gateway.call("kv/txn", txn, idempotent=True))
+    txn = Txn([is_missing], [Put(key, value, lease)], [Get(key)])
+    result = await execute(gateway, txn, idempotent=True)
     # The key exists already if the answer to an earlier attempt was lost.
     existing = next(iter(result.found), None)
     lock = Lock(key, result.revision if existing is None else existing.create_revision, lease)
     lease.condition = lock.condition
     # Both in one revision, because a candidate without a key has no place among the others.
-    older = candidates_request(name, sort_order="DESCEND", max_create_revision=str(lock.token - 1))
-    txn = txn_request([lock.condition], [], []) | {"success": [{"request_range": older}]}
+    older = replace(oldest_candidate(name), descending=True, max_create_revision=lock.token - 1)
     while True:
-        result = txn_result(await gateway.read("kv/txn", txn))
+        result = await until_answered(lambda: execute(gateway, Txn([lock.condition], [older])))
         if not result.succeeded:
             raise LeaseLost(lease.id)
-        (next_older,) = result.found
+        next_older = next(iter(result.listings[0].kvs), None)
         if next_older is None:
             return lock
         if not can_wait:
@@ -127,11 +122,10 @@ async def release(gateway: GatewayClient, lock: Lock) -> bool:
     if not lock.is_held:
         return False
     lock.lease.condition = None
-    txn = txn_request([lock.condition], [Delete(lock.key)], [])
+    txn = Txn([lock.condition], [Delete(lock.key)])
     seconds = lock.lease.ttl_seconds / RENEWALS_PER_TTL
     try:
-        answer = await gateway.call("kv/txn", txn, timeout_seconds=seconds)
-        return txn_result(answer).succeeded
+        return (await execute(gateway, txn, timeout_seconds=seconds)).succeeded
     except ClientError:
         return True  # The end of the lease deletes the key.
 

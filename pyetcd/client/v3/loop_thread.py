@@ -1,6 +1,7 @@
 """Runs the methods of an `AsyncClient` for programs without asyncio."""
 
 import asyncio
+import copy
 import os
 import re
 import threading
@@ -15,6 +16,7 @@ from contextlib import (
     contextmanager,
     suppress,
 )
+from functools import partial
 from typing import Any, Concatenate, Final, ParamSpec, Self, TypeVar
 
 from pyetcd.certificates.clients import system_context
@@ -24,10 +26,13 @@ from pyetcd.client.event_loop import new_event_loop
 from pyetcd.client.exchange import BlockingTransport, complete
 from pyetcd.client.v3.block import AsyncBlock, Block
 from pyetcd.client.v3.client import AsyncClient
-from pyetcd.client.v3.watch import EventStream
+from pyetcd.client.v3.kv import Scan
+from pyetcd.client.v3.watch import AsyncWatch, EventStream, Watch
+from pyetcd.client.v3.wire import KeyValue
 
 P = ParamSpec("P")
 T = TypeVar("T")
+U = TypeVar("U")
 
 # The lookup of another name could take longer than the timeout of a call.
 _WITHOUT_LOOKUP: Final = re.compile(r"unix:|http://(localhost|[\d.]+|\[[^]%]*\])(:|/|$)")
@@ -50,6 +55,8 @@ class LoopThread:
         )
         self._thread.start()
         self._direct = _direct_client(client._endpoints)
+        # For a namespace, the client that it came from, which must not be garbage-collected
+        self._owner: Self | None = None
         self._finalizer = weakref.finalize(
             self, _close, self._client, self._loop, self._thread, self._direct
         )
@@ -61,9 +68,18 @@ class LoopThread:
         self.close()
 
     def close(self) -> None:
-        """Close all connections and mappings. Calling it again has no effect."""
-        self._finalizer()
-        self._thread.join()
+        """Close all connections and mappings. It has no effect on a namespace or if repeated."""
+        if self._owner is None:
+            self._finalizer()
+            self._thread.join()
+
+    def _namespace(self, prefix: str) -> Self:
+        """Return a client for a prefix that shares this one's thread and connections."""
+        view = copy.copy(self)
+        view._owner = self
+        view._client = self._client.namespace(prefix)
+        view._direct = None if self._direct is None else self._direct.namespace(prefix)
+        return view
 
     def _check_open(self) -> None:
         """Raise Closed, or RuntimeError in a forked process."""
@@ -103,6 +119,22 @@ class LoopThread:
         self._check_open()
         return complete(method(self._direct, *args, **options))
 
+    def _scan(
+        self,
+        method: Callable[Concatenate[AsyncClient, P], AsyncIterator[KeyValue]],
+        *args: P.args,
+        **options: P.kwargs,
+    ) -> Iterator[KeyValue]:
+        """Return the keys of a scan, whose pages are read as in `_call`."""
+        scan = method(self._client if self._direct is None else self._direct, *args, **options)
+        assert isinstance(scan, Scan), "not a scan"
+
+        def read_page() -> None:
+            if not self._call(lambda _: scan.read_page()):
+                raise StopIteration
+
+        return self._pull(scan.kvs.popleft, read_page)
+
     def _run(self, call: Coroutine[Any, Any, T]) -> T:
         """Wait for a result. An exception such as KeyboardInterrupt cancels the call."""
         future = self._start(call)
@@ -115,9 +147,7 @@ class LoopThread:
 
     def _enter(self, manager: AbstractAsyncContextManager[T]) -> AbstractContextManager[T]:
         """Enter and leave an asynchronous context manager in one task, as it requires."""
-        if isinstance(manager, AsyncBlock):
-            manager.is_used = True
-        return Block(self._hold(manager))
+        return self._enter_as(lambda value: value, manager)
 
     @contextmanager
     def _hold(self, manager: AbstractAsyncContextManager[T]) -> Iterator[T]:
@@ -163,37 +193,67 @@ class LoopThread:
         self, manager: AbstractAsyncContextManager[AsyncIterator[T]]
     ) -> AbstractContextManager[Iterator[T]]:
         """Enter and leave the context manager of an iterator, which never ends."""
-        if isinstance(manager, AsyncBlock):
-            manager.is_used = True
-        return Block(self._hold_iterator(manager))
 
-    @contextmanager
-    def _hold_iterator(
-        self, manager: AbstractAsyncContextManager[AsyncIterator[T]]
-    ) -> Iterator[Iterator[T]]:
-        with self._hold(manager) as items:
-            arrived: deque[Any] = deque()
+        def convert(items: AsyncIterator[T]) -> Iterator[T]:
+            arrived: deque[T] = deque()
 
             async def receive() -> None:
-                # All events at once, because each call of the other thread takes long. It does not
-                # return them, because an exception such as KeyboardInterrupt would lose them.
-                if isinstance(items, EventStream):
-                    arrived.extend(await items.take())
-                else:
-                    arrived.append(await anext(items))
+                arrived.append(await anext(items))
 
-            def next_item() -> T:
-                while True:
-                    self._check_open()
-                    try:
-                        item: T = arrived.popleft()
-                        return item
-                    except IndexError:  # Also if another thread has taken the last one
-                        pass
-                    self._run(receive())
+            return self._pull(arrived.popleft, lambda: self._run(receive()))
 
-            # Not a generator, because that would end with the first exception.
-            yield iter(next_item, _NEVER)
+        return self._enter_as(convert, manager)
+
+    def _watch(
+        self, manager: AbstractAsyncContextManager[AsyncWatch]
+    ) -> AbstractContextManager[Watch]:
+        """Enter and leave the context manager of a watch."""
+
+        def convert(stream: AsyncWatch) -> Watch:
+            assert isinstance(stream, EventStream), "not a watch"
+
+            def fill(progress: bool = False) -> None:
+                self._run(stream.fill(progress))
+
+            return Watch(
+                self._pull(stream.pop_event, fill),
+                lambda progress: self._pull(
+                    partial(stream.pop_batch, progress), partial(fill, progress)
+                ),
+            )
+
+        return self._enter_as(convert, manager)
+
+    def _enter_as(
+        self, convert: Callable[[T], U], manager: AbstractAsyncContextManager[T]
+    ) -> AbstractContextManager[U]:
+        """Do the same as `_enter`, and convert the value that the `with` statement provides."""
+
+        @contextmanager
+        def hold() -> Iterator[U]:
+            with self._hold(manager) as value:
+                yield convert(value)
+
+        if isinstance(manager, AsyncBlock):
+            manager.is_used = True
+        return Block(hold())
+
+    def _pull(self, pop: Callable[[], T], fill: Callable[[], None]) -> Iterator[T]:
+        """Return an iterator over a buffer. `pop` raises IndexError if it needs a call of `fill`.
+
+        `fill` does not return the items, because an exception such as KeyboardInterrupt would lose
+        them. It adds as many as it can, because a call of the other thread takes long.
+        """
+
+        def next_item() -> T:
+            while True:
+                self._check_open()
+                with suppress(IndexError):  # Also if another thread has taken the last one
+                    return pop()
+                fill()
+
+        # Not a generator, because that would end with the first exception.
+        return iter(next_item, _NEVER)
 
 
 def _run_loop(loop: asyncio.AbstractEventLoop) -> None:

@@ -1,7 +1,10 @@
 """`EventStream` returns all events of a key or prefix, also if it changes to another member."""
 
 import asyncio
+from abc import abstractmethod
 from collections import deque
+from collections.abc import AsyncIterator, Callable, Iterator
+from dataclasses import dataclass
 from typing import Self
 
 from pyetcd.client.endpoints import check_wait
@@ -43,7 +46,63 @@ class Compacted(ClientError):
         return f"the events before revision {self.revision} have been compacted"
 
 
-class EventStream:
+@dataclass(frozen=True, slots=True)
+class Batch:
+    """The events of one revision, such as all the changes that one transaction made.
+
+    Attributes:
+        revision: The watch has delivered everything up to and including this revision.
+        events: The events, or none if this is a progress notification.
+    """
+
+    revision: int
+    events: tuple[Event, ...]
+
+
+class AsyncWatch(AsyncIterator[Event]):
+    """The async iterator of events that `AsyncClient.watch` provides."""
+
+    @abstractmethod
+    def batches(self, *, progress: bool = False) -> AsyncIterator[Batch]:
+        """Iterate over the remaining events one revision at a time.
+
+        With `progress`, an idle watch also yields an empty batch whenever the server reports its
+        revision, which by default is every ten minutes (`--watch-progress-notify-interval`).
+        """
+
+
+class Watch(Iterator[Event]):
+    """The iterator of events that `Client.watch` provides."""
+
+    def __init__(self, events: Iterator[Event], batches: Callable[[bool], Iterator[Batch]]) -> None:
+        self._events = events
+        self._batches = batches
+
+    def __next__(self) -> Event:
+        return next(self._events)
+
+    def batches(self, *, progress: bool = False) -> Iterator[Batch]:
+        """Iterate over the remaining events one revision at a time.
+
+        With `progress`, an idle watch also yields an empty batch whenever the server reports its
+        revision, which by default is every ten minutes (`--watch-progress-notify-interval`).
+        """
+        return self._batches(progress)
+
+
+class _Batches(AsyncIterator[Batch]):
+    """Not a generator, because it must remain usable after a TimeoutError."""
+
+    def __init__(self, stream: "EventStream", progress: bool) -> None:
+        self._stream = stream
+        self._progress = progress
+
+    async def __anext__(self) -> Batch:
+        await self._stream.wait(self._progress)
+        return self._stream.pop_batch(self._progress)
+
+
+class EventStream(AsyncWatch):
     """The events of a range, each exactly once and in order."""
 
     def __init__(
@@ -73,6 +132,8 @@ class EventStream:
         # If a member is behind this revision, the cluster may have lost the history of the watch.
         self._reached = after
         self._events: deque[Event] = deque()
+        # The revision of a progress notification that came after these events, or 0
+        self._progress = 0
         # Raised after these events
         self._error: ClientError | None = None
         self._lines: Lines | None = None
@@ -90,22 +151,42 @@ class EventStream:
         self._has_ended = True
         self._disconnect()
 
-    def __aiter__(self) -> Self:
-        return self
-
     async def __anext__(self) -> Event:
         """Wait for the next event, however long no member answers. Raises Refused and Compacted."""
-        await self._wait()
+        await self.wait()
+        return self.pop_event()
+
+    def batches(self, *, progress: bool = False) -> AsyncIterator[Batch]:
+        return _Batches(self, progress)
+
+    def pop_event(self) -> Event:
+        """Return the next event without waiting. Raises IndexError if there is none."""
         return self._events.popleft()
 
-    async def take(self) -> list[Event]:
-        """Wait for the next events, and return all that have arrived; see `__anext__`."""
-        await self._wait()
+    def pop_batch(self, progress: bool) -> Batch:
+        """Return the next batch without waiting. Raises IndexError if there is none."""
+        if progress and self._progress and not self._events:
+            revision, self._progress = self._progress, 0
+            return Batch(revision, ())
+        # The server never splits a revision across messages, unless a watch asks for fragments.
+        revision = self._events[0].kv.mod_revision
+        events = []
+        while self._events and self._events[0].kv.mod_revision == revision:
+            events.append(self._events.popleft())
+        return Batch(revision, tuple(events))
+
+    async def fill(self, progress: bool = False) -> None:
+        """Wait as `wait` does, and then also handle all other messages that have arrived."""
+        await self.wait(progress)
         try:
             while self._lines is not None and self._lines.has_next:
                 await self._receive(self._lines)
         except ClientError as error:
             self._error = error
+
+    async def take(self) -> list[Event]:
+        """Wait for the next events, and return all that have arrived; see `__anext__`."""
+        await self.fill()
         events = [*self._events]
         self._events.clear()
         return events
@@ -115,11 +196,11 @@ class EventStream:
         """Seconds since the connection was lost; 0 while there is one."""
         return 0.0 if self._lines is not None else time.monotonic() - self._heard_at
 
-    async def _wait(self) -> None:
-        """Wait until there is an event. Raises TimeoutError after the limit."""
+    async def wait(self, progress: bool = False) -> None:
+        """Wait for an event or, with `progress`, a notification. Raises TimeoutError."""
         try:
             async with asyncio.timeout(None if self._events else self._wait_seconds):
-                while not self._events:
+                while not (self._events or (progress and self._progress)):
                     if self._error is not None:
                         error, self._error = self._error, None
                         raise error
@@ -207,11 +288,14 @@ class EventStream:
         events = [event_from(fields) for fields in messages_of(message, "events")]
         if events:
             self._events += events
+            self._progress = 0
             # The header can be ahead of past events that are sent in several messages.
-            self._next_revision = events[-1].kv.mod_revision + 1
+            self._reached = events[-1].kv.mod_revision
         elif not self._next_revision or not message.get("created"):
             # This watch has received all events up to the revision of the header.
-            self._next_revision = max(self._next_revision, revision_of(message) + 1)
+            self._reached = max(self._reached, revision_of(message))
+            if not message.get("created"):
+                self._progress = self._reached
         else:
             return
-        self._reached = self._next_revision - 1
+        self._next_revision = max(self._next_revision, self._reached + 1)

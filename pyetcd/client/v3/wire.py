@@ -5,9 +5,10 @@ false or empty. Keys are `str`; bytes that are not UTF-8 become surrogates (surr
 """
 
 import binascii
+import dataclasses
 from collections.abc import Iterable
-from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final, Literal, Protocol, TypeAlias, get_args
+from dataclasses import KW_ONLY, dataclass, field
+from typing import TYPE_CHECKING, Any, Final, Literal, Protocol, TypeAlias, TypedDict, get_args
 
 from pyetcd.client.endpoints import warn
 from pyetcd.client.errors import NotEtcd
@@ -16,6 +17,7 @@ from pyetcd.client.errors import NotEtcd
 Json: TypeAlias = dict[str, Any]
 # What a transaction can compare, and the name of that in the API
 Target: TypeAlias = Literal["value", "version", "create_revision", "mod_revision", "lease"]
+SortBy: TypeAlias = Literal["key", "value", "version", "create_revision", "mod_revision"]
 _TARGETS: Final = {"create_revision": "CREATE", "mod_revision": "MOD"}
 _OPERATORS: Final = {"==": "EQUAL", "!=": "NOT_EQUAL", "<": "LESS", ">": "GREATER"}
 
@@ -57,22 +59,55 @@ class Event:
     previous: KeyValue | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class Compare:
+@dataclass(frozen=True, slots=True, repr=False)
+class _Keyed:
+    """A part of a transaction that refers to a key."""
+
+    key: str
+
+    def __repr__(self) -> str:
+        """Omit the many options that have their default value."""
+        shown = (
+            f"{it.name}={getattr(self, it.name)!r}"
+            for it in sorted(dataclasses.fields(self), key=lambda it: bool(it.kw_only))
+            if not it.kw_only or getattr(self, it.name) != it.default
+        )
+        return f"{type(self).__name__}({', '.join(shown)})"
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class _Ranged(_Keyed):
+    """A part of a transaction that refers to a key, a prefix or a range."""
+
+    _: KW_ONLY
+    prefix: bool = False
+    end: str | None = None
+
+    def _key_range(self) -> Json:
+        if self.end is None:
+            return range_request(self.key) if self.prefix else {"key": encoded(self.key)}
+        if self.prefix:
+            raise ValueError(f"{self!r} has both prefix and end; pass only one of them")
+        return {"key": first_key(self.key), "range_end": encoded(self.end)}
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class Compare(_Ranged):
     """A condition of a transaction, such as `Compare("stock", "value", "==", "3")`.
 
     A missing key has version 0 and create revision 0, and every comparison of its value is false.
+
+    With `prefix=True`, the condition must hold for every key that starts with `key`, and with `end`
+    for every key from `key` up to but excluding `end`. An empty range counts as one missing key.
     """
 
-    key: str
     target: Target
     operator: Literal["==", "!=", "<", ">"]
     value: str | bytes | int
 
     def __post_init__(self) -> None:
         """Raise ValueError or TypeError for a condition that the server would misread."""
-        if self.target not in get_args(Target):
-            raise ValueError(f"unknown target {self.target!r}; use {', '.join(get_args(Target))}")
+        _target("target", self.target, Target)
         if self.operator not in _OPERATORS:
             raise ValueError(f"unknown operator {self.operator!r}; use ==, !=, < or >")
         if isinstance(self.value, int) == (self.target == "value"):
@@ -82,8 +117,8 @@ class Compare:
     def to_json(self) -> Json:
         value = str(self.value) if isinstance(self.value, int) else encoded(self.value)
         return {
-            "key": encoded(self.key),
-            "target": _TARGETS.get(self.target, self.target.upper()),
+            **self._key_range(),
+            "target": _target("target", self.target, Target),
             "result": _OPERATORS[self.operator],
             self.target: value,
         }
@@ -92,46 +127,140 @@ class Compare:
 class HasId(Protocol):
     """A lease, as requests need it."""
 
-    id: int
+    @property
+    def id(self) -> int: ...
 
 
 # A lease, or the ID of one that another program has granted
 AnyLease: TypeAlias = HasId | int
 
 
-@dataclass(frozen=True, slots=True)
-class Get:
-    """A transaction operation that reads a key; the result appears in `TxnResult.found`."""
+class RangeOptions(TypedDict, total=False):
+    """Further keyword arguments of `get_prefix`, `get_range` and `Get`.
 
-    key: str
+    Attributes:
+        serializable: Read one member's local state, which works without a quorum but may be stale.
+        sort_by: The attribute to sort by, before `limit` is applied. The default is "key".
+        descending: Reverse the order.
+        min_mod_revision: Omit keys that were last modified before this revision.
+        max_mod_revision: Omit keys that were last modified after this revision.
+        min_create_revision: Omit keys that were created before this revision.
+        max_create_revision: Omit keys that were created after this revision.
+    """
+
+    serializable: bool
+    sort_by: SortBy
+    descending: bool
+    min_mod_revision: int
+    max_mod_revision: int
+    min_create_revision: int
+    max_create_revision: int
+
+
+_NUMBERS_OF_GET: Final = (
+    *("limit", "revision", "min_mod_revision", "max_mod_revision"),
+    *("min_create_revision", "max_create_revision"),
+)
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class Get(_Ranged):
+    """A transaction operation that reads a key; the result appears in `TxnResult.found`.
+
+    With `prefix=True` or `end`, it reads a range instead, and the result appears in
+    `TxnResult.listings`. The other options are those of `get_range` and `RangeOptions`.
+    """
+
+    _: KW_ONLY
+    limit: int = 0
+    keys_only: bool = False
+    revision: int = 0
+    serializable: bool = False
+    sort_by: SortBy = "key"
+    descending: bool = False
+    min_mod_revision: int = 0
+    max_mod_revision: int = 0
+    min_create_revision: int = 0
+    max_create_revision: int = 0
 
     def to_json(self) -> Json:
-        return {"request_range": {"key": encoded(self.key)}}
+        request = self._key_range()
+        for name in _NUMBERS_OF_GET:
+            if (number := getattr(self, name)) != 0:
+                request[name] = counted(name, number)
+        if self.keys_only:
+            request["keys_only"] = True
+        if self.serializable:
+            request["serializable"] = True
+        if self.descending or self.sort_by != "key":
+            request["sort_target"] = _target("sort_by", self.sort_by, SortBy)
+            # Without an explicit order, etcd applies the limit before it sorts.
+            request["sort_order"] = "DESCEND" if self.descending else "ASCEND"
+        return {"request_range": request}
 
 
-@dataclass(frozen=True, slots=True)
-class Put:
-    """A transaction operation that sets a key, optionally attaching it to a lease."""
+@dataclass(frozen=True, slots=True, repr=False)
+class Put(_Keyed):
+    """A transaction operation that sets a key, optionally attaching it to a lease.
 
-    key: str
+    `with_previous` adds the key that it replaces to `TxnResult.previous`.
+    """
+
     value: str | bytes
     lease: AnyLease | None = None
+    _: KW_ONLY
+    with_previous: bool = False
 
     def to_json(self) -> Json:
-        return {"request_put": put_request(self.key, self.value, self.lease)}
+        request = put_request(self.key, self.value, self.lease)
+        return {"request_put": request | {"prev_kv": bool(self.with_previous)}}
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class Delete(_Ranged):
+    """A transaction operation that deletes a key, or a range with `prefix=True` or `end`.
+
+    `with_previous` adds the deleted keys to `TxnResult.previous`.
+    """
+
+    _: KW_ONLY
+    with_previous: bool = False
+
+    def to_json(self) -> Json:
+        return {"request_delete_range": self._key_range() | {"prev_kv": bool(self.with_previous)}}
 
 
 @dataclass(frozen=True, slots=True)
-class Delete:
-    """A transaction operation that deletes a key."""
+class Txn:
+    """A transaction operation that nests another transaction; see `TxnResult.nested`.
 
-    key: str
+    Its comparisons see the state from before the outermost transaction.
+    """
+
+    compare: Iterable[Compare]
+    then: Iterable["Operation"]
+    otherwise: Iterable["Operation"] = ()
+
+    def __post_init__(self) -> None:
+        """Raise TypeError for an item of the wrong kind, which the server would ignore."""
+        for name in ("compare", "then", "otherwise"):
+            kinds = (Compare,) if name == "compare" else get_args(Operation)
+            items = getattr(self, name)
+            if isinstance(items, kinds):
+                raise TypeError(f"this part of a transaction must be a list; use [{items!r}]")
+            items = tuple(items)  # A generator can be read only once.
+            for item in items:
+                if not isinstance(item, kinds):
+                    names = ", ".join(kind.__name__ for kind in kinds)
+                    raise TypeError(f"this part of a transaction takes {names}, not {item!r}")
+            object.__setattr__(self, name, items)
 
     def to_json(self) -> Json:
-        return {"request_delete_range": {"key": encoded(self.key)}}
+        parts = {"compare": self.compare, "success": self.then, "failure": self.otherwise}
+        return {"request_txn": {name: [it.to_json() for it in parts[name]] for name in parts}}
 
 
-Operation: TypeAlias = Get | Put | Delete
+Operation: TypeAlias = Get | Put | Delete | Txn
 
 
 @dataclass(frozen=True, slots=True)
@@ -144,12 +273,22 @@ class TxnResult:
     Attributes:
         succeeded: Whether all comparisons were true.
         revision: The revision of the store after the transaction.
-        found: For each `Get` that was executed, the key, or None if it does not exist.
+        found: For each executed `Get` of a single key, the key, or None if it does not exist.
+        listings: The result of each executed `Get` of a prefix or range.
+        previous: The keys that operations `with_previous` replaced or deleted, as they were before.
+        deleted: The number of keys that `Delete` operations deleted.
+        nested: The result of each executed `Txn`, whose operations are reported only there.
     """
 
     succeeded: bool
     revision: int
     found: tuple[KeyValue | None, ...]
+    # The rest is not printed or compared, because existing programs rely on both.
+    _: KW_ONLY
+    listings: tuple["Listing", ...] = field(default=(), repr=False, compare=False)
+    previous: tuple[KeyValue, ...] = field(default=(), repr=False, compare=False)
+    deleted: int = field(default=0, repr=False, compare=False)
+    nested: tuple["TxnResult", ...] = field(default=(), repr=False, compare=False)
 
     def __bool__(self) -> bool:
         if not self.succeeded:
@@ -169,11 +308,14 @@ class Listing:
 
     Attributes:
         revision: The revision that was read. A watch from the next one misses no change.
-        kvs: The keys, in ascending order.
+        kvs: The keys, in ascending order unless another order was requested.
+        more: Whether `limit` has cut off further keys.
     """
 
     revision: int
     kvs: tuple[KeyValue, ...]
+    _: KW_ONLY
+    more: bool = field(default=False, repr=False, compare=False)
 
     def __bool__(self) -> bool:
         if not self.kvs:
@@ -223,10 +365,14 @@ def prefix_end(prefix: bytes) -> bytes:
     return data[:-1] + bytes([data[-1] + 1]) if data else b"\0"
 
 
+def end_of(prefix: str) -> str:
+    """Do the same as `prefix_end` for a `str`."""
+    return prefix_end(binascii.a2b_base64(encoded(prefix))).decode(errors="surrogateescape")
+
+
 def range_request(prefix: str) -> Json:
     """Return the fields that select all keys with a prefix."""
-    end = prefix_end(binascii.a2b_base64(encoded(prefix)))
-    return {"key": first_key(prefix), "range_end": encoded(end)}
+    return {"key": first_key(prefix), "range_end": encoded(end_of(prefix))}
 
 
 def first_key(text: str) -> str:
@@ -237,46 +383,66 @@ def first_key(text: str) -> str:
 
 def put_request(key: str, value: str | bytes, lease: AnyLease | None) -> Json:
     fields = {"key": encoded(key), "value": encoded(value)}
-    if lease is None:
-        return fields
+    return fields if lease is None else {**fields, "lease": str(id_of(lease))}
+
+
+def id_of(lease: AnyLease) -> int:
+    """Return the ID of a lease. Raises TypeError."""
     lease_id = getattr(lease, "id", lease)
     if not isinstance(lease_id, int):
         raise TypeError(f"lease must be a Lease or its ID, not {lease!r}")
-    return {**fields, "lease": str(lease_id)}
+    return lease_id
 
 
-def candidates_request(name: str, **options: str) -> Json:
-    """Return the request for the oldest key of a lock or election."""
-    return {**range_request(f"{name}/"), "limit": "1", "sort_target": "CREATE", **options}
+def _target(name: str, value: str, choices: object) -> str:
+    """Return the API's name for an attribute of a key. Raises ValueError."""
+    if value not in get_args(choices):
+        raise ValueError(f"unknown {name} {value!r}; use {', '.join(get_args(choices))}")
+    return _TARGETS.get(value, value.upper())
 
 
-def txn_request(
-    compare: Iterable[Compare], then: Iterable[Operation], otherwise: Iterable[Operation]
-) -> Json:
-    return {
-        "compare": _messages(compare, Compare),
-        "success": _messages(then, Get, Put, Delete),
-        "failure": _messages(otherwise, Get, Put, Delete),
-    }
+def listing_from(answer: Json, read: Get) -> Listing:
+    """Parse the response to a read."""
+    revision = int(counted("revision", read.revision)) or revision_of(answer)
+    return Listing(revision, kvs_from(answer), more=answer.get("more") is True)
 
 
-def _messages(items: Iterable[Any], *kinds: type) -> list[Json]:
-    """Raise TypeError for an item of another kind, which the server would take for an empty one."""
-    if isinstance(items, kinds):
-        raise TypeError(f"this part of a transaction must be a list; use [{items!r}]")
-    items = [*items]  # A generator can be read only once.
-    for item in items:
-        if not isinstance(item, kinds):
-            names = ", ".join(kind.__name__ for kind in kinds)
-            raise TypeError(f"this part of a transaction takes {names}, not {item!r}")
-    return [item.to_json() for item in items]
-
-
-def txn_result(answer: Json) -> TxnResult:
+def txn_result(answer: Json, txn: Txn, revision: int) -> TxnResult:
+    """Parse the response to a transaction. Only the outermost response has the `revision`."""
+    succeeded = answer.get("succeeded") is True
+    operations = [*(txn.then if succeeded else txn.otherwise)]
     responses = messages_of(answer, "responses")
-    ranges = [item["response_range"] for item in responses if "response_range" in item]
-    found = tuple(next(iter(kvs_from(it)), None) for it in ranges)
-    return TxnResult(answer.get("succeeded") is True, revision_of(answer), found)
+    if len(responses) != len(operations):
+        raise NotEtcd
+    found: list[KeyValue | None] = []
+    listings: list[Listing] = []
+    previous: list[KeyValue] = []
+    nested: list[TxnResult] = []
+    deleted = 0
+    for operation, response in zip(operations, responses, strict=True):
+        match operation, response:
+            case Get(prefix=prefix, end=None), {"response_range": dict(fields)} if not prefix:
+                found.append(next(iter(kvs_from(fields)), None))
+            case Get() as read, {"response_range": dict(fields)}:
+                listings.append(listing_from(fields, read))
+            case Put(), {"response_put": dict(fields)}:
+                previous += [kv_from(fields["prev_kv"])] if "prev_kv" in fields else []
+            case Delete(), {"response_delete_range": dict(fields)}:
+                previous += map(kv_from, messages_of(fields, "prev_kvs"))
+                deleted += integer_of(fields, "deleted")
+            case Txn() as inner, {"response_txn": dict(fields)}:
+                nested.append(txn_result(fields, inner, revision))
+            case _:
+                raise NotEtcd
+    return TxnResult(
+        succeeded,
+        revision,
+        tuple(found),
+        listings=tuple(listings),
+        previous=tuple(previous),
+        deleted=deleted,
+        nested=tuple(nested),
+    )
 
 
 def revision_of(answer: Json) -> int:

@@ -10,30 +10,36 @@ from pyetcd.client import AsyncClient, Client
 
 NAMES = [name for name in dir(AsyncClient) if name[0] != "_" and name != "close"]
 # Their docstrings differ, because blocks and callbacks behave differently without asyncio.
-DIFFERENT = {"watch", "watch_prefix", "mapping", "lease", "register", "lock", "campaign", "observe"}
+DIFFERENT = {
+    *("watch", "watch_prefix", "mapping", "stm"),
+    *("lease", "register", "lock", "campaign", "observe"),
+}
 
 
 @pytest.mark.parametrize("name", NAMES)
 def test_method_has_the_same_parameters_and_a_docstring_of_its_own(name: str) -> None:
     asynchronous, blocking = getattr(AsyncClient, name), getattr(Client, name)
-    assert inspect.signature(blocking).parameters == inspect.signature(asynchronous).parameters
+    ours, theirs = (dict(inspect.signature(it).parameters) for it in (blocking, asynchronous))
+    assert [*ours] == [*theirs]
+    assert [it for it in ours if ours[it] != theirs[it]] == (["function"] if name == "stm" else [])
     # Editors only see what the source defines.
     assert inspect.getsource(blocking).lstrip().startswith(f"def {name}(")
     assert (blocking.__doc__ != asynchronous.__doc__) == (name in DIFFERENT)
     assert not any(word in blocking.__doc__ for word in ("async", "await", "cancelled"))
 
 
-@pytest.mark.parametrize("name", NAMES)
+# These two do not call their counterparts, and their own tests use both clients.
+@pytest.mark.parametrize("name", sorted({*NAMES} - {"namespace", "stm"}))
 def test_method_passes_on_every_argument(name: str) -> None:
     signature = inspect.signature(getattr(Client, name))
     arguments = {it: object() for it in signature.parameters if it != "self"}
     client: Any = Mock()
-    client._call = lambda method, *args, **options: getattr(client._client, method.__name__)(
-        *args, **options
-    )
+    client._call = client._scan = lambda method, *args, **options: getattr(
+        client._client, method.__name__
+    )(*args, **options)
     getattr(Client, name)(client, **arguments)
     call = getattr(client._client, name).call_args
-    assert signature.bind(None, *call.args, **call.kwargs).arguments == {"self": None, **arguments}
+    assert signature.bind(None, *call.args, **call.kwargs) == signature.bind(None, **arguments)
 
 
 def test_wrong_argument_is_reported_for_the_blocking_client() -> None:

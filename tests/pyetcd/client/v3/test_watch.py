@@ -39,3 +39,25 @@ async def test_all_events_that_have_arrived_come_before_the_error_behind_them() 
         assert [event.kv.key for event in await stream.take()] == ["a", "b"]
         with pytest.raises(Compacted, match="before revision 8"):
             await stream.take()
+
+
+@pytest.mark.asyncio
+async def test_progress_never_overtakes_or_trails_events() -> None:
+    created = {"header": {"revision": "4"}, "created": True}
+    idle = [{"header": {"revision": revision}} for revision in ("5", "7")]
+    gateway: Any = OneAnswer(created, idle[0], put("a", 6), idle[1], put("b", 8))
+    async with EventStream(gateway, {}, 5) as stream:
+        await stream.fill()
+        assert [stream.pop_batch(progress=True).revision for _ in range(2)] == [6, 8]
+        with pytest.raises(IndexError):
+            stream.pop_batch(progress=True)
+
+
+@pytest.mark.asyncio
+async def test_progress_before_a_future_start_is_not_taken_for_lost_history() -> None:
+    created = {"header": {"revision": "4"}, "created": True}
+    # The second "created" stands for a reconnection.
+    gateway: Any = OneAnswer(created, {"header": {"revision": "4"}}, created, put("a", 100))
+    async with EventStream(gateway, {}, 100) as stream:
+        batches = stream.batches(progress=True)
+        assert [(await anext(batches)).revision for _ in range(2)] == [4, 100]

@@ -1,0 +1,80 @@
+"""Executes reads and transactions, for the client's methods and for its locks and leases."""
+
+from collections import deque
+from collections.abc import AsyncIterator
+from dataclasses import replace
+from typing import Final
+
+from pyetcd.client.v3.gateway import GatewayClient
+from pyetcd.client.v3.wire import (
+    Get,
+    KeyValue,
+    Listing,
+    Operation,
+    Txn,
+    TxnResult,
+    counted,
+    listing_from,
+    revision_of,
+    txn_result,
+)
+
+DEFAULT_PAGE_SIZE: Final = 1000
+
+
+async def read(gateway: GatewayClient, get: Get) -> Listing:
+    """Read a key or a range."""
+    answer = await gateway.call("kv/range", get.to_json()["request_range"], idempotent=True)
+    return listing_from(answer, get)
+
+
+async def execute(
+    gateway: GatewayClient, txn: Txn, *, idempotent: bool = False, timeout_seconds: float = 0
+) -> TxnResult:
+    """Execute a transaction. If it can write, it is sent only once, unless it is `idempotent`."""
+    answer = await gateway.call(
+        "kv/txn",
+        txn.to_json()["request_txn"],
+        idempotent=idempotent or _only_reads(txn),
+        timeout_seconds=timeout_seconds,
+    )
+    return txn_result(answer, txn, revision_of(answer))
+
+
+def _only_reads(operation: Operation) -> bool:
+    if isinstance(operation, Txn):
+        return all(map(_only_reads, (*operation.then, *operation.otherwise)))
+    return isinstance(operation, Get)
+
+
+class Scan(AsyncIterator[KeyValue]):
+    """The keys of a range at one revision, which are read one page at a time.
+
+    Unlike a generator, it can continue after an exception.
+    """
+
+    def __init__(self, gateway: GatewayClient, get: Get, page_size: int) -> None:
+        self._gateway = gateway
+        # None after the last page
+        self._next: Get | None = replace(get, limit=int(counted("page_size", page_size, 1)))
+        # The keys that were read but not returned yet
+        self.kvs: deque[KeyValue] = deque()
+
+    async def __anext__(self) -> KeyValue:
+        while not self.kvs:
+            if not await self.read_page():
+                raise StopAsyncIteration
+        return self.kvs.popleft()
+
+    async def read_page(self) -> bool:
+        """Add the next page to `kvs`, or return False if there is none."""
+        get = self._next
+        if get is None:
+            return False
+        page = await read(self._gateway, get)
+        if get is self._next:  # Otherwise, another task has added this page in the meantime.
+            self.kvs += page.kvs
+            self._next = None
+            if page.more:
+                self._next = replace(get, key=f"{page.kvs[-1].key}\0", revision=page.revision)
+        return True

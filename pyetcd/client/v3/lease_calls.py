@@ -1,0 +1,73 @@
+"""The client's methods for leases whose lifetime the program manages itself."""
+
+from dataclasses import dataclass
+
+from pyetcd.client.errors import Refused
+from pyetcd.client.v3.gateway import GatewayClient
+from pyetcd.client.v3.lease import NOT_FOUND, Lease, LeaseLost, keep_alive
+from pyetcd.client.v3.wire import counted, id_of, integer_of, kv_from, messages_of, texts_of
+
+
+@dataclass(frozen=True, slots=True)
+class LeaseStatus:
+    """The state of a lease on the server.
+
+    Attributes:
+        id: The lease ID.
+        ttl_seconds: The TTL that the server granted, and that each renewal restores.
+        remaining_seconds: The time until it expires, rounded down.
+        keys: The attached keys in ascending order, if they were requested.
+    """
+
+    id: int
+    ttl_seconds: int
+    remaining_seconds: int
+    keys: tuple[str, ...] = ()
+
+
+class LeaseCalls:
+    """The methods of `AsyncClient` that grant, renew, revoke and inspect leases."""
+
+    def __init__(self, gateway: GatewayClient) -> None:
+        self._gateway = gateway
+
+    async def lease_grant(self, ttl_seconds: int) -> int:
+        """Create a lease and return its ID. It expires unless you call `lease_renew` in time."""
+        # 0 could be mistaken for "never expires".
+        lease = Lease(self._gateway, int(counted("ttl_seconds", ttl_seconds, 1)))
+        await lease.grant()
+        return lease.id
+
+    async def lease_renew(self, lease: Lease | int) -> int:
+        """Restart the TTL of a lease, and return it in seconds. Raises LeaseLost if it is gone."""
+        seconds = await keep_alive(self._gateway, id_of(lease))
+        if seconds <= 0:
+            raise LeaseLost(id_of(lease))
+        return seconds
+
+    async def lease_revoke(self, lease: Lease | int) -> bool:
+        """Revoke a lease, which deletes its keys, and return whether it existed."""
+        try:
+            await self._gateway.call("lease/revoke", {"ID": str(id_of(lease))})
+        except Refused as error:
+            if error.message == NOT_FOUND:
+                return False
+            raise
+        return True
+
+    async def lease_time_to_live(
+        self, lease: Lease | int, *, with_keys: bool = False
+    ) -> LeaseStatus | None:
+        """Return the remaining time of a lease, or None if it has expired or was revoked."""
+        request = {"ID": str(id_of(lease)), "keys": bool(with_keys)}
+        answer = await self._gateway.call("lease/timetolive", request, idempotent=True)
+        remaining = integer_of(answer, "TTL")
+        if remaining < 0:
+            return None
+        keys = sorted(kv_from({"key": it}).key for it in texts_of(answer, "keys"))
+        return LeaseStatus(id_of(lease), integer_of(answer, "grantedTTL"), remaining, tuple(keys))
+
+    async def lease_list(self) -> tuple[int, ...]:
+        """Return the IDs of all leases in the cluster."""
+        answer = await self._gateway.call("lease/leases", {}, idempotent=True)
+        return tuple(integer_of(it, "ID") for it in messages_of(answer, "leases"))

@@ -1,0 +1,95 @@
+"""`Namespace` confines all requests to the keys under a prefix, which it hides from the caller.
+
+It translates the JSON messages, so that locks, watches and other features need no code for it.
+"""
+
+import json
+from binascii import a2b_base64
+from typing import Any
+
+from pyetcd.client.errors import Refused
+from pyetcd.client.lines import Lines
+from pyetcd.client.request import json_object
+from pyetcd.client.v3.gateway import GatewayClient
+from pyetcd.client.v3.wire import Json, bytes_of, encoded, messages_of, prefix_end, texts_of
+
+
+class Namespace(GatewayClient):
+    """A gateway that passes its requests on to another one, which has the connections and token.
+
+    As there is no empty key, the key that equals the prefix lies outside the namespace.
+    """
+
+    def __init__(self, outer: GatewayClient, prefix: str) -> None:
+        super().__init__(outer._endpoints)
+        self._outer = outer
+        self._prefix = a2b_base64(encoded(prefix))
+
+    async def call(self, path: str, fields: Json, **options: Any) -> Json:
+        answer = await self._outer.call(path, self._add_prefix(fields), **options)
+        # These two can name keys outside the namespace.
+        if path == "lease/timetolive":
+            keys = (self._relative(a2b_base64(it)) for it in texts_of(answer, "keys"))
+            return answer | {"keys": [encoded(key) for key in keys if key]}
+        if path == "auth/role/get":
+            permissions = map(self._overlap, messages_of(answer, "perm"))
+            return answer | {"perm": [it for it in permissions if it is not None]}
+        self._remove_prefix(answer)
+        return answer
+
+    async def open(self, path: str, fields: Json, **options: Any) -> Lines:
+        lines = await self._outer.open(path, self._add_prefix(fields), **options)
+
+        async def read() -> bytes:
+            data = bytearray()
+            while (not data or lines.has_next) and (line := await lines.next()) is not None:
+                message = json_object(line)
+                self._remove_prefix(message)
+                data += json.dumps(message).encode() + b"\n"
+            return bytes(data)
+
+        return Lines(read, lines.close, lines.endpoint)
+
+    async def answers(self, endpoint: str) -> bool:
+        return await self._outer.answers(endpoint)
+
+    def _add_prefix(self, request: Any) -> Any:
+        """Return a copy of a request, or of a part of it, with absolute keys."""
+        if isinstance(request, list):
+            return [self._add_prefix(it) for it in request]
+        if not isinstance(request, dict):
+            return request
+        fields = {name: self._add_prefix(value) for name, value in request.items()}
+        if "key" in fields:
+            if not fields["key"]:
+                raise Refused(400, "etcdserver: key is not provided")
+            fields["key"] = encoded(self._prefix + bytes_of(fields, "key"))
+        if end := bytes_of(fields, "range_end"):
+            end = prefix_end(self._prefix) if end == b"\0" else self._prefix + end
+            fields["range_end"] = encoded(end)
+        return fields
+
+    def _remove_prefix(self, response: Any) -> None:
+        """Make the keys in a response, or in a part of it, relative."""
+        if isinstance(response, dict):
+            if "key" in response:
+                response["key"] = encoded(self._relative(bytes_of(response, "key")))
+            response = response.values()
+        for part in response:
+            if isinstance(part, dict | list):
+                self._remove_prefix(part)
+
+    def _relative(self, key: bytes) -> bytes:
+        """Return a key without the prefix, or nothing if it is outside the namespace."""
+        return key[len(self._prefix) :] if key.startswith(self._prefix) else b""
+
+    def _overlap(self, permission: Json) -> Json | None:
+        """Return the part of a permission that lies in the namespace, with relative keys."""
+        key, end = bytes_of(permission, "key"), bytes_of(permission, "range_end")
+        if end:
+            key = max(key, self._prefix + b"\0")
+            if end != b"\0" and end <= key:
+                return None
+            permission = permission | {"range_end": encoded(self._relative(end) or b"\0")}
+        key = self._relative(key)
+        return permission | {"key": encoded(key)} if key else None

@@ -1,0 +1,88 @@
+"""Downloads a snapshot, which is etcd's database file followed by its SHA-256 checksum."""
+
+import asyncio
+import hashlib
+import os
+import sys
+import tempfile
+from collections.abc import AsyncIterator
+from contextlib import closing
+from pathlib import Path
+from typing import IO, Final
+
+from pyetcd.client.errors import Attempt, Unavailable
+from pyetcd.client.lines import Lines
+from pyetcd.client.request import json_object, text_of
+from pyetcd.client.v3.gateway import GatewayClient
+from pyetcd.client.v3.wire import bytes_of
+
+# How long the server may be silent. A large store takes a while to prepare.
+_STALL_SECONDS: Final = 60.0
+_CHECKSUM_BYTES: Final = 32
+
+
+async def save(gateway: GatewayClient, path: str | os.PathLike[str]) -> int:
+    """Replace a file by a verified snapshot, and return its size."""
+    target, file = await asyncio.to_thread(_create, path)
+    try:
+        with file:
+            lines = await gateway.open("maintenance/snapshot", {}, timeout_seconds=_STALL_SECONDS)
+            size = 0
+            with closing(lines):
+                async for piece in _verified(lines):
+                    size += await asyncio.to_thread(file.write, piece)
+            await asyncio.to_thread(_publish, file, target)
+    except BaseException:
+        Path(file.name).unlink(missing_ok=True)  # noqa: ASYNC240 (must survive cancellation)
+        raise
+    return size
+
+
+async def _verified(lines: Lines) -> AsyncIterator[bytes]:
+    """Yield the pieces of a snapshot, and raise Unavailable unless its checksum is right."""
+    checksum, tail = hashlib.sha256(), b""
+    problem = "it is incomplete or has the wrong checksum"
+    while True:
+        try:
+            async with asyncio.timeout(_STALL_SECONDS):
+                line = await lines.next()
+        except TimeoutError:
+            line, problem = None, f"nothing arrived for {_STALL_SECONDS:g} s"
+        match {} if line is None else json_object(line):
+            case {"result": dict(result)}:
+                piece = bytes_of(result, "blob")
+                tail += piece
+                checksum.update(tail[:-_CHECKSUM_BYTES])
+                tail = tail[-_CHECKSUM_BYTES:]
+                yield piece
+            case {"error": dict(error)}:
+                problem = text_of(error, "message")
+            case _:
+                break
+    if tail != checksum.digest():
+        reason = f"the snapshot from {lines.endpoint} was not saved: {problem}"
+        raise Unavailable((Attempt(lines.endpoint, reason, unreachable=False),))
+
+
+def _create(path: str | os.PathLike[str]) -> tuple[Path, IO[bytes]]:
+    """Return the real target, and a temporary file beside it that only its owner can read."""
+    target = Path(path).resolve()
+    if target.exists() and not target.is_file():
+        raise FileExistsError(f"cannot save a snapshot as {target}, which is not a regular file")
+    return target, tempfile.NamedTemporaryFile(
+        dir=target.parent, prefix=f"{target.name}.", suffix=".part", delete=False
+    )
+
+
+def _publish(file: IO[bytes], target: Path) -> None:
+    """Durably rename a temporary file."""
+    file.flush()
+    os.fsync(file.fileno())
+    file.close()  # Windows cannot rename an open file.
+    os.replace(file.name, target)
+    if sys.platform != "win32":
+        directory = os.open(target.parent, os.O_RDONLY)
+        try:
+            os.fsync(directory)
+        finally:
+            os.close(directory)

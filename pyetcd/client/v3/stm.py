@@ -1,0 +1,193 @@
+"""Optimistic transactions, which etcd's Go client calls software transactional memory (STM).
+
+A function reads keys at one revision while its writes are buffered. One transaction then applies
+the writes, provided that none of the keys that were read has changed. Otherwise, it runs again.
+"""
+
+import inspect
+from binascii import a2b_base64
+from collections.abc import Awaitable, Callable, Iterable
+from typing import Final, TypeAlias, TypeVar
+
+from pyetcd.client.endpoints import check_wait
+from pyetcd.client.errors import Refused
+from pyetcd.client.exchange import complete
+from pyetcd.client.v3.lease import Lease
+from pyetcd.client.v3.wire import (
+    Compare,
+    Delete,
+    Get,
+    KeyValue,
+    Operation,
+    Put,
+    TxnResult,
+    encoded,
+    kv_from,
+    put_request,
+)
+from pyetcd.system import real_time as time
+
+T = TypeVar("T")
+# The `txn` method of a client
+_Txn: TypeAlias = Callable[
+    [Iterable[Compare], Iterable[Operation], Iterable[Operation]], Awaitable[TxnResult]
+]
+
+_COMPACTED: Final = "etcdserver: mvcc: required revision has been compacted"
+
+
+class AsyncStm:
+    """The keys as the function passed to `AsyncClient.stm` sees them.
+
+    Reads are coroutines. `put` and `delete` are not, because they only buffer a write.
+    """
+
+    def __init__(self, txn: _Txn) -> None:
+        self._txn = txn
+        # The revision of all reads, which the first one determines
+        self._revision = 0
+        self._reads: dict[str, KeyValue | None] = {}
+        # None stands for a deletion.
+        self._writes: dict[str, KeyValue | None] = {}
+        # What the previous attempt read, as of `_revision`
+        self._prefetched: dict[str, KeyValue | None] = {}
+        self._is_compacted = False
+        self._has_returned = False
+
+    async def get(self, key: str) -> KeyValue | None:
+        """Return a key, or None if it does not exist.
+
+        The result reflects this transaction's own writes, whose version and revisions are 0.
+        """
+        key = self._checked(key)
+        if key in self._writes:
+            return self._writes[key]
+        if key not in self._reads:
+            is_known = key in self._prefetched
+            self._reads[key] = self._prefetched[key] if is_known else await self._fetch(key)
+        return self._reads[key]
+
+    async def get_value(self, key: str) -> bytes:
+        """Return the value of a key. Raises KeyError if the key does not exist."""
+        found = await self.get(key)
+        if found is None:
+            raise KeyError(key)
+        return found.value
+
+    def put(self, key: str, value: str | bytes, *, lease: Lease | int | None = None) -> None:
+        """Set a key when the transaction commits, optionally attaching it to a lease."""
+        self._writes[self._checked(key)] = kv_from(put_request(key, value, lease))
+
+    def delete(self, key: str) -> None:
+        """Delete a key when the transaction commits."""
+        self._writes[self._checked(key)] = None
+
+    def _checked(self, key: str) -> str:
+        """Return a key as the server would, so that each key has only one spelling."""
+        if self._has_returned:
+            raise RuntimeError("this transaction is over; use it only inside its function")
+        return a2b_base64(encoded(key)).decode(errors="surrogateescape")
+
+    async def _fetch(self, key: str) -> KeyValue | None:
+        while True:
+            revision = self._revision
+            try:
+                result = await self._txn([], [Get(key, revision=revision)], [])
+            except Refused as error:
+                self._is_compacted |= error.message == _COMPACTED
+                raise
+            self._revision = self._revision or result.revision
+            # Of several concurrent first reads, only one determines the revision.
+            if revision or result.revision == self._revision:
+                return result.found[0]
+
+    async def _commit(self) -> "AsyncStm | None":
+        """Apply the writes, or return the transaction for the next attempt after a conflict."""
+        retry = AsyncStm(self._txn)
+        if self._is_compacted:
+            return retry
+        if not self._writes:
+            return None  # The reads were consistent and current when the first one was made.
+        unchanged = [
+            Compare(key, "mod_revision", "==", 0 if kv is None else kv.mod_revision)
+            for key, kv in self._reads.items()
+        ]
+        writes = [
+            Delete(key) if kv is None else Put(key, kv.value, kv.lease or None)
+            for key, kv in self._writes.items()
+        ]
+        result = await self._txn(unchanged, writes, [Get(it.key) for it in unchanged])
+        if result.succeeded:
+            return None
+        retry._revision = result.revision
+        retry._prefetched = {it.key: kv for it, kv in zip(unchanged, result.found, strict=True)}
+        return retry
+
+
+class Stm:
+    """The keys as the function passed to `Client.stm` sees them."""
+
+    def __init__(self, stm: AsyncStm) -> None:
+        self._stm = stm
+
+    def get(self, key: str) -> KeyValue | None:
+        """Return a key, or None if it does not exist.
+
+        The result reflects this transaction's own writes, whose version and revisions are 0.
+        """
+        return complete(self._stm.get(key))
+
+    def get_value(self, key: str) -> bytes:
+        """Return the value of a key. Raises KeyError if the key does not exist."""
+        return complete(self._stm.get_value(key))
+
+    def put(self, key: str, value: str | bytes, *, lease: Lease | int | None = None) -> None:
+        """Set a key when the transaction commits, optionally attaching it to a lease."""
+        self._stm.put(key, value, lease=lease)
+
+    def delete(self, key: str) -> None:
+        """Delete a key when the transaction commits."""
+        self._stm.delete(key)
+
+
+async def run(
+    txn: _Txn, function: Callable[[AsyncStm], Awaitable[T]], wait_seconds: float | None
+) -> T:
+    """Call a function until its writes commit without a conflict, and return its last result."""
+    wait_seconds = check_wait(wait_seconds)
+    started_at = time.monotonic()
+    stm = AsyncStm(txn)
+    while True:
+        results: list[T] = []
+        try:
+            results.append(await function(stm))
+        except Exception:
+            # The function may have wrapped the error of the read in one of its own.
+            if not stm._is_compacted:
+                raise
+        finally:
+            stm._has_returned = True
+        retry = await stm._commit()
+        if retry is None:
+            return results[0]
+        if wait_seconds is not None and time.monotonic() - started_at >= wait_seconds:
+            raise TimeoutError(f"the transaction still had conflicts after {wait_seconds} s")
+        stm = retry
+
+
+def run_blocking(
+    txn: Callable[..., TxnResult], function: Callable[[Stm], T], wait_seconds: float | None
+) -> T:
+    """Do the same as `run` in the calling thread, with coroutines that never suspend."""
+
+    async def execute(*parts: object) -> TxnResult:
+        return txn(*parts)
+
+    async def call(stm: AsyncStm) -> T:
+        result = function(Stm(stm))
+        if inspect.iscoroutine(result):
+            result.close()
+            raise TypeError("Client.stm cannot run a coroutine function; use AsyncClient")
+        return result
+
+    return complete(run(execute, call, wait_seconds))

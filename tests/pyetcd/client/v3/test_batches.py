@@ -1,0 +1,62 @@
+"""The events of a revision as a batch, and progress notifications."""
+
+import pytest
+
+from pyetcd.client import Batch, Client, Put
+
+pytestmark = pytest.mark.slow
+
+
+def summary(batch: Batch) -> tuple[int, str]:
+    return batch.revision, "".join(event.kv.key for event in batch.events)
+
+
+def test_each_revision_is_one_batch(any_client: Client) -> None:
+    first = any_client.txn([], [Put(it, "") for it in "abc"]).revision
+    any_client.put("d", "")
+    any_client.delete_prefix("")
+    with any_client.watch_prefix("", start_revision=first, wait_seconds=20) as events:
+        assert next(events).kv.key == "a"
+        batches = events.batches()
+        assert [summary(next(batches)) for _ in range(3)] == [
+            (first, "bc"),
+            (first + 1, "d"),
+            (first + 2, "abcd"),
+        ]
+
+
+def test_large_revision_is_not_split(any_client: Client) -> None:
+    for start in range(0, 1280, 128):
+        any_client.txn([], [Put(f"{it}", bytes(100)) for it in range(start, start + 128)])
+    with any_client.watch_prefix("", with_previous=True, wait_seconds=20) as events:
+        any_client.delete_prefix("")
+        assert len(next(events.batches()).events) == 1280
+
+
+def test_progress_reports_the_revision_of_an_idle_watch(any_client: Client) -> None:
+    with any_client.watch("k", wait_seconds=20) as events:
+        written = any_client.put("k", "")
+        elsewhere = any_client.put("other", "")
+        seen = []
+        for batch in events.batches(progress=True):
+            seen.append(summary(batch))
+            if batch.revision == elsewhere:
+                break
+    assert [it for it in seen if it[1]] == [(written, "k")]
+    assert seen[-1] == (elsewhere, "")
+    assert [it[0] for it in seen] == sorted(it[0] for it in seen)
+
+
+def test_batches_skip_progress_by_default_and_survive_a_timeout(any_client: Client) -> None:
+    with any_client.watch("k", wait_seconds=0.25) as events:
+        batches = events.batches()
+        with pytest.raises(TimeoutError):
+            next(batches)
+        revision = any_client.put("k", "")
+        for _ in range(80):
+            try:
+                assert summary(next(batches)) == (revision, "k")
+                return
+            except TimeoutError:
+                continue  # The machine is busy.
+    pytest.fail("no batch")

@@ -1,0 +1,98 @@
+"""Alarms and snapshots."""
+
+import hashlib
+import json
+import subprocess
+import urllib.request
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from pyetcd.client import Alarm, AsyncClient, Client, Refused, Unavailable
+from pyetcd.client.v3.wire import encoded
+from pyetcd.testing import Server
+from tests.pyetcd.client.v2.fake_member import FakeMember
+from tests.real_etcd import ETCDUTL
+
+
+@pytest.mark.slow
+def test_alarm_is_listed_until_it_is_disarmed(any_client: Client, any_server: Server) -> None:
+    assert any_client.alarm_list() == any_client.alarm_disarm() == ()
+    member = any_client.status().member_id
+    fields = {"action": "ACTIVATE", "memberID": str(member), "alarm": "NOSPACE"}
+    urllib.request.urlopen(
+        f"{any_server.url}/v3/maintenance/alarm", json.dumps(fields).encode()
+    ).close()
+    with pytest.raises(Refused, match="database space exceeded"):
+        any_client.put("k", "v")
+    assert any_client.alarm_list() == any_client.alarm_disarm() == (Alarm(member, "NOSPACE"),)
+    assert any_client.alarm_list() == ()
+    any_client.put("k", "v")
+
+
+@pytest.mark.slow
+def test_etcdutl_restores_a_saved_snapshot(any_client: Client, tmp_path: Path) -> None:
+    revision = any_client.put("k", bytes(200_000))
+    path = tmp_path / "backup.db"
+    path.write_text("older")
+    assert any_client.namespace("n/").snapshot_save(path) == path.stat().st_size
+    assert [*tmp_path.iterdir()] == [path]
+    assert path.stat().st_mode & 0o777 == 0o600
+    etcdutl = [ETCDUTL, "snapshot"]
+    status = subprocess.check_output([*etcdutl, "status", path, "-w", "json"])
+    assert json.loads(status)["revision"] == revision
+    subprocess.run(
+        [*etcdutl, "restore", path, "--data-dir", tmp_path / "restored"],
+        capture_output=True,
+        check=True,
+    )
+
+
+def blob(data: bytes) -> dict[str, Any]:
+    return {"result": {"blob": encoded(data)}}
+
+
+DATA = bytes(range(100))
+SNAPSHOT = DATA + hashlib.sha256(DATA).digest()
+
+
+async def save(path: Path, *messages: dict[str, Any]) -> int:
+    async with FakeMember() as member, AsyncClient(member.url) as client:
+        member.tell(b"".join(json.dumps(it).encode() + b"\n" for it in messages))
+        return await client.snapshot_save(path)
+
+
+@pytest.mark.asyncio
+@pytest.mark.parametrize("split", [1, 100, 110])
+async def test_checksum_may_be_split_across_messages(tmp_path: Path, split: int) -> None:
+    await save(tmp_path / "db", blob(SNAPSHOT[:split]), blob(SNAPSHOT[split:]))
+    assert (tmp_path / "db").read_bytes() == SNAPSHOT
+
+
+@pytest.mark.asyncio
+@pytest.mark.parametrize(
+    ("messages", "reason"),
+    [
+        ([], "incomplete"),
+        ([blob(DATA)], "incomplete"),
+        ([blob(b"x" + SNAPSHOT[1:])], "wrong checksum"),
+        ([blob(DATA), {"error": {"message": "server stopped"}}], "server stopped"),
+    ],
+)
+async def test_damaged_download_leaves_the_old_backup(
+    tmp_path: Path, messages: list[dict[str, Any]], reason: str
+) -> None:
+    path = tmp_path / "db"
+    path.write_text("older")
+    with pytest.raises(Unavailable, match=f"was not saved: .*{reason}"):
+        await save(path, *messages)
+    assert {it: it.read_text() for it in path.parent.iterdir()} == {path: "older"}
+
+
+def test_unusable_path_fails_before_the_download(tmp_path: Path) -> None:
+    with Client("127.0.0.1:1") as client:
+        with pytest.raises(FileExistsError, match="not a regular file"):
+            client.snapshot_save(tmp_path)
+        with pytest.raises(FileNotFoundError):
+            client.snapshot_save(tmp_path / "missing" / "db")

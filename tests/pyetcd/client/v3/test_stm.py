@@ -1,0 +1,272 @@
+"""Optimistic transactions."""
+
+import asyncio
+import threading
+from collections import Counter
+from collections.abc import AsyncIterator, Iterator
+from contextlib import AsyncExitStack, contextmanager, suppress
+from itertools import count
+from random import Random
+
+import pytest
+import pytest_asyncio
+
+from pyetcd.client import AsyncClient, AsyncStm, Client, KeyValue, Put, Stm, Unavailable
+from pyetcd.testing import Cluster, Server
+from tests.pyetcd.client.v3.relay import Relay
+from tests.pyetcd.client.v3.servers import SERVERS, command_of
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+def client(any_server: Server) -> Client:
+    any_server.client.delete_prefix("")
+    return any_server.client
+
+
+@pytest_asyncio.fixture
+async def async_client(client: Client, any_server: Server) -> AsyncIterator[AsyncClient]:
+    async with AsyncClient(any_server.url) as opened:
+        yield opened
+
+
+def test_function_sees_its_own_writes_and_others_see_them_together(client: Client) -> None:
+    revision = client.put("old", "1")
+    lease = client.lease_grant(60)
+
+    def rename(stm: Stm) -> int:
+        stm.delete("new")
+        stm.put("new", stm.get_value("old"), lease=lease)
+        stm.delete("old")
+        assert (stm.get("old"), stm.get("new")) == (None, KeyValue("new", b"1", lease=lease))
+        assert client.get("new") is None
+        return threading.get_ident()
+
+    assert client.stm(rename) == threading.get_ident()
+    assert client.get_prefix("").kvs == (KeyValue("new", b"1", *[revision + 1] * 2, 1, lease),)
+
+
+@pytest.mark.parametrize(("before", "after"), [(b"1", b"2"), (None, b"2"), (b"1", None)])
+def test_change_of_a_key_that_was_read_repeats_the_function(
+    client: Client, before: bytes | None, after: bytes | None
+) -> None:
+    def store(value: bytes | None) -> object:
+        return client.delete("k") if value is None else client.put("k", value)
+
+    seen: list[bytes | None] = []
+
+    def copy(stm: Stm) -> None:
+        kv = stm.get("k")
+        seen.append(None if kv is None else kv.value)
+        if len(seen) == 1:
+            store(after)
+        client.put("unrelated", "")
+        stm.put("copy", repr(seen[-1]))
+
+    store(before)
+    client.stm(copy)
+    assert seen == [before, after]
+    assert client.get_value("copy") == repr(after).encode()
+
+
+def test_reads_see_one_revision_in_every_attempt(client: Client) -> None:
+    seen = []
+
+    def read(stm: Stm) -> None:
+        first = stm.get_value("a")
+        if len(seen) < 2:
+            client.txn([], [Put(it, str(len(seen) + 1)) for it in "abc"])
+        seen.append(first + stm.get_value("c" if seen else "b"))
+        stm.put("done", "")
+
+    client.txn([], [Put(it, "0") for it in "abc"])
+    client.stm(read)
+    assert seen == [b"00", b"11", b"22"]
+
+
+@pytest.mark.parametrize("handling", ["none", "wrapped", "swallowed"])
+def test_compaction_between_reads_repeats_the_function(client: Client, handling: str) -> None:
+    attempts = count()
+
+    def read(stm: Stm) -> bytes | None:
+        stm.get("a")
+        if next(attempts) == 0:
+            client.compact(client.put("b", "1"))
+        try:
+            return stm.get_value("b")
+        except Exception as error:
+            if handling == "swallowed":
+                return None
+            raise LookupError if handling == "wrapped" else error from None
+
+    assert client.stm(read) == b"1"
+
+
+def test_exception_discards_the_writes_and_ends_the_transaction(client: Client) -> None:
+    kept = []
+
+    def fail(stm: Stm) -> None:
+        kept.append(stm)
+        stm.put("k", "v")
+        stm.get_value("missing")
+
+    with pytest.raises(KeyError, match="missing"):
+        client.stm(fail)
+    assert client.get("k") is None
+    with pytest.raises(RuntimeError, match="this transaction is over"):
+        kept[0].put("k", "v")
+
+
+def test_conflicts_end_after_wait_seconds(client: Client) -> None:
+    def conflict(stm: Stm) -> None:
+        stm.get("k")
+        client.put("k", "theirs")
+        stm.put("k", "ours")
+
+    with pytest.raises(TimeoutError, match=r"still had conflicts after 0\.02 s"):
+        client.stm(conflict, wait_seconds=0.02)
+    assert client.get_value("k") == b"theirs"
+    client.stm(lambda stm: stm.put("k", "ours"), wait_seconds=0)
+    assert client.get_value("k") == b"ours"
+
+
+@pytest.mark.asyncio
+async def test_concurrent_first_reads_see_one_revision(async_client: AsyncClient) -> None:
+    execute = async_client.txn
+    in_turn = asyncio.Lock()
+
+    async def write_before_each_read(*parts: list[object]) -> object:
+        async with in_turn:
+            await execute([], [Put("a", ""), Put("b", "")])
+            return await execute(*parts)  # type: ignore[arg-type]
+
+    async def read(stm: AsyncStm) -> set[int]:
+        return {kv.mod_revision for kv in await asyncio.gather(*map(stm.get, "ab")) if kv}
+
+    async_client.txn = write_before_each_read  # type: ignore[assignment, method-assign]
+    assert len(await async_client.stm(read)) == 1
+
+
+@pytest.mark.asyncio
+async def test_commit_whose_response_is_lost_is_not_repeated(any_server: Server) -> None:
+    async with Relay(any_server.url) as relay, relay.client() as client:
+
+        async def increment(stm: AsyncStm) -> None:
+            stm.put("n", str(int(await stm.get_value("n")) + 1))
+            relay.lose_answer()
+
+        await client.put("n", "0")
+        with pytest.raises(Unavailable, match="may have been applied"):
+            await client.stm(increment)
+        assert await client.get_value("n") == b"1"
+
+
+ACCOUNTS = [f"account/{number}" for number in range(5)]
+BALANCE = 100
+
+
+class Bank:
+    """Transfers money, with a receipt for each transfer whose version counts its commits."""
+
+    def __init__(self) -> None:
+        self.is_open = True
+        # By receipt: whether the client reported success, None if it did not know, and the transfer
+        self.transfers: dict[str, tuple[bool | None, str, str, int]] = {}
+        self._random = Random(1)
+        self._numbers = count()
+
+    def count(self, outcome: bool | None) -> int:
+        return sum(it[0] is outcome for it in [*self.transfers.values()])
+
+    def _plan(self) -> tuple[str, str, str, int]:
+        source, target = self._random.sample(ACCOUNTS, 2)
+        return f"receipt/{next(self._numbers)}", source, target, self._random.randint(1, 20)
+
+    def work(self, client: Client) -> None:
+        while self.is_open:
+            receipt, source, target, amount = self._plan()
+
+            def transfer(stm: Stm) -> None:
+                for key, change in ((source, -amount), (target, amount)):  # noqa: B023
+                    stm.put(key, str(int(stm.get_value(key)) + change))
+                stm.put(receipt, "")  # noqa: B023
+
+            with self._recorded(receipt, source, target, amount):
+                client.stm(transfer)
+
+    async def work_async(self, client: AsyncClient) -> None:
+        while self.is_open:
+            receipt, source, target, amount = self._plan()
+
+            async def transfer(stm: AsyncStm) -> None:
+                for key, change in ((source, -amount), (target, amount)):  # noqa: B023
+                    stm.put(key, str(int(await stm.get_value(key)) + change))
+                stm.put(receipt, "")  # noqa: B023
+
+            with self._recorded(receipt, source, target, amount):
+                await client.stm(transfer)
+
+    async def audit(self, client: AsyncClient) -> None:
+        async def total(stm: AsyncStm) -> int:
+            return sum([int(await stm.get_value(key)) for key in ACCOUNTS])
+
+        while self.is_open:
+            with suppress(Unavailable):
+                assert await client.stm(total) == BALANCE * len(ACCOUNTS)
+            await asyncio.sleep(0.01)
+
+    @contextmanager
+    def _recorded(self, receipt: str, source: str, target: str, amount: int) -> Iterator[None]:
+        outcome: bool | None = True
+        try:
+            yield
+        except Unavailable as error:
+            outcome = None if error.maybe_done else False
+        self.transfers[receipt] = outcome, source, target, amount
+
+
+@pytest.mark.asyncio
+@pytest.mark.parametrize("server", SERVERS)
+async def test_bank_transfers_survive_leader_kills_and_lost_responses(server: str) -> None:
+    bank = Bank()
+    async with AsyncExitStack() as stack:
+        cluster = stack.enter_context(Cluster(3, command=command_of(server)))
+        cluster.leader.client.txn([], [Put(it, str(BALANCE)) for it in ACCOUNTS])
+        relays = [await stack.enter_async_context(Relay(url)) for url in cluster.endpoints]
+        urls = [relay.url for relay in relays]
+        blocking = stack.enter_context(Client(urls, timeout_seconds=1))
+        client = await stack.enter_async_context(AsyncClient(urls, timeout_seconds=1))
+
+        async def lose_responses() -> None:
+            unknown = bank.count(None)
+            while bank.count(None) < unknown + 2:
+                for relay in relays:
+                    # More than "100 Continue", so that the request is executed.
+                    relay.lose_answer(after_bytes=30)
+                successes = bank.count(True)
+                while bank.count(True) < successes + 4:  # noqa: ASYNC110
+                    await asyncio.sleep(0.005)
+
+        async with asyncio.timeout(45), asyncio.TaskGroup() as tasks:
+            tasks.create_task(bank.audit(client))
+            for _ in range(2):
+                tasks.create_task(bank.work_async(client))
+                tasks.create_task(asyncio.to_thread(bank.work, blocking))
+            try:
+                for _ in range(2):
+                    await lose_responses()
+                    leader = await asyncio.to_thread(cluster.wait_leader)
+                    await asyncio.to_thread(leader.kill)
+                    await lose_responses()
+                    await asyncio.to_thread(leader.start)
+            finally:
+                bank.is_open = False
+        kvs = {kv.key: kv for kv in cluster.leader.client.get_prefix("").kvs}
+
+    expected = Counter(dict.fromkeys(ACCOUNTS, BALANCE))
+    for receipt, (outcome, source, target, amount) in bank.transfers.items():
+        applied = kvs[receipt].version if receipt in kvs else 0
+        assert applied in {True: [1], False: [0], None: [0, 1]}[outcome], receipt
+        expected.update({source: -amount * applied, target: amount * applied})
+    assert {key: int(kvs[key].value) for key in ACCOUNTS} == dict(expected)

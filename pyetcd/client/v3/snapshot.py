@@ -23,7 +23,7 @@ _CHECKSUM_BYTES: Final = 32
 
 async def save(gateway: GatewayClient, path: str | os.PathLike[str]) -> int:
     """Replace a file by a verified snapshot, and return its size."""
-    target, file = await asyncio.to_thread(_create, path)
+    target, file = _create(path)
     try:
         with file:
             lines = await gateway.open("maintenance/snapshot", {}, timeout_seconds=_STALL_SECONDS)

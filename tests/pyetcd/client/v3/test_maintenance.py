@@ -10,8 +10,10 @@ from typing import Any
 import pytest
 
 from pyetcd.client import Alarm, AsyncClient, Client, Refused, Unavailable
+from pyetcd.client.endpoints import Ranked
 from pyetcd.client.v3.wire import encoded
-from pyetcd.testing import Server
+from pyetcd.testing import Cluster, Server
+from tests.cluster.processes import wait_for
 from tests.pyetcd.client.v2.fake_member import FakeMember
 from tests.real_etcd import ETCDUTL
 
@@ -47,6 +49,18 @@ def test_etcdutl_restores_a_saved_snapshot(any_client: Client, tmp_path: Path) -
         capture_output=True,
         check=True,
     )
+
+
+@pytest.mark.slow
+def test_member_without_a_leader_does_not_supply_an_outdated_snapshot(tmp_path: Path) -> None:
+    with Cluster(3) as cluster:
+        isolated = cluster.followers[0]
+        cluster.partition([cluster.members.index(isolated)])
+        cluster.leader.client.put("k", "written after the partition")
+        wait_for(lambda: not isolated.leader_id, 20, "the loss of the leader")
+        with Client(Ranked([isolated.url, cluster.leader.url])) as client:
+            client.snapshot_save(tmp_path / "db")
+    assert b"written after the partition" in (tmp_path / "db").read_bytes()
 
 
 def blob(data: bytes) -> dict[str, Any]:

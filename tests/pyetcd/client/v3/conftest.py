@@ -56,7 +56,7 @@ class Awaited:
             self._convert(manager.__aexit__(None, None, None))
 
 
-@pytest.fixture(scope="package", params=SERVERS)
+@pytest.fixture(scope="module", params=SERVERS)
 def any_server(request: pytest.FixtureRequest) -> Iterator[Server]:
     with Server(*FLAGS, command=command_of(request.param)) as server:
         yield server

@@ -53,6 +53,7 @@ COMPILED = {
         "raft/messages.py",
         "raft/consensus/quorum.py",
         "raft/consensus/log.py",
+        "raft/consensus/lag.py",
         "raft/consensus/progress.py",
         "raft/membership.py",
         "raft/consensus/linearizable_reads.py",

@@ -85,6 +85,7 @@ keep_assertions(__name__)
 
 from raft.consensus.config import CoreConfig
 from raft.consensus.core import Core
+from raft.consensus.lag import STALL_SECONDS
 from raft.consensus.state import LEARNER_BEHIND, NO_ROOM, Status
 from raft.durations import BOUNDS, DiskDurations, Durations
 from raft.errors import (
@@ -198,6 +199,7 @@ __all__ = [
     "Write",
     "Rejected",
     "NO_ROOM",
+    "STALL_SECONDS",
     "LEARNER_BEHIND",
     # Errors.
     "RaftError",

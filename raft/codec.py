@@ -9,7 +9,7 @@ raises `DecodeError`.
 """
 
 import dataclasses
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from itertools import pairwise
 from typing import Any, Final, NamedTuple, TypeAlias
 
@@ -33,6 +33,7 @@ from raft.messages import (
     ProposeReject,
     ReadIndex,
     ReadIndexResponse,
+    Received,
     TimeoutNow,
     Vote,
     VoteResponse,
@@ -53,7 +54,7 @@ from raft.types import (
 # version. Releases that speak only version 2 drop the whole frame and the connection if they do not
 # know a part of it. Later ones ignore that part.
 OLDEST_VERSION: Final = 2
-NEWEST_VERSION: Final = 3
+NEWEST_VERSION: Final = 4
 # Larger than any valid frame, because the core limits the entries of a message to a few MiB.
 MAX_FRAME_BYTES: Final = 256 * 1024 * 1024
 MAX_SERVERS: Final = 1024
@@ -367,14 +368,15 @@ _LAYOUTS: Final = (
     _Layout(7, AppendResponse, (natural,)),
     _Layout(8, AppendReject, (natural, natural, natural), _check_append_reject),
     _Layout(9, InstallSnapshot, (_meta,)),
-    _Layout(10, Heartbeat, (natural, natural)),
-    _Layout(11, HeartbeatResponse, (natural,)),
+    _Layout(10, Heartbeat, (natural, natural, _flag), added=(4,)),
+    _Layout(11, HeartbeatResponse, (natural, _flag), added=(4,)),
     _Layout(12, Propose, (_proposals,)),
     _Layout(13, ProposeReject, (_reason, _proposals)),
     _Layout(14, ReadIndex, (_positive,)),
     _Layout(15, ReadIndexResponse, (_positive, _positive)),
     _Layout(16, CommitTo, (_positive,)),
     _Layout(17, CommandVersion, (_positive,), since=3),
+    _Layout(18, Received, (_positive,), since=4),
 )
 _BY_TAG: Final = {layout.tag: layout for layout in _LAYOUTS}
 
@@ -382,10 +384,10 @@ _BY_TAG: Final = {layout.tag: layout for layout in _LAYOUTS}
 _Known: TypeAlias = dict[type[Any], tuple[int, list[str]]]
 
 
-def _find_known(version: int, layouts: Iterable[_Layout] = _LAYOUTS) -> _Known:
+def _find_known(version: int) -> _Known:
     """Return the messages and fields that a server with this version of the protocol knows."""
     known: _Known = {}
-    for layout in layouts:
+    for layout in _LAYOUTS:
         if layout.since <= version:
             names = [field.name for field in dataclasses.fields(layout.kind)]
             unknown = sum(added > version for added in layout.added)

@@ -5,11 +5,13 @@ One thread adds measurements. Other threads may read at any time. They may see a
 """
 
 from bisect import bisect_left
+from collections import deque
 from dataclasses import dataclass, field
 from typing import Final
 
 # The upper bounds of the buckets, from 1 ms to 8 s. Dashboards for etcd expect exactly these.
 BOUNDS: Final = tuple(0.001 * 2**step for step in range(14))
+_LATEST_WRITES: Final = 5
 
 
 class Durations:
@@ -46,3 +48,17 @@ class DiskDurations:
     commits: Durations = field(default_factory=Durations)
     # The size of all entries that were written to the log.
     written_bytes: int = 0
+    _latest_writes: deque[float] = field(default_factory=deque)
+
+    def add_write(self, seconds: float) -> None:
+        """Add the duration of a write to the log."""
+        self.writes.add(seconds)
+        self._latest_writes.append(seconds)
+        if len(self._latest_writes) > _LATEST_WRITES:
+            self._latest_writes.popleft()
+
+    @property
+    def write_seconds(self) -> float:
+        """The median of the last five writes, which ignores outliers but follows a change."""
+        longest = sorted(self._latest_writes.copy(), reverse=True)
+        return longest[_LATEST_WRITES // 2] if len(longest) > _LATEST_WRITES // 2 else 0.0

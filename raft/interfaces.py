@@ -19,7 +19,8 @@ from raft.types import NO_HARD_STATE, Configuration, Entry, HardState, SnapshotM
 class Write:
     """One atomic write to the disk, and the messages to send when it is durable.
 
-    Storage writes `snapshot`, `entries` and `hard_state`, in this order.
+    Storage writes `snapshot`, `entries` and `hard_state`, in this order. A write that changes
+    nothing is a probe, which must reach the disk but must not take up space.
     """
 
     hard_state: HardState
@@ -58,7 +59,7 @@ class Ready:
     # Make this durable, then call `Core.written`. None while an earlier write is in progress.
     write: Write | None = None
     # Apply these committed entries in order, then call `Core.applied`. They are durable here,
-    # except while the disk is full or hangs.
+    # except while the disk is full or slow.
     committed: list[Entry] = field(default_factory=list)
     # Restore the state machine from this snapshot, which is durable, then call `Core.applied`.
     restore: SnapshotMeta | None = None

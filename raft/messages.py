@@ -115,6 +115,17 @@ class AppendResponse:
 
 
 @dataclass(slots=True)
+class Received:
+    """A follower with a slow disk has the entries up to `last_index` in memory.
+
+    This promises nothing, so it never counts towards a commit. It lets the leader send further
+    entries and its commit index without waiting for the `AppendResponse`.
+    """
+
+    last_index: int  # >= 1
+
+
+@dataclass(slots=True)
 class AppendReject:
     """The follower's log does not contain the `prev` entry of an `Append`.
 
@@ -163,6 +174,7 @@ class Heartbeat:
 
     commit: int  # >= 0; the leader's commit index, but at most what the recipient has acknowledged
     read_round: int  # >= 0; see `raft.consensus.linearizable_reads`; 0 before the first read
+    can_commit: bool = True  # whether a quorum is making entries durable; only for monitoring
 
 
 @dataclass(slots=True)
@@ -170,6 +182,7 @@ class HeartbeatResponse:
     """Answers `Heartbeat`: the sender still follows the leader of this term."""
 
     read_round: int  # >= 0; copied from the heartbeat
+    disk_stalled: bool = False  # see `raft.consensus.lag`
 
 
 # ------------------------------------------------------------------------------ client requests
@@ -234,6 +247,7 @@ Message: TypeAlias = (
     | TimeoutNow
     | Append
     | AppendResponse
+    | Received
     | AppendReject
     | CommitTo
     | InstallSnapshot

@@ -20,7 +20,6 @@ class SimulatedNode:
     """Implements `pyetcd.server.interfaces.RaftNode` with a process."""
 
     def __init__(self, process: Process, server: MemberServer) -> None:
-        self.disk_durations = DiskDurations()
         self.late_heartbeats = 0
         self._process = process
         self._server = server
@@ -30,6 +29,10 @@ class SimulatedNode:
     @property
     def core(self) -> Core:
         return self._process.core
+
+    @property
+    def disk_durations(self) -> DiskDurations:
+        return self._process.storage.durations
 
     @property
     def leadership(self) -> Leadership:
@@ -102,7 +105,9 @@ class SimulatedPeers:
         return self._directory.active_since(self._process.server_id, peer_id)
 
     def hears(self, peer_id: int) -> bool:
-        return self.is_connected(peer_id)
+        directory = self._directory
+        is_blocked = (peer_id, self._process.server_id) in directory.blocked
+        return peer_id in directory.running and not is_blocked
 
     def is_connected(self, peer_id: int) -> bool:
         return self.active_since(peer_id) is not None

@@ -9,7 +9,7 @@ Reading order:
 1. `follower.py`, `candidate.py` and `leader.py` handle the messages of their role.
 2. `elections.py` has the rules on terms and votes, and is the only place that changes the role.
 3. `core.py` decides what to write before which message, and when to apply an entry.
-4. `log.py`, `replicator.py`, `progress.py`, `quorum.py`, `linearizable_reads.py` and
+4. `log.py`, `replicator.py`, `progress.py`, `quorum.py`, `lag.py`, `linearizable_reads.py` and
    `leadership_transfer.py` are the parts that the roles use.
 5. `invariants.py` lists what is always true. The tests and the simulation check it after each step.
 

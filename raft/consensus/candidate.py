@@ -39,6 +39,7 @@ from raft.messages import (
     ProposeReject,
     ReadIndex,
     ReadIndexResponse,
+    Received,
     TimeoutNow,
     Vote,
     VoteResponse,
@@ -113,7 +114,7 @@ class Candidate:
                 state.reads.append(ReadState(context, read_index))
             case TimeoutNow() | ReadIndex():
                 pass  # the sender repeats these
-            case AppendResponse() | AppendReject() | HeartbeatResponse():
+            case AppendResponse() | Received() | AppendReject() | HeartbeatResponse():
                 pass  # only a leader receives these
             case PreVote() | Vote() | ProposeReject() | CommandVersion():
                 raise AssertionError(f"Elections handles {envelope.message}")

@@ -55,6 +55,14 @@ class CoreConfig:
     # leader, and a removed server can force elections.
     check_quorum: bool = True
 
+    # Test an idle disk once per second, with a write that stores nothing. Without this, a disk that
+    # hangs is only noticed once there are entries to write.
+    probe_disk: bool = False
+
+    def ticks_in(self, seconds: float) -> int:
+        """Return the number of ticks that is closest to a duration, but at least one."""
+        return max(1, round(seconds / self.tick_seconds))
+
     @property
     def election_nanoseconds(self) -> int:
         """The shortest election timeout."""

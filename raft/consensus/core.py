@@ -19,6 +19,7 @@ from mypy_extensions import mypyc_attr
 from raft.consensus.config import CoreConfig
 from raft.consensus.elections import Elections
 from raft.consensus.follower import Follower
+from raft.consensus.lag import OVERDUE_SECONDS, PROBE_SECONDS, STALL_SECONDS, Lag
 from raft.consensus.leader import Leader
 from raft.consensus.state import CheckProposal, Status, accept_proposal, recover
 from raft.errors import NotLeader
@@ -38,10 +39,12 @@ class Core:
 
     __slots__ = (
         "_applying_index",
+        "_commit_lag",
         "_config_index",
         "_elections",
         "_evicted_bytes",
         "_hard_state",
+        "_idle_ticks",
         "_restore",
         "_state",
         "_writing",
@@ -75,6 +78,9 @@ class Core:
         # The write in progress.
         self._writing: Write | None = None
         self._writing_ticks = 0
+        # The ticks since the last write. They are only counted towards a probe of the disk.
+        self._idle_ticks = 0
+        self._commit_lag = Lag()
         # A durable snapshot for the next `Ready`.
         self._restore: SnapshotMeta | None = None
         # The last entry in the state machine. It differs from the log's applied index only while a
@@ -137,6 +143,24 @@ class Core:
         return self.log.disk_full
 
     @property
+    def disk_stalled(self) -> bool:
+        """Whether the disk hangs, or is so slow that requests which wait for it time out."""
+        return self._state.disk_stalled
+
+    @property
+    def can_commit(self) -> bool:
+        """Whether there is a leader, and a quorum is making its entries durable.
+
+        This is an observation for health checks, and lags a few seconds behind a failure.
+        """
+        state, role = self._state, self._elections.role
+        if isinstance(role, Follower) and role.elapsed_ticks > role.timeout_ticks:
+            return False  # The leader is gone, but this server cannot start an election.
+        # A leader of an earlier release does not say so, but its entries stay uncommitted.
+        is_overdue = self._commit_lag.ticks > state.config.ticks_in(OVERDUE_SECONDS)
+        return state.leader != 0 and state.can_commit and not is_overdue
+
+    @property
     def role(self) -> str:
         """One of "follower", "pre_candidate", "candidate" and "leader"."""
         return self._elections.role_name
@@ -178,10 +202,32 @@ class Core:
 
     def tick(self) -> None:
         """Advance the time by one tick."""
+        state, log = self._state, self.log
         if self._writing is not None:
-            self._writing_ticks += 1
-            self.log.disk_hangs = self._writing_ticks > self._state.config.election_ticks
+            self._tick_write()
+        elif state.config.probe_disk and state.leader and not log.disk_full:
+            # Not without a leader, because votes would have to wait for the probe.
+            self._idle_ticks += 1
+        self._commit_lag.tick(log.commit_index, log.last_index)
         self._elections.tick()
+
+    def _tick_write(self) -> None:
+        state, role = self._state, self._elections.role
+        self._writing_ticks += 1
+        if self._writing_ticks > state.config.ticks_in(STALL_SECONDS):
+            state.disk_stalled = True
+        if self._writing_ticks > 1 and not self.log.disk_is_slow:
+            self.log.disk_is_slow = True
+            if isinstance(role, Follower):
+                role.report_received()
+
+    def _end_write(self) -> None:
+        """Judge the disk by the write that has just ended."""
+        state, ticks = self._state, self._writing_ticks
+        self.log.disk_is_slow = ticks > 1
+        state.disk_stalled = ticks > 1 and ticks > state.config.ticks_in(STALL_SECONDS)
+        self._writing = None
+        self._writing_ticks = self._idle_ticks = 0
 
     def step(self, envelope: Envelope) -> None:
         """Handle a message from the network, or this server's own vote or acknowledgement."""
@@ -266,7 +312,9 @@ class Core:
             return True
         if isinstance(role, Leader) and role.needs_flush:
             return True
-        if self._writing is None and (state.messages_after_write or self._needs_write()):
+        if self._writing is None and (
+            state.messages_after_write or self._needs_write() or self._needs_probe()
+        ):
             return True
         return self._restore is not None or self.may_apply()
 
@@ -285,6 +333,8 @@ class Core:
             elif state.messages_after_write:
                 # The state that they report is already on disk.
                 ready.messages += state.take_messages_after_write()
+            elif self._needs_probe():
+                ready.write = self._writing = Write(self._hard_state, [], None, [])
         if self._restore is not None:
             ready.restore, self._restore = self._restore, None
         elif self.may_apply():
@@ -302,9 +352,7 @@ class Core:
     def written(self, write: Write) -> None:
         """Report that `write` is durable. The driver may then send its messages."""
         assert write is self._writing, f"{write} is not the write in flight, {self._writing}"
-        self._writing = None
-        self._writing_ticks = 0
-        self.log.disk_hangs = False
+        self._end_write()
         self._hard_state = write.hard_state
         if write.snapshot is not None:
             if write.snapshot == self._state.restoring:
@@ -322,9 +370,7 @@ class Core:
         """
         assert write is self._writing, f"{write} is not the write in flight, {self._writing}"
         state, log = self._state, self.log
-        self._writing = None
-        self._writing_ticks = 0
-        log.disk_hangs = False
+        self._end_write()
         if write.hard_state.term == state.term:
             state.messages_after_write[:0] = write.messages
         if write.entries:
@@ -463,6 +509,10 @@ class Core:
             # asks for votes of removed servers, which may no longer run.
             or min(self._config_index, log.writing_index) > hard_state.commit
         )
+
+    def _needs_probe(self) -> bool:
+        ticks = self._idle_ticks
+        return ticks > 0 and ticks >= self._state.config.ticks_in(PROBE_SECONDS)
 
     def _make_write(self) -> Write:
         state, log = self._state, self.log

@@ -36,6 +36,7 @@ from raft.messages import (
     ProposeReject,
     ReadIndex,
     ReadIndexResponse,
+    Received,
     TimeoutNow,
     Vote,
     VoteResponse,
@@ -185,6 +186,7 @@ class Elections:
                 | VoteResponse()
                 | TimeoutNow()
                 | AppendResponse()
+                | Received()
                 | AppendReject()
                 | HeartbeatResponse()
                 | ProposeReject()

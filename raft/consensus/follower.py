@@ -36,6 +36,7 @@ from raft.messages import (
     ProposeReject,
     ReadIndex,
     ReadIndexResponse,
+    Received,
     TimeoutNow,
     Vote,
     VoteResponse,
@@ -59,6 +60,8 @@ class Follower:
     timeout_ticks: int
     # The ticks since the last message of the leader, or since the last granted vote.
     elapsed_ticks: int = 0
+    # The log in memory is known to equal the leader's up to this index.
+    received_index: int = 0
 
     def tick(self) -> Transition | None:
         """Advance the time by one tick. Start an election after an election timeout."""
@@ -88,6 +91,16 @@ class Follower:
             self.elapsed_ticks = 0
             state.send(sender, STILL_RECEIVING)
 
+    def report_received(self) -> None:
+        """Tell the leader not to wait for a slow disk, so that clients of this server need not.
+
+        A disk that falls too far behind holds the leader back again, which limits the memory.
+        """
+        state, log = self.state, self.state.log
+        if log.disk_is_slow and self.received_index > log.stable_index and state.leader:
+            if log.size_since(log.stable_index) <= state.config.max_uncommitted_bytes:
+                state.send(state.leader, Received(self.received_index))
+
     def step(self, envelope: Envelope) -> Transition | None:
         """Handle a message of the current term."""
         match envelope.message:
@@ -101,7 +114,7 @@ class Follower:
                 self.state.reads.append(ReadState(context, read_index))
             case ReadIndex():
                 pass  # the sender repeats the request
-            case AppendResponse() | AppendReject() | HeartbeatResponse():
+            case AppendResponse() | Received() | AppendReject() | HeartbeatResponse():
                 pass  # only a leader receives these
             case PreVoteResponse() | VoteResponse():
                 pass  # the election is over
@@ -150,9 +163,10 @@ class Follower:
                 self._append(leader, message)
             case CommitTo(commit=commit):
                 self._commit_to(leader, commit)
-            case Heartbeat(commit=commit, read_round=read_round):
+            case Heartbeat(commit=commit, read_round=read_round, can_commit=can_commit):
                 self._commit_to(leader, commit)
-                state.send(leader, HeartbeatResponse(read_round))
+                state.can_commit = can_commit
+                state.send(leader, HeartbeatResponse(read_round, state.disk_stalled))
                 if state.log.disk_full:
                     state.send(leader, AppendResponse(DISK_FULL))
             case InstallSnapshot():
@@ -192,8 +206,11 @@ class Follower:
         # Later entries of this log may differ from the leader's, so do not commit them.
         log.commit_to(min(message.commit, last_new_index))
         state.acknowledge(leader, last_new_index)
+        self.received_index = max(self.received_index, last_new_index)
         if last_new_index > log.writable_index:
             state.send(leader, AppendResponse(DISK_FULL))
+        else:
+            self.report_received()
 
     def _commit_to(self, leader: int, commit: int) -> None:
         """Commit entries that this server has acknowledged in this term.

@@ -12,6 +12,7 @@ when `Core` returns its AppendResponse after the write.
 from typing import Final, assert_never
 
 from raft.consensus.cluster_time import ClusterTime
+from raft.consensus.lag import OVERDUE_SECONDS
 from raft.consensus.leadership_transfer import LeadershipTransfer
 from raft.consensus.linearizable_reads import ReadQueue
 from raft.consensus.log import ENTRY_OVERHEAD
@@ -50,6 +51,7 @@ from raft.messages import (
     ProposeReject,
     ReadIndex,
     ReadIndexResponse,
+    Received,
     TimeoutNow,
     Vote,
     VoteResponse,
@@ -144,12 +146,14 @@ class Leader:
         self.leadership_transfer.tick(self._ticks)
         for progress in self.progress.values():
             progress.tick(config.election_ticks)
+            progress.lag.tick(progress.match_index, self.state.log.last_index)
         if self._ticks % config.election_ticks == 0:
             if not self._check_quorum():
                 return StepDown("a quorum is not active")
             if self._is_blocked():
                 return StepDown("too many voters have a full disk to form a quorum")
         if self._ticks % config.heartbeat_ticks == 0:
+            self.state.can_commit = self._can_commit()
             self._send_heartbeats()
             if self.leadership_transfer.leaving or self.state.log.disk_full:
                 self.leadership_transfer.find_successor(self.progress)
@@ -164,8 +168,10 @@ class Leader:
                     self._follower_is_full(sender)
                 else:
                     self._acknowledged(sender, match_index)
-            case HeartbeatResponse(read_round=read_round):
-                self._heartbeat_answered(sender, read_round)
+            case HeartbeatResponse() as response:
+                self._heartbeat_answered(sender, response)
+            case Received(last_index=last_index):
+                self._received(sender, last_index)
             case AppendReject() as reject:
                 self._rejected(sender, reject)
             case Propose(proposals=proposals):
@@ -307,9 +313,7 @@ class Leader:
     def describe_followers(self) -> dict[int, FollowerStatus]:
         """Return the progress of all other servers for monitoring."""
         return {
-            server_id: FollowerStatus(
-                it.match_index, it.next_index, it.state, it.recent_active, it.lacks_room
-            )
+            server_id: self._describe(it)
             for server_id, it in self.progress.items()
             if server_id != self.state.config.server_id
         }
@@ -346,6 +350,30 @@ class Leader:
     def _new_progress(self, next_index: int) -> Progress:
         config = self.state.config
         return Progress(next_index, config.max_inflight_messages, config.max_inflight_bytes)
+
+    def _describe(self, progress: Progress) -> FollowerStatus:
+        is_overdue = progress.lag.ticks > self.state.config.ticks_in(OVERDUE_SECONDS)
+        return FollowerStatus(
+            progress.match_index,
+            progress.next_index,
+            progress.state,
+            progress.recent_active,
+            progress.lacks_room,
+            progress.disk_stalled,
+            is_behind=is_overdue or progress.state is ProgressState.SNAPSHOT,
+        )
+
+    def _can_commit(self) -> bool:
+        """Return whether a quorum is making entries durable."""
+        state = self.state
+        storing = {
+            server_id
+            for server_id, it in self.describe_followers().items()
+            if self._is_presumed_up(server_id) and not it.is_impaired
+        }
+        if not (state.disk_stalled or state.log.disk_full):
+            storing.add(state.config.server_id)
+        return has_quorum(state.configuration, storing)
 
     def _has_caught_up(self, server_id: int) -> bool:
         """Return whether a server has nearly the whole log.
@@ -437,6 +465,13 @@ class Leader:
             self.needs_flush = True
         self.leadership_transfer.matched(server_id, match_index)
 
+    def _received(self, server_id: int, last_index: int) -> None:
+        progress = self.progress.get(server_id)
+        if progress is not None and last_index <= self.state.log.last_index:
+            progress.heard()
+            progress.received(last_index)
+            self.needs_flush = True
+
     def _follower_is_full(self, server_id: int) -> None:
         progress = self.progress.get(server_id)
         if progress is not None:
@@ -493,16 +528,17 @@ class Leader:
         if progress.rejected(reject.rejected_index, hint.index + 1):
             self.needs_flush = True
 
-    def _heartbeat_answered(self, server_id: int, read_round: int) -> None:
+    def _heartbeat_answered(self, server_id: int, response: HeartbeatResponse) -> None:
         progress = self.progress.get(server_id)
         if progress is None:
             return
         progress.heartbeat_answered()
+        progress.disk_stalled = response.disk_stalled
         is_probed = progress.state is ProgressState.PROBE
         if is_probed or progress.match_index < self.state.log.last_index:
             self._append_due.add(server_id)
             self.needs_flush = True
-        self.reads.acknowledged(server_id, read_round)
+        self.reads.acknowledged(server_id, response.read_round)
         self._confirm_reads()
 
     def _match_index(self, server_id: int) -> int:

@@ -102,6 +102,7 @@ class LeadershipTransfer:
             for voter in state.configuration.voters
             if voter != state.config.server_id
             and progress[voter].recent_active
+            and not progress[voter].disk_stalled
             and progress[voter].match_index == state.log.last_index
         ]
         if candidates:

@@ -49,7 +49,7 @@ class Log:
         "base",
         "base_time",
         "commit_index",
-        "disk_hangs",
+        "disk_is_slow",
         "last_index",
         "last_term",
         "last_time",
@@ -86,8 +86,8 @@ class Log:
         self.writing_index = self.last_index
         # While the disk is full, it has no room for proposals after this entry.
         self.room_index = _UNLIMITED
-        # The write in progress takes longer than an election.
-        self.disk_hangs = False
+        # Whether the write in progress, or the one before it, has taken longer than a tick.
+        self.disk_is_slow = False
         self.check()
 
     # --------------------------------------------------------------------------------- queries
@@ -165,9 +165,10 @@ class Log:
     def applicable_index(self) -> int:
         """The last entry that can be applied.
 
-        Entries wait until they are on this disk too, except while it is full or hangs.
+        Entries wait until they are on this disk too, except while it is full or slow. Either way,
+        a quorum already has them on disk.
         """
-        if self.disk_full or self.disk_hangs or self.has_gap:
+        if self.disk_full or self.disk_is_slow or self.has_gap:
             return self.commit_index
         return min(self.commit_index, self.stable_index)
 

@@ -12,13 +12,15 @@ A follower is in one of three states:
 The network may lose messages. So when a follower answers a heartbeat, the leader may send one more
 message, and a rejection of that message shows what is missing.
 
-A follower with a full disk has entries in memory after `match_index`. So the leader never sends
-again what the follower has accepted, unless the follower rejects the next message.
+A follower with a full or slow disk has entries in memory after `match_index`. The leader never
+resends what the follower has accepted, unless the follower rejects the next message.
 """
 
 from collections import deque
 from dataclasses import dataclass, field
 from enum import Enum
+
+from raft.consensus.lag import Lag
 
 
 class ProgressState(Enum):
@@ -54,6 +56,12 @@ class Progress:
     _silent_ticks: int = 0
     # Whether the follower's disk is full, as of its last answer.
     lacks_room: bool = False
+    # Whether its disk is stalled, as of its last response to a heartbeat.
+    disk_stalled: bool = False
+    # The last entry that a follower with a slow disk has in memory. A restart can lose it.
+    received_index: int = 0
+    # How long entries take to reach its disk.
+    lag: Lag = field(default_factory=Lag)
     pending_snapshot_index: int = 0
     # From the start of a snapshot until the follower has all committed entries. The leader ends it.
     is_catching_up: bool = False
@@ -114,11 +122,22 @@ class Progress:
         self.match_index = match_index
         if self.state is ProgressState.REPLICATE:
             if is_new:
-                self._free_inflight()
+                self._free_inflight(match_index)
                 self.next_index = max(self.next_index, match_index + 1)
                 self.paused = self.inflight_full
         elif self.state is ProgressState.PROBE or match_index >= self.pending_snapshot_index:
             self.become_replicate()
+
+    def received(self, last_index: int) -> None:
+        """Record that the entries up to last_index have arrived, but are not durable yet."""
+        if self.state is ProgressState.SNAPSHOT:
+            return
+        if self.state is ProgressState.PROBE:
+            self.become_replicate()
+        self.received_index = max(self.received_index, last_index)
+        self.next_index = max(self.next_index, last_index + 1)
+        self._free_inflight(last_index)
+        self.paused = self.inflight_full
 
     def disk_is_full(self) -> None:
         """Record that the follower keeps new entries in memory, because its disk has no room.
@@ -147,6 +166,7 @@ class Progress:
             self.become_probe()
         elif rejected_index != self.next_index - 1:
             return False  # the answer to an earlier probe
+        self.received_index = 0
         self.next_index = max(self.match_index + 1, min(rejected_index, hint_next))
         self.sent_commit = min(self.sent_commit, self.next_index - 1)
         self.paused = False
@@ -161,7 +181,7 @@ class Progress:
 
     def become_probe(self) -> None:
         """Search for the last matching entry, starting with the end of a pending snapshot."""
-        received = self.next_index - 1 if self.lacks_room else 0
+        received = self.next_index - 1 if self.lacks_room else self.received_index
         last_index = max(self.match_index, self.pending_snapshot_index, received)
         self._reset(ProgressState.PROBE, last_index + 1)
         # The network may have lost the message with the latest commit index.
@@ -218,7 +238,7 @@ class Progress:
         self._inflight.clear()
         self._inflight_bytes = 0
 
-    def _free_inflight(self) -> None:
+    def _free_inflight(self, last_index: int) -> None:
         inflight = self._inflight
-        while inflight and inflight[0][0] <= self.match_index:
+        while inflight and inflight[0][0] <= last_index:
             self._inflight_bytes -= inflight.popleft()[1]

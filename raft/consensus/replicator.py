@@ -53,7 +53,7 @@ class Replicator:
         state = self._state
         # Later entries of the follower's log may differ, so it must not commit them.
         commit = min(state.log.commit_index, progress.match_index)
-        state.send(server_id, Heartbeat(commit, read_round))
+        state.send(server_id, Heartbeat(commit, read_round, state.can_commit))
 
     def notify_removed(self, server_id: int, progress: Progress) -> None:
         """Send the commit index to a removed server, so that it learns about its removal.
@@ -67,14 +67,15 @@ class Replicator:
     def _send_commit(self, server_id: int, progress: Progress) -> None:
         """Send the commit index to a follower that needs no entries.
 
-        If it has not acknowledged the committed entries yet, wait for its next acknowledgement.
+        If it has not acknowledged the committed entries yet, wait for its next acknowledgement,
+        unless its disk is full or slow.
         """
         commit_index = self._state.log.commit_index
         if progress.sent_commit >= commit_index:
             return
         if commit_index <= progress.match_index:
             self._state.send(server_id, CommitTo(commit_index))
-        elif progress.lacks_room:
+        elif progress.lacks_room or progress.received_index > progress.match_index:
             # It must check that it still has the entries, because a restart can have removed them.
             self._state.send(server_id, self._make_append(progress.next_index, with_entries=False))
         else:

@@ -87,6 +87,10 @@ class State:
     # The leader that last asked this server to take over, and the term of that election.
     transferred_by: int = 0
     transfer_term: int = 0
+    # Whether the write in progress, or the one before it, has exceeded `lag.STALL_SECONDS`.
+    disk_stalled: bool = False
+    # Whether a quorum is making entries durable, according to the leader.
+    can_commit: bool = True
     # A leader calls this before it appends the proposal of another server.
     check_proposal: CheckProposal = accept_proposal
 
@@ -179,6 +183,7 @@ class State:
             self.retries = 0
         if before == leader:
             return
+        self.can_commit = True
         if leader == 0:
             log("raft.node: %x lost leader %x at term %d", own, before, term)
         elif before == 0:
@@ -231,6 +236,13 @@ class FollowerStatus:
     state: ProgressState
     recent_active: bool  # whether the leader has heard from it within the last election timeout
     lacks_room: bool = False  # whether its disk is full
+    disk_stalled: bool = False  # whether it reports a disk that hangs or is too slow to be of use
+    is_behind: bool = False  # whether it needs a snapshot, or entries are overdue on its disk
+
+    @property
+    def is_impaired(self) -> bool:
+        """Whether it is known not to make new entries durable, even if it responds."""
+        return self.lacks_room or self.disk_stalled or self.is_behind
 
 
 @dataclass(slots=True)

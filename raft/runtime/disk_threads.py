@@ -200,7 +200,7 @@ class ThreadedStorage:
         if ended >= self._next_check:
             self._next_check = ended + WRITE_CHECK_SECONDS
             self._disk.check_location()
-        self.durations.writes.add(ended - started)
+        self.durations.add_write(ended - started)
         self.durations.written_bytes += sum([len(entry.data) for entry in write.entries])
         if self._disk.wants_room and (ended >= self._next_look or self._disk.is_short):
             self._wal_thread.submit(self._make_room, self._room_known)

@@ -10,7 +10,7 @@ For every `Ready` of the core:
 2. The `Write` goes to the disk. Only one is in flight; later changes go into the next one.
 3. Votes and acknowledgements leave when the write that they promise is durable.
 4. Committed entries are applied in order, when they are durable on this server too. They do not
-   wait for a disk that is full or hangs.
+   wait for a disk that is full or slow.
 5. Reads are answered when the entries that they must see are applied (thesis 6.4).
 """
 

@@ -62,6 +62,7 @@ class SimulatedCluster:
             if (process := server.process) is not None:
                 process.resume()
                 process.slow_until = 0
+                process.storage.hangs = False
         self.start_all()
 
     def has_quorum_left(self, configuration: Configuration, *, besides: int = 0) -> bool:

@@ -25,6 +25,7 @@ class FaultInjector:
             (options.one_way_seconds, self._block_one_way),
             (options.clog_seconds, self._clog),
             (options.slow_seconds, self._slow),
+            (options.hang_seconds, self._hang),
             (options.eio_seconds, self._break_disk),
             (options.full_seconds, self._fill_disk),
             (options.flip_seconds, self._flip),
@@ -108,6 +109,14 @@ class FaultInjector:
                 seconds = self._random.uniform(0.5, 4)
                 process.slow_until = self._world.clock.now + round(seconds * SECOND)
                 self._world.count("slow disks")
+
+    def _hang(self) -> None:
+        """Hold back a server's writes to its log, while it still saves snapshots."""
+        if (server := self._any_running()) and server.process is not None:
+            storage = server.process.storage
+            storage.hangs = True
+            self._world.count("hung disks")
+            self._until_later(partial(setattr, storage, "hangs", False), most_seconds=10)
 
     def _break_disk(self) -> None:
         """Make the next write or flush of a server fail, so that the server stops."""

@@ -54,8 +54,9 @@ class Network:
 
     def _transmit(self, envelope: Envelope) -> None:
         world, link = self._world, _link(envelope)
-        # Servers with odd IDs run an old release, so nothing may depend on later messages.
-        version = OLDEST_VERSION if any(it % 2 for it in link) else NEWEST_VERSION
+        # Nothing may depend on messages that an old release lacks.
+        is_old = world.options.mixed_versions and any(it % 2 for it in link)
+        version = OLDEST_VERSION if is_old else NEWEST_VERSION
         frame = encode_envelopes([envelope], version)
         if not frame or self._is_lost(link):
             world.count("lost")

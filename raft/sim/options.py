@@ -35,6 +35,9 @@ class Options:
     heartbeat_ticks: int = 1
     pre_vote: bool = True
     check_quorum: bool = True
+    probe_disk: bool = False
+    # Whether servers with odd IDs speak the oldest version of the peer protocol.
+    mixed_versions: bool = True
     max_append_bytes: int = 1 << 20
     max_inflight_messages: int = 256
     max_apply_bytes: int = 1 << 20
@@ -71,6 +74,7 @@ class Options:
     slow_us: int = 200 * MILLISECOND
     # The server with a slow disk; 0 for none.
     laggard: int = 0
+    hang_seconds: float = 0.0
     eio_seconds: float = 0.0
     full_seconds: float = 0.0
     flip_seconds: float = 0.0
@@ -281,6 +285,10 @@ def draw(seed: int) -> Options:
         options.reorder, options.loop_us = 0.2, 20 * MILLISECOND
         options.clients, options.think_us = 8, 10 * MILLISECOND
         options.election_ticks, options.delay_us = 4, 10 * MILLISECOND
+    if seed % 3 == 0:
+        options.probe_disk = True
+        options.hang_seconds = rate(0.6, 3, 8)
+        options.mixed_versions = choice((True, False, False))
     if options.full_seconds:
         # Many writes to small files, because a server notices a full disk only at a new file.
         options.segment_bytes = 4096

@@ -152,4 +152,5 @@ class SimulatedServer:
             max_uncommitted_bytes=max(options.max_uncommitted_bytes, options.max_append_bytes),
             pre_vote=options.pre_vote,
             check_quorum=options.check_quorum,
+            probe_disk=options.probe_disk,
         )

@@ -6,6 +6,7 @@ One simulated thread writes the log, and another one writes snapshots.
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Final
 
+from raft.durations import DiskDurations
 from raft.interfaces import Write
 from raft.sim.clock import SECOND
 from raft.storage.disk import DiskStorage
@@ -19,6 +20,8 @@ Done = Callable[[], None]
 
 # The time between two attempts to use a full disk.
 ROOM_US: Final = 1 * SECOND
+# How often a write checks whether its disk still hangs.
+_HANG_US: Final = SECOND // 10
 
 
 class TimedStorage:
@@ -26,6 +29,9 @@ class TimedStorage:
 
     def __init__(self, disk: DiskStorage, process: "Process") -> None:
         self.disk = disk
+        self.durations = DiskDurations()
+        # While this is set, writes to the log do not finish.
+        self.hangs = False
         # The write in flight. A crash can interrupt it.
         self.writing: Write | None = None
         self._process = process
@@ -37,7 +43,8 @@ class TimedStorage:
     def write(self, write: Write, done: Done) -> None:
         self._process.begin_write(write)
         self.writing = write
-        self._process.later(self._process.draw_write_us(), lambda: self._finish(write, done))
+        delay = self._process.draw_write_us()
+        self._process.later(delay, lambda: self._finish(write, done, delay))
         if (snapshot := write.snapshot) is not None:
             self._process.later(0, lambda: self.disk.release(snapshot))
 
@@ -77,8 +84,11 @@ class TimedStorage:
     def read_snapshot(self, meta: SnapshotMeta) -> Iterator[bytes]:
         return self.disk.read_snapshot(meta)
 
-    def _finish(self, write: Write, done: Done) -> None:
+    def _finish(self, write: Write, done: Done, elapsed_us: int) -> None:
         process = self._process
+        if self.hangs:
+            process.later(_HANG_US, lambda: self._finish(write, done, elapsed_us + _HANG_US))
+            return
         try:
             self.disk.write_blocking(write)
         except NoRoom:
@@ -87,6 +97,7 @@ class TimedStorage:
             process.later(ROOM_US, lambda: process.write_refused(write))
             return
         self.writing = None
+        self.durations.add_write(elapsed_us / SECOND)
         process.end_write(write)
         if self.disk.wants_room:
             process.later(0, self._look_for_room)

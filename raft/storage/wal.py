@@ -154,12 +154,15 @@ class Wal:
         return wal, image, wal._metadata
 
     def write(self, batch: Batch) -> None:
-        """Make one batch durable.
+        """Make one batch durable. A batch that changes nothing only tests the disk.
 
         Raises NoRoom if the disk is full; the same batch may be tried again later. After any other
         error the log accepts no write.
         """
         assert not self._is_unsure, "a write after one that failed, or during another"
+        if not batch.entries and batch.snapshot is None and batch.hard_state == self._hard_state:
+            self._probe()
+            return
         self._is_unsure = True
         payload = encode_batch(batch)
         if self._offset + record_bytes(len(payload)) > self._file_bytes:
@@ -236,6 +239,20 @@ class Wal:
         self._descriptor = self._spare = -1
 
     # ---------------------------------------------------------------------------------- writing
+
+    def _probe(self) -> None:
+        """Durably overwrite the last byte of the segment with itself. Raises NoRoom."""
+        # Every record ends with 0xff, see `segment.py`.
+        last_byte = b"\xff" if self._offset == self._file_bytes else b"\0"
+        try:
+            self._files.write_durably(self._descriptor, last_byte, self._file_bytes - 1)
+        except OSError as error:
+            if not is_full(error):
+                self._is_unsure = True
+                raise
+            # A copy-on-write file system needs space even for this. The file is unchanged.
+            self._missing_bytes = self._segment_bytes
+            raise NoRoom(error.errno, "no space to write the log", str(self._directory)) from error
 
     def _begin_segment(self, least_bytes: int) -> None:
         """Create the next segment with room for at least `least_bytes`. Raises NoRoom."""

@@ -41,6 +41,7 @@ from raft.messages import (
     ProposeReject,
     ReadIndex,
     ReadIndexResponse,
+    Received,
     TimeoutNow,
     Vote,
     VoteResponse,
@@ -59,14 +60,15 @@ MESSAGES: list[Message] = [
     AppendResponse(0),
     AppendReject(7, 5, 1),
     InstallSnapshot(META),
-    Heartbeat(3, 0),
-    HeartbeatResponse(2**64 - 1),
+    Heartbeat(3, 0, can_commit=False),
+    HeartbeatResponse(2**64 - 1, disk_stalled=True),
     Propose([(NORMAL, b"x"), (CONFIG, b"")]),
     ProposeReject("no leader", [(NORMAL, b"x")]),
     ReadIndex(1),
     ReadIndexResponse(1, 2),
     CommitTo(3),
     CommandVersion(7),
+    Received(4),
 ]
 SETTINGS = settings(deadline=None, max_examples=60)
 
@@ -101,13 +103,12 @@ def test_frame_leaves_out_what_its_version_lacks() -> None:
 
 
 def test_field_is_left_out_for_versions_that_lack_it() -> None:
-    layouts = [codec._BY_TAG[10]._replace(added=(3,))]
-    known = [codec._find_known(version, layouts)[Heartbeat] for version in (2, 3)]
-    assert known == [(10, ["commit"]), (10, ["commit", "read_round"])]
+    sent = [Envelope(1, 2, 3, Heartbeat(5, 6, can_commit=False)), Envelope(1, 2, 3, Received(4))]
+    assert encode_envelopes(sent, 3) == b"\x03\x91\x96\x0a\x01\x02\x03\x05\x06"
 
 
 def test_parts_of_a_frame_that_only_later_releases_know_are_ignored() -> None:
-    data = frame((99, 1, 2, 3, ("x",)), (10, 1, 2, 3, 5, 6, "new"), (5, 1, 2, 3, 4))
+    data = frame((99, 1, 2, 3, ("x",)), (10, 1, 2, 3, 5, 6, True, "new"), (5, 1, 2, 3, 4))
     assert decode_envelopes(data) == [
         Envelope(1, 2, 3, Heartbeat(5, 6)),
         Envelope(1, 2, 3, TimeoutNow()),
@@ -134,8 +135,8 @@ E63 = (5, 3, 1, b"x", 7)
     ("data", "problem"),
     [
         (b"", "version none"),
-        (b"\x01\x90", "version 1, not 2 to 3"),
-        (b"\x04\x90", "version 4, not 2 to 3"),
+        (b"\x01\x90", "version 1, not 2 to 4"),
+        (b"\x05\x90", "version 5, not 2 to 4"),
         (b"\x02", "not msgpack"),
         (b"\x02\x90\x90", "not msgpack"),
         (b"\x02\xc1", "not msgpack"),

@@ -18,3 +18,11 @@ def test_duration_is_counted_below_its_upper_bound() -> None:
 def test_bounds_are_those_of_etcd() -> None:
     """Dashboards rely on them."""
     assert (BOUNDS[0], BOUNDS[1], BOUNDS[-1], len(BOUNDS)) == (0.001, 0.002, 8.192, 14)
+
+
+def test_write_latency_ignores_two_outliers_and_follows_three_writes() -> None:
+    durations, seen = DiskDurations(), []
+    for seconds in [9.0, 9.0, 1.0, 1.0, 1.0, 7.0, 7.0, 7.0, 1.0, 1.0, 1.0]:
+        durations.add_write(seconds)
+        seen.append(durations.write_seconds)
+    assert seen == [0.0, 0.0, 1.0, 1.0, 1.0, 1.0, 1.0, 7.0, 7.0, 7.0, 1.0]

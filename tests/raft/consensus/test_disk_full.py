@@ -1,4 +1,4 @@
-"""A server whose disk has no room for proposals, or does not answer."""
+"""A server whose disk has no room for proposals."""
 
 import pytest
 
@@ -125,15 +125,6 @@ def test_snapshot_replaces_entries_that_have_left_the_memory_of_a_full_follower(
         AppendResponse(5)
     ]
     assert [it.index for it in server.disk.entries] == [5]
-
-
-def test_committed_entry_does_not_wait_for_a_disk_that_hangs() -> None:
-    server = make_server(voters=(1, 2, 3))
-    server.holds_writes = True
-    server.receive(2, Append(1, 1, 2, [SECOND]))
-    assert server.core.applied_index == 1
-    server.tick(11)
-    assert server.core.applied_index == 2
 
 
 def test_full_follower_reports_it_with_each_heartbeat() -> None:

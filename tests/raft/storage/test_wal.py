@@ -1,9 +1,11 @@
 """The log repairs incomplete writes and refuses damaged files."""
 
+import errno
 import logging
 import struct
 from itertools import pairwise
 from pathlib import Path
+from unittest.mock import Mock
 from zlib import crc32
 
 import pytest
@@ -12,7 +14,7 @@ from hypothesis import strategies as st
 
 from raft.codec import Batch, encode_batch, pack
 from raft.errors import CorruptRecord
-from raft.storage.filesystem import DiskFiles
+from raft.storage.filesystem import DiskFiles, NoRoom
 from raft.storage.recovery import LogImage
 from raft.storage.segment import MAGIC, SECTOR, Reader, encode_record
 from raft.storage.wal import Wal, list_segments
@@ -52,6 +54,40 @@ def written(directory: Path, *sizes: int) -> tuple[Path, list[int]]:
         offsets.append(reader.end)
     # The reader moves `end` when the next record is requested, so the first offset came twice.
     return path, [*offsets[1:], reader.end]
+
+
+@pytest.mark.parametrize("is_full", [False, True])
+def test_batch_that_changes_nothing_reaches_the_disk_but_leaves_the_file_as_it_is(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_full: bool
+) -> None:
+    wal, hard_state = create(tmp_path), HardState(1, 1, 0)
+    (path,) = tmp_path.glob("*.wal")
+    # The second size fills the segment to its last byte.
+    size = SEGMENT - wal._offset - 45 if is_full else 30
+    wal.write(Batch(None, entries(1, 1, size), hard_state))
+    before, flushes = path.read_bytes(), []
+    assert before.endswith(b"\xff") == is_full
+    write = UnflushedFiles.write_durably
+    monkeypatch.setattr(UnflushedFiles, "write_durably", lambda *it: flushes.append(write(*it)))
+    wal.write(Batch(None, [], hard_state))
+    wal.close()
+    assert (len(flushes), path.read_bytes()) == (1, before)
+
+
+def test_probe_without_space_reports_a_full_disk(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A copy-on-write file system cannot even overwrite a byte."""
+    wal = create(tmp_path)
+    with monkeypatch.context() as patch:
+        patch.setattr(UnflushedFiles, "write_durably", Mock(side_effect=OSError(errno.ENOSPC, "")))
+        with pytest.raises(NoRoom):
+            wal.write(Batch(None, [], NO_HARD_STATE))
+    assert wal.is_short
+    assert wal.make_room()
+    wal.write(Batch(None, entries(1, 1), HardState(1, 1, 0)))
+    wal.close()
+    assert load(tmp_path).entries == entries(1, 1)
 
 
 # ------------------------------------------------------------------------------------ round trips

@@ -1,0 +1,39 @@
+"""Measures durable progress: how long writes and entries have been waiting.
+
+Heartbeats bypass the disk, so they cannot show whether a server still stores entries. These
+measurements only inform monitoring and the choice of a successor. Safety never depends on them.
+"""
+
+from typing import Final
+
+# A disk is stalled if one write takes longer than this. An entry waits for the write in progress
+# and then for its own, so anything slower makes requests time out.
+STALL_SECONDS: Final = 3.0
+# An entry is overdue if it takes longer than those two writes to become durable or committed.
+OVERDUE_SECONDS: Final = 2 * STALL_SECONDS
+# With `CoreConfig.probe_disk`, a disk is probed after it has been idle for this long.
+PROBE_SECONDS: Final = 1.0
+
+
+class Lag:
+    """The time that an index takes to reach the place where the log ended."""
+
+    __slots__ = ("_previous_ticks", "_target_index", "_waited_ticks")
+
+    def __init__(self) -> None:
+        self._target_index = 0
+        self._waited_ticks = 0
+        self._previous_ticks = 0
+
+    @property
+    def ticks(self) -> int:
+        """The longer of the current wait and the previous one, so that a lasting lag is steady."""
+        return max(self._waited_ticks, self._previous_ticks)
+
+    def tick(self, raft_index: int, last_index: int) -> None:
+        """Advance the time by one tick, given the index and the current end of the log."""
+        if raft_index >= min(self._target_index, last_index):
+            self._previous_ticks, self._waited_ticks = self._waited_ticks, 0
+            self._target_index = last_index
+        else:
+            self._waited_ticks += 1

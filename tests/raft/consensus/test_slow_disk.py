@@ -1,0 +1,190 @@
+"""A slow or hung disk delays nobody, counts towards no commit, and is noticed."""
+
+import pytest
+
+from raft.lab.server import LabServer
+from raft.messages import (
+    Append,
+    AppendReject,
+    AppendResponse,
+    Heartbeat,
+    HeartbeatResponse,
+    Received,
+    TimeoutNow,
+)
+from raft.types import NORMAL, Entry
+from tests.raft.consensus.server import make_followed_leader, make_server
+from tests.raft.consensus.test_disk_full import SECOND, THIRD, fill, sent
+
+# With ticks of 100 ms
+STALL_TICKS, OVERDUE_TICKS = 31, 62
+
+
+def slow_follower(**options: int) -> LabServer:
+    server = make_server(**options)
+    server.holds_writes = True
+    assert sent(server.receive(2, Append(1, 1, 2, [SECOND]))) == []
+    assert server.core.applied_index == 1
+    assert sent(server.tick(2)) == [Received(2)]
+    return server
+
+
+def follow(server: LabServer, ticks: int) -> HeartbeatResponse:
+    """Let time pass with heartbeats, and return the last response."""
+    for _ in range(ticks):
+        server.tick(1)
+        (response,) = sent(server.receive(2, Heartbeat(1, 0)))
+    assert isinstance(response, HeartbeatResponse)
+    return response
+
+
+def lead(leader: LabServer, ticks: int, *stalled: int) -> None:
+    for _ in range(ticks):
+        for follower in (2, 3):
+            leader.receive(follower, HeartbeatResponse(0, follower in stalled))
+        leader.tick(1)
+
+
+def propose(leader: LabServer) -> list[object]:
+    return [*sent(leader.do(lambda core: core.propose(b"a")))]
+
+
+# ---------------------------------------------------------------------------------- followers
+
+
+def test_follower_stops_waiting_for_its_disk_until_a_write_is_fast_again() -> None:
+    server = slow_follower()
+    assert server.core.applied_index == 2
+    server.finish_write()
+    server.holds_writes = True
+    assert sent(server.receive(2, Append(2, 1, 3, [THIRD]))) == [Received(3)]
+    assert server.core.applied_index == 3
+    assert sent(server.finish_write()) == [AppendResponse(3)]
+    server.holds_writes = True
+    assert sent(server.receive(2, Append(3, 1, 4, [Entry(4, 1, NORMAL, b"c")]))) == []
+    assert server.core.applied_index == 3
+
+
+def test_follower_limits_the_entries_that_wait_for_its_disk() -> None:
+    server = slow_follower(max_append_bytes=100, max_uncommitted_bytes=100)
+    assert sent(server.receive(2, Append(2, 1, 2, [Entry(3, 1, NORMAL, bytes(100))]))) == []
+
+
+def test_idle_follower_notices_that_its_disk_hangs_and_that_it_has_recovered() -> None:
+    server = make_server(probe_disk=True)
+    server.receive(2, Append(1, 1, 1, []))
+    assert not follow(server, 100).disk_stalled
+    server.holds_writes = True
+    assert not follow(server, STALL_TICKS).disk_stalled
+    assert follow(server, 10).disk_stalled
+    server.finish_write()
+    server.holds_writes = False
+    # Only a write that is fast enough clears it.
+    assert follow(server, 1).disk_stalled
+    assert not follow(server, 10).disk_stalled
+    assert (server.core.log.last_index, len(server.disk.entries)) == (1, 1)
+
+
+def test_disk_is_only_probed_on_request() -> None:
+    server = make_server()
+    server.holds_writes = True
+    follow(server, 100)
+    assert server.writing is None
+
+
+def test_follower_learns_from_the_leader_whether_writes_work() -> None:
+    server = make_server()
+    for can_commit in (True, False, True):
+        server.receive(2, Heartbeat(1, 0, can_commit))
+        assert server.core.can_commit == can_commit
+
+
+def test_follower_of_an_earlier_release_notices_entries_that_stay_uncommitted() -> None:
+    server = make_server()
+    server.receive(2, Append(1, 1, 1, [SECOND]))
+    follow(server, OVERDUE_TICKS)
+    assert not server.core.can_commit
+    server.receive(2, Heartbeat(2, 0))
+    follow(server, 2)
+    assert server.core.can_commit
+
+
+def test_server_that_cannot_campaign_notices_that_its_leader_is_gone() -> None:
+    server = make_server(voters=(2, 3))
+    server.receive(2, Heartbeat(1, 0))
+    server.tick(21)
+    assert (server.core.leader, server.core.can_commit) == (2, False)
+
+
+# ------------------------------------------------------------------------------------ leaders
+
+
+def test_leader_keeps_a_slow_follower_current_but_does_not_count_it() -> None:
+    leader = make_followed_leader(max_inflight_messages=1)
+    log = leader.core.log
+    for _ in range(3):
+        (append,) = propose(leader)
+        assert isinstance(append, Append)
+        assert append.entries[-1].index == log.last_index
+        leader.receive(2, Received(log.last_index))
+    assert log.commit_index == 2
+    # Not `CommitTo`, because a restart may have lost the entries.
+    assert sent(leader.receive(3, AppendResponse(5))) == [Append(5, 2, 5, [])]
+    (again,) = sent(leader.receive(2, AppendReject(5, 2, 2)))
+    assert isinstance(again, Append)
+    assert again.prev_index == 2
+
+
+def test_leader_resumes_after_what_a_slow_follower_has_received() -> None:
+    leader = make_followed_leader()
+    propose(leader)
+    leader.receive(2, Received(3))
+    assert sent(leader.do(lambda core: core.report_unreachable(2))) == [Append(3, 2, 2, [])]
+
+
+def test_leader_ignores_the_receipt_of_entries_that_it_never_sent() -> None:
+    leader = make_followed_leader()
+    leader.receive(2, Received(99))
+    assert leader.core.status().followers[2].next_index == 3
+
+
+@pytest.mark.parametrize(("stalled", "can_commit"), [((), True), ((2,), True), ((2, 3), False)])
+def test_leader_can_commit_while_a_quorum_of_disks_works(
+    stalled: tuple[int, ...], can_commit: bool
+) -> None:
+    leader = make_followed_leader()
+    lead(leader, 1, *stalled)
+    assert leader.core.can_commit == can_commit
+    assert sent(leader.tick(1)) == [Heartbeat(2, 0, can_commit)]
+    lead(leader, 1)
+    assert leader.core.can_commit
+
+
+def test_leader_does_not_count_its_own_hung_disk() -> None:
+    leader = make_followed_leader(probe_disk=True)
+    leader.holds_writes = True
+    lead(leader, 10 + STALL_TICKS)
+    assert leader.core.can_commit
+    lead(leader, 1, 2)
+    assert not leader.core.can_commit
+
+
+def test_follower_that_responds_but_stores_nothing_is_behind() -> None:
+    leader = make_followed_leader()
+    lead(leader, 2 * OVERDUE_TICKS)
+    propose(leader)
+    leader.receive(3, AppendResponse(3))
+    lead(leader, OVERDUE_TICKS - 2)
+    assert not leader.core.status().followers[2].is_behind
+    lead(leader, 2)
+    assert [it.is_behind for it in leader.core.status().followers.values()] == [True, False]
+    leader.receive(2, AppendResponse(3))
+    lead(leader, 2)
+    assert not leader.core.status().followers[2].is_behind
+
+
+def test_follower_with_a_hung_disk_is_not_asked_to_take_over() -> None:
+    leader = make_followed_leader()
+    lead(leader, 1, 2)
+    fill(leader)
+    assert [it.recipient for it in leader.tick(2) if it.message == TimeoutNow()] == [3, 3]

@@ -89,8 +89,8 @@ class Listeners:
         v2_access = v2_api.open_access if config.enable_v2 else str
         self._v3_api = v3_api = V3Api(server, v3, config, passwords, v2_access, wrap_methods)
         health = HealthChecks(server, v3.alarm_names)
-        self._reporter = Reporter(server, v3.alarm_names, member_metrics)
-        self._cluster_health = ClusterHealth(server, self._reporter, get_from_peer)
+        reporter = Reporter(server, v3.owned_alarms, member_metrics)
+        self._cluster_health = ClusterHealth(server, reporter, get_from_peer)
         tolerance = partial(tolerance_metrics, server)
         collectors = health.metrics, tolerance, v2_api.metrics, v3_api.metrics, member_metrics
         metrics_page = MetricsPage(server.call_later, partial(server_metrics, server), *collectors)
@@ -156,7 +156,6 @@ class Listeners:
         for url in config.listen_metrics_urls:
             log.info("serving metrics and health checks on %s", url)
         self._v3_api.start()
-        self._reporter.start()
         self._announcing = asyncio.create_task(self._announce())
 
     async def _announce(self) -> None:

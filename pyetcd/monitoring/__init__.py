@@ -7,7 +7,7 @@ them in the text format of Prometheus, also for the proxy. `alerts.yaml` and `da
 the users of these metrics. `activity.py` has the counters of an API that the web UI shows.
 
 `cluster_health.py` serves `/health/cluster`: it collects each member's `report.py`, and
-`verdict.py` judges them. `tolerance.py` counts how many more members can fail.
+`quorum.py` and `verdict.py` judge them. `tolerance.py` has one member's view of who can fail.
 
 Relies on `pyetcd.server` and `pyetcd.http`. `pyetcd/pages.py` has the table of paths.
 """

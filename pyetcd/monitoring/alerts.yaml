@@ -87,7 +87,7 @@ groups:
   - name: pyetcd
     rules:
       - alert: NoFailureTolerance
-        # The leader's value is exact. Clusters of one or two members never tolerate a failure.
+        # Only the leader knows all disks. Clusters of one or two members never tolerate a failure.
         expr: >-
           (max by (job) (pyetcd_server_failure_tolerance and on (job, instance) etcd_server_is_leader == 1)
           or max by (job) (pyetcd_server_failure_tolerance)) == 0
@@ -96,6 +96,19 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "one more failure stops writes in {{ $labels.job }}; pyetcdctl health names the cause"
+      - alert: WritesStopped
+        # etcdNoLeader covers members without a leader.
+        expr: pyetcd_server_failure_tolerance < 0 and on (job, instance) etcd_server_has_leader == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has a leader, but writes are not committed; pyetcdctl health names the cause"
+      - alert: DiskStalled
+        expr: pyetcd_server_disk_stalled == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "the disk of {{ $labels.instance }} hangs, so it does not count towards the quorum"
       - alert: DiskFull
         expr: etcd_wal_no_space == 1
         labels: { severity: critical }

@@ -11,13 +11,19 @@ from typing import Final
 from pyetcd.bootstrap.remote import Get, Unreachable, probe_seconds
 from pyetcd.http import Request
 from pyetcd.http.json_body import JSON_HEAD
+from pyetcd.monitoring.quorum import Observed
 from pyetcd.monitoring.report import Report, Reporter
-from pyetcd.monitoring.verdict import Observed, judge
+from pyetcd.monitoring.verdict import judge
 from pyetcd.server.membership import Member
 from pyetcd.server.server import MemberServer
+from raft.transport.dialing import StepTimeout, step_timeout
 
 # How long a member may take to report, unless the election timeout is longer
 REPORT_SECONDS: Final = 2.0
+# A member that is not connected is only asked in order to find the cause, so it gets less time.
+_CAUSE_SECONDS: Final = 1.0
+# The kernel completes the earlier steps of a request even while the process is paused.
+_STEPS_OF_THE_PROCESS: Final = ("TLS handshake", "HTTP request")
 # The pause between two rounds, so that clients cannot flood the peers through this page
 _PAUSE_SECONDS: Final = 0.25
 
@@ -81,29 +87,34 @@ class ClusterHealth:
 
     async def _observe(self, member: Member) -> Observed:
         server = self._server
-        silent = Observed(member.id, member.name, member.is_learner)
-        if not member.peer_urls or not server.transport.is_connected(member.id):
-            return silent
+        is_connected = server.transport.is_connected(member.id)
+        best = silent = Observed(
+            member.id, member.name, member.is_learner, is_connected=is_connected
+        )
+        seconds = probe_seconds(server.config, REPORT_SECONDS) if is_connected else _CAUSE_SECONDS
         # One of its URLs may drop packets, so all are tried at once.
-        attempts = [asyncio.create_task(self._ask(silent, url)) for url in member.peer_urls]
+        attempts = [asyncio.create_task(self._ask(silent, it, seconds)) for it in member.peer_urls]
         try:
-            async with asyncio.timeout(probe_seconds(server.config, REPORT_SECONDS)):
-                for attempt in asyncio.as_completed(attempts):
-                    if (found := await attempt) != silent:
-                        return found
-        except TimeoutError:
-            pass
+            for attempt in asyncio.as_completed(attempts):
+                found = await attempt
+                if found.report or found.is_outdated:
+                    return found
+                if found.is_frozen:
+                    best = found
         finally:
             for task in attempts:
                 task.cancel()
-        return silent
+        return best
 
-    async def _ask(self, silent: Observed, url: str) -> Observed:
+    async def _ask(self, silent: Observed, url: str, seconds: float) -> Observed:
         """Return `silent` with what the member at a peer URL says."""
         clock = self._server.wall_clock
         sent = clock() / 1e9
         try:
-            answer = await self._get(f"{url}/report")
+            async with step_timeout(seconds, url):
+                answer = await self._get(f"{url}/report")
+        except StepTimeout as timeout:
+            return silent._replace(is_frozen=timeout.step in _STEPS_OF_THE_PROCESS)
         except Unreachable:
             return silent
         if answer.status == 404:

@@ -32,7 +32,8 @@ PANELS: Final = (
         {
             "running": "sum(up{$of})",
             "have a leader": "sum(etcd_server_has_leader{$of})",
-            "may still fail": "max(pyetcd_server_failure_tolerance{$of})",
+            "may still fail": "min(pyetcd_server_failure_tolerance{$of} and on (job, instance)"
+            " etcd_server_is_leader{$of} == 1) or max(pyetcd_server_failure_tolerance{$of})",
         },
         "Clients can write as long as a quorum is running and has a leader.",
     ),

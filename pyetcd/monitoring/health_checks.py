@@ -23,6 +23,7 @@ Alarms: TypeAlias = Callable[[], Collection[str]]
 HEALTH_SECONDS: Final = 0.75
 
 _TIMED_OUT: Final = "etcdserver: request timed out"
+_NO_PROGRESS: Final = "too few members are writing to their disks to form a quorum"
 
 _READ: Final = "linearizable_read"
 _LIVENESS: Final = ("serializable_read",)
@@ -68,26 +69,31 @@ class HealthChecks:
         )
 
     def health(self, request: Request) -> None:
-        """Answer `/health`: true if no alarm is active, and a quorum answers.
+        """Answer `/health`: true if no alarm is active, its disk works, and a quorum commits.
 
-        The query can exclude alarms, and `serializable=true` does not ask for a quorum.
+        The query can exclude alarms, and `serializable=true`, which liveness probes use, ignores
+        the disks and the quorum.
         """
-        server = self._server
+        server, core = self._server, self._server.node.core
         fields = _query_fields(request)
         excluded = fields.get(b"exclude", [])
         active = [name for name in self._alarms() if name.encode() not in excluded]
         if active:
             self._answer_health(request, f"ALARM {active[0]}")
-        elif server.node.core.disk_full:
-            self._answer_health(request, "no space left on the disk")
         elif server.failure:
             self._answer_health(request, server.failure)
         elif fields.get(b"serializable") == [b"true"]:
             self._answer_health(request)
+        elif core.disk_full:
+            self._answer_health(request, "no space left on the disk")
+        elif core.disk_stalled:
+            self._answer_health(request, "the disk hangs")
         elif not server.is_ready:
             self._answer_health(request, server.start_problem)
         elif server.leader == 0:
             self._answer_health(request, "RAFT NO LEADER")
+        elif not core.can_commit:
+            self._answer_health(request, _NO_PROGRESS)
         else:
 
             def answer(refused: EtcdError | None) -> None:
@@ -137,11 +143,14 @@ class HealthChecks:
             respond(None)
         elif not server.is_ready:
             respond(RaftInternal(f"etcdserver: {server.start_problem}"))
-        elif server.leader:
-            server.read_index(respond)
-        else:
+        elif not server.leader:
             # At once, because a probe does not wait for the request timeout.
             respond(RaftInternal("etcdserver: no leader"))
+        elif not server.node.core.can_commit:
+            # Reads bypass the disks. In etcd they do not, so probes expect this check to fail.
+            respond(RaftInternal(f"etcdserver: {_NO_PROGRESS}"))
+        else:
+            server.read_index(respond)
 
 
 def _respond(

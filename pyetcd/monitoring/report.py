@@ -2,23 +2,24 @@
 
 import json
 import math
-from collections import deque
+from collections.abc import Callable, Collection
 from dataclasses import asdict, dataclass, field, fields
-from typing import Final
+from typing import Final, TypeAlias
 
-from pyetcd.monitoring.health_checks import Alarms
 from pyetcd.monitoring.metric import Collect, Metric
-from pyetcd.monitoring.tolerance import full_members, responsive_members
+from pyetcd.monitoring.tolerance import observe_members
 from pyetcd.server.budget import UNLIMITED
 from pyetcd.server.server import MemberServer
 from pyetcd.system.memory import anonymous_memory
 from pyetcd.version import VERSION
+from raft import STALL_SECONDS
 
-# The disk latency is the mean of about the last minute.
-_DISK_SAMPLE_SECONDS: Final = 10
-_DISK_SAMPLES: Final = 6
-# A mean of fewer writes says little about the disk.
-_MIN_DISK_WRITES: Final = 5
+# Returns the active alarms: the name of each, and the member that it was raised for.
+OwnedAlarms: TypeAlias = Callable[[], Collection[tuple[str, int]]]
+
+# The values of `Report.writes`
+WORKING: Final = "working"
+STOPPED: Final = "stopped"
 
 
 @dataclass(slots=True)
@@ -33,18 +34,25 @@ class Report:
     leader: int = 0
     # Why it serves no clients; "" if it does
     problem: str = ""
-    # See `tolerance.py`.
+    # Whether a quorum is making entries durable; "" from releases that do not measure it
+    writes: str = ""
+    # See `tolerance.Members`.
     responsive: list[int] = field(default_factory=list)
     full: list[int] = field(default_factory=list)
-    # Only from a leader: the followers that are far behind
+    stalled: list[int] = field(default_factory=list)
     lagging: list[int] = field(default_factory=list)
+    # The peers that reach this member, although it cannot reach them
+    one_way: list[int] = field(default_factory=list)
     alarms: list[str] = field(default_factory=list)
+    # Each alarm with the ID of its member, as in "NOSPACE 8e9e05c52164694d"
+    alarm_owners: list[str] = field(default_factory=list)
     # A limit of 0 means that there is none.
     data_bytes: int = 0
     quota_bytes: int = 0
     memory_bytes: int = 0
     memory_limit: int = 0
     disk_seconds: float = 0.0
+    election_seconds: float = 0.0
     # The certificate file that expires first
     certificate: str = ""
     certificate_expiry: float = 0.0
@@ -54,6 +62,14 @@ class Report:
     changes_interval: float = 0.0
     changes_time: float = 0.0
     backup_failures: int = 0
+
+    @property
+    def is_too_slow_to_vote(self) -> bool:
+        """Whether an election that needs this member's disk would time out.
+
+        A candidate and a voter write one after the other, in 1.5 election timeouts on average.
+        """
+        return 2 * self.disk_seconds > 1.5 * self.election_seconds > 0
 
     def encode(self) -> bytes:
         """Return the report as JSON."""
@@ -75,7 +91,7 @@ class Report:
         for name in values.keys() & {it.name for it in fields(Report)}:
             value = values[name]
             items = value if isinstance(value, list) else []
-            kind = str if name == "alarms" else int
+            kind = str if name in ("alarms", "alarm_owners") else int
             if not _is_valid(value, type(getattr(report, name))):
                 return None
             if not all(_is_valid(item, kind) for item in items):
@@ -92,35 +108,17 @@ def _is_valid(value: object, kind: type) -> bool:
 class Reporter:
     """Creates the reports of this member."""
 
-    # A follower that lacks more entries than this is far behind.
-    MAX_ENTRIES_BEHIND: Final = 5000
-
-    def __init__(self, server: MemberServer, alarms: Alarms, metrics: Collect) -> None:
+    def __init__(self, server: MemberServer, alarms: OwnedAlarms, metrics: Collect) -> None:
         """`metrics` has those of certificates and backups, which the alerts use, too."""
         self._server = server
         self._alarms = alarms
         self._metrics = metrics
-        # The number and the total duration of all log writes, at recent moments
-        self._disk: deque[tuple[int, float]] = deque([(0, 0.0)], maxlen=_DISK_SAMPLES)
-
-    def start(self) -> None:
-        """Sample the disk latency regularly."""
-        self._disk.append(self._disk_totals())
-        self._server.call_later(_DISK_SAMPLE_SECONDS, self.start)
-
-    def _disk_totals(self) -> tuple[int, float]:
-        writes = self._server.node.disk_durations.writes
-        return sum(writes.counts), writes.total_seconds
-
-    def _disk_seconds(self) -> float:
-        (count, seconds), (old_count, old_seconds) = self._disk_totals(), self._disk[0]
-        writes = count - old_count
-        return (seconds - old_seconds) / writes if writes >= _MIN_DISK_WRITES else 0.0
 
     def report(self) -> Report:
         """Return the current state."""
         server, budget = self._server, self._server.budget
-        status, now = server.node.core.status(), server.wall_clock()
+        core, transport, now = server.node.core, server.transport, server.wall_clock()
+        members, alarms = observe_members(server), sorted(self._alarms())
         rows = {it.name: list(it.rows) for it in self._metrics() if isinstance(it, Metric)}
 
         def backup(name: str) -> float:
@@ -128,7 +126,7 @@ class Reporter:
 
         expiries = rows.get("pyetcd_certificate_expiry_timestamp_seconds", [])
         (certificate,), expiry = min(expiries, key=lambda row: row[1], default=(("",), 0))
-        oldest_current = status.commit_index - self.MAX_ENTRIES_BEHIND
+        disk_seconds = server.node.disk_durations.write_seconds
         return Report(
             id=server.member_id,
             version=VERSION,
@@ -137,15 +135,25 @@ class Reporter:
             term=server.term,
             leader=server.leader,
             problem=server.failure or ("" if server.is_ready else server.start_problem),
-            responsive=sorted(responsive_members(server)),
-            full=sorted(full_members(server)),
-            lagging=[id for id, it in status.followers.items() if it.match_index < oldest_current],
-            alarms=sorted(set(self._alarms())),
+            writes=WORKING if core.can_commit else STOPPED,
+            responsive=sorted(members.responsive),
+            full=sorted(members.full),
+            stalled=sorted(members.stalled),
+            lagging=sorted(members.behind),
+            one_way=[
+                it
+                for it in transport.peer_ids
+                if transport.hears(it) and not transport.is_connected(it)
+            ],
+            alarms=sorted({name for name, _ in alarms}),
+            alarm_owners=[f"{name} {member_id:x}" for name, member_id in alarms],
             data_bytes=budget.size,
             quota_bytes=budget.quota % UNLIMITED,
             memory_bytes=anonymous_memory(),
             memory_limit=budget.memory_limit % UNLIMITED,
-            disk_seconds=self._disk_seconds(),
+            # Release 1.2 ignores `stalled`, but warns about a slow disk.
+            disk_seconds=max(disk_seconds, STALL_SECONDS if core.disk_stalled else 0.0),
+            election_seconds=server.config.election_milliseconds / 1000,
             certificate=certificate,
             certificate_expiry=float(expiry),
             backup_interval=backup("interval_seconds"),

@@ -1,6 +1,10 @@
-"""Failure tolerance: how many more members can fail before writes stop."""
+"""Failure tolerance: how many more members can fail before writes stop.
+
+A voter counts only while it is making entries durable, which `raft.consensus.lag` measures.
+"""
 
 from collections.abc import Iterator
+from typing import NamedTuple
 
 from pyetcd.monitoring.metric import Metric, gauge
 from pyetcd.server.server import MemberServer
@@ -11,34 +15,52 @@ def failure_tolerance(voters: int, working: int) -> int:
     return max(working - (voters // 2 + 1), -1)
 
 
-def responsive_members(server: MemberServer) -> set[int]:
-    """Return this member and the peers that it is connected to.
+class Members(NamedTuple):
+    """What one member knows about itself and the others. Only a leader knows their disks."""
 
-    A leader also leaves out followers that have stopped responding on an open connection.
-    """
-    transport, followers = server.transport, server.node.core.status().followers
+    # Itself and its connected peers, except followers that have stopped responding to it
+    responsive: set[int]
+    full: set[int]
+    stalled: set[int]
+    behind: set[int]
+
+    @property
+    def working(self) -> set[int]:
+        """The members that help to commit entries."""
+        return self.responsive - self.full - self.stalled - self.behind
+
+
+def observe_members(server: MemberServer) -> Members:
+    """Return the current state of the members."""
+    transport, core, own = server.transport, server.node.core, {server.member_id}
+    followers = core.status().followers.items()
     connected = {it for it in transport.peer_ids if transport.is_connected(it)}
-    silent = {member for member, it in followers.items() if not it.recent_active}
-    return (connected - silent) | {server.member_id}
-
-
-def full_members(server: MemberServer) -> set[int]:
-    """Return the members that are known to acknowledge no writes, because their disks are full."""
-    core = server.node.core
-    followers = {member for member, it in core.status().followers.items() if it.lacks_room}
-    return followers | ({server.member_id} if core.disk_full else set())
+    return Members(
+        responsive=(connected - {id for id, it in followers if not it.recent_active}) | own,
+        full={id for id, it in followers if it.lacks_room} | (own if core.disk_full else set()),
+        stalled={id for id, it in followers if it.disk_stalled}
+        | (own if core.disk_stalled else set()),
+        behind={id for id, it in followers if it.is_behind},
+    )
 
 
 def tolerance_metrics(server: MemberServer) -> Iterator[Metric]:
     """Yield the failure tolerance as this member sees it."""
+    core = server.node.core
     voters = {it.id for it in server.cluster.in_order() if not it.is_learner}
-    working = (voters & responsive_members(server)) - full_members(server)
-    tolerance = failure_tolerance(len(voters), len(working))
+    tolerance = failure_tolerance(len(voters), len(voters & observe_members(server).working))
+    if not server.is_leader:
+        # The leader may reach a quorum even if this member cannot.
+        tolerance = max(tolerance, 0)
     yield gauge("pyetcd_server_voters", "Voting members of the cluster.", len(voters))
     yield gauge(
         "pyetcd_server_failure_tolerance",
-        "How many more members can fail before writes stop; -1 if they have stopped. The leader's"
-        " value is exact, while followers only count their connections.",
-        # A follower with a leader is part of a quorum, even if it cannot reach the rest of it.
-        tolerance if server.is_leader else max(tolerance, 0) if server.leader else -1,
+        "How many more members can fail before writes stop; -1 if they have stopped. Only the"
+        " leader's value accounts for the disks of the other members.",
+        tolerance if core.can_commit else -1,
+    )
+    yield gauge(
+        "pyetcd_server_disk_stalled",
+        "1 if a write to the log takes so long that this member does not count towards the quorum.",
+        int(core.disk_stalled),
     )

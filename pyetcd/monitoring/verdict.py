@@ -6,9 +6,10 @@ The web UI and `pyetcdctl health` only display the result, so they always agree.
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
+from pyetcd.monitoring.quorum import Observed, Quorum, assess
 from pyetcd.monitoring.report import Report
-from pyetcd.monitoring.tolerance import failure_tolerance
 from pyetcd.parsers.sizes import size_text
+from raft import STALL_SECONDS
 
 HEALTHY: Final = "healthy"
 # Writes work, but something needs attention.
@@ -19,7 +20,7 @@ CRITICAL: Final = "critical"
 _QUOTA_SHARE: Final = 0.8
 _CERTIFICATE_SECONDS: Final = 14 * 86400
 _FIRST_BACKUP_SECONDS: Final = 600
-# A little below the share at which `MemoryGuard` starts to refuse writes
+# A little below the share at which `MemoryGuard` intervenes
 _MEMORY_SHARE: Final = 0.7
 _SLOW_DISK_SECONDS: Final = 0.1
 _SKEW_SECONDS: Final = 1.0
@@ -30,25 +31,6 @@ _ALARM_REMEDIES: Final = {
     "CORRUPT": "Replace the member that `pyetcdctl alarm list` names, which clears the alarm.",
 }
 _CHECK_NETWORK: Final = "Check the network, the firewall and the peer certificates."
-
-
-class Observed(NamedTuple):
-    """What the judging member has learned about one member."""
-
-    id: int
-    # "" if it has never started
-    name: str
-    is_learner: bool = False
-    report: Report | None = None
-    # It responded, but its release has no reports.
-    is_outdated: bool = False
-    # The bounds on how many seconds its clock is ahead of the judging member's
-    clock_ahead: tuple[float, float] = (0.0, 0.0)
-
-    @property
-    def label(self) -> str:
-        """The name for messages."""
-        return self.name or f"member {self.id:x}"
 
 
 class Issue(NamedTuple):
@@ -73,33 +55,25 @@ class Verdict(NamedTuple):
     issues: list[Issue]
     # Titles and values that are worth a look even if nothing is wrong
     facts: list[tuple[str, str]]
+    # Whether a write would succeed
+    writable: bool
 
 
 def judge(own: Report, members: Sequence[Observed]) -> Verdict:
     """Return the verdict of the member that made the report `own`."""
     reports = [it.report for it in members if it.report is not None]
-    # A member that is cut off from the leader may still reach one that is not.
-    newest = max([own, *reports], key=lambda it: (it.term, it.leader == it.id, it.leader))
-    if newest.leader == newest.id:
-        up = set(newest.responsive)
-    else:
-        up = {it.id for it in members if it.report or it.is_outdated} | {newest.leader}
-    full = set(newest.full) | {it.id for it in reports if it.id in it.full}
-    voters = {it.id for it in members if not it.is_learner}
-    count = len(voters & up)
-    tolerance = failure_tolerance(len(voters), len((voters & up) - full)) if newest.leader else -1
+    quorum = assess(own, members)
+    newest, up = quorum.newest, quorum.up
 
-    issues = [*_cluster_issues(newest, len(voters), count), *_version_issues(members)]
+    issues = [*_cluster_issues(quorum), *_alarm_issues(newest, members), *_version_issues(members)]
     for member in members:
         name, found = member.label, []
         if member.id not in up:
-            found.append(_down_issue(member, has_quorum=count > len(voters) // 2))
-        elif newest.leader:
-            found += _replication_issues(member, newest, [it for it in members if it.id in up])
-        if member.id in full & up:
-            severity = CRITICAL if tolerance < 0 else WARNING
-            text = f"The disk of {name} is full, so it does not count towards the quorum."
-            found.append(Issue(severity, "disk_full", text, "Free some space on it."))
+            found.append(_down_issue(member, reports, has_quorum=quorum.is_reachable))
+        else:
+            found += _storage_issues(member, quorum)
+            if quorum.leader:
+                found += _replication_issues(member, [it for it in members if it.id in up])
         if member.report is not None:
             found += [*_resource_issues(name, member.report), *_backup_issues(name, member.report)]
         issues += [it._replace(member=name) for it in found]
@@ -109,28 +83,28 @@ def judge(own: Report, members: Sequence[Observed]) -> Verdict:
 
     worst = issues[0].severity if issues else HEALTHY
     return Verdict(
-        CRITICAL if tolerance < 0 else worst,
-        _summary(newest, len(voters), count, tolerance),
-        tolerance,
+        CRITICAL if quorum.tolerance < 0 else worst,
+        _summary(quorum),
+        quorum.tolerance,
         issues,
-        [*_facts(reports or [own], tolerance)],
+        [*_facts(reports or [own], quorum.tolerance)],
+        writable=quorum.tolerance >= 0 and not newest.alarms,
     )
 
 
-def _summary(newest: Report, voters: int, count: int, tolerance: int) -> str:
+def _summary(quorum: Quorum) -> str:
+    voters, count, tolerance = len(quorum.voters), len(quorum.voters & quorum.up), quorum.tolerance
     up = f"{count} of {voters} members {'is' if count == 1 else 'are'} up"
     if count == voters:
         up = {1: "The only member is up", 2: "Both members are up"}.get(
             voters, f"All {voters} members are up"
         )
-    if count <= voters // 2:
+    if not quorum.is_reachable:
         return f"{up}; writes have stopped, because they need {voters // 2 + 1}."
-    if not newest.leader:
-        return f"{up}, but writes have stopped, because there is no leader."
     if tolerance < 0:
-        return f"{up}, but writes have stopped, because too many disks are full."
-    if newest.alarms:
-        return f"{up}, but the alarm {newest.alarms[0]} blocks writes."
+        return f"{up}, but writes have stopped, because {_obstacle(quorum)}."
+    if quorum.newest.alarms:
+        return f"{up}, but the alarm {quorum.newest.alarms[0]} blocks writes."
     if tolerance:
         return f"{up}; writes continue if {tolerance} {'fails' if tolerance == 1 else 'fail'}."
     if voters == 1:
@@ -138,8 +112,18 @@ def _summary(newest: Report, voters: int, count: int, tolerance: int) -> str:
     return f"{up}; one more failure stops writes."
 
 
-def _cluster_issues(newest: Report, voters: int, count: int) -> Iterator[Issue]:
-    if count <= voters // 2:
+def _obstacle(quorum: Quorum) -> str:
+    """Return why a quorum that is reachable does not commit."""
+    running = quorum.voters & quorum.up
+    if running & quorum.stalled:
+        return "too few disks are working"
+    if not quorum.leader:
+        return "there is no leader"
+    return "too many disks are full" if running & quorum.full else "too few members store them"
+
+
+def _cluster_issues(quorum: Quorum) -> Iterator[Issue]:
+    if not quorum.is_reachable:
         yield Issue(
             CRITICAL,
             "no_quorum",
@@ -147,18 +131,35 @@ def _cluster_issues(newest: Report, voters: int, count: int) -> Iterator[Issue]:
             "Start the missing members, or repair the network. Only if they are lost for good,"
             " restart a survivor with --force-new-cluster, or restore a backup.",
         )
-    elif not newest.leader:
+    elif not quorum.leader:
         remedy = "An election takes seconds. If this lasts, read the logs of the members."
         yield Issue(CRITICAL, "no_leader", "The cluster has no leader.", remedy)
+    elif quorum.tolerance < 0 and 2 * len(quorum.working) > len(quorum.voters):
+        remedy = "Check the disks and the network of all members."
+        yield Issue(CRITICAL, "no_progress", "Writes are not being committed.", remedy)
+
+
+def _alarm_issues(newest: Report, members: Sequence[Observed]) -> Iterator[Issue]:
     for alarm in newest.alarms:
+        owners = [it.label for it in members if f"{alarm} {it.id:x}" in newest.alarm_owners]
+        text = f"The alarm {alarm} is active."
+        if owners:
+            text += f" It was raised for {', '.join(owners)}."
         remedy = _ALARM_REMEDIES.get(alarm, "See `pyetcdctl alarm list`.")
-        yield Issue(CRITICAL, "alarm", f"The alarm {alarm} is active.", remedy)
+        yield Issue(CRITICAL, "alarm", text, remedy, owners[0] if len(owners) == 1 else "")
 
 
-def _down_issue(member: Observed, *, has_quorum: bool) -> Issue:
+def _down_issue(member: Observed, reports: Sequence[Report], *, has_quorum: bool) -> Issue:
     who = f"The learner {member.label}" if member.is_learner else member.label
     remove = f"`pyetcdctl member remove {member.id:x}`"
-    if member.report or member.is_outdated:
+    if member.is_frozen:
+        text = f"{who} is down or unreachable: it accepts connections, but does not respond."
+        remedy = "Its process is probably paused or starved of CPU. Resume or restart it."
+    elif (member.report and member.report.one_way) or any(
+        member.id in it.one_way for it in reports
+    ):
+        text, remedy = f"{who} is running, but is cut off by a one-way partition.", _CHECK_NETWORK
+    elif member.report or member.is_outdated:
         text, remedy = f"{who} is running, but does not respond to the leader.", _CHECK_NETWORK
     elif not member.name:
         text = f"{who[0].upper()}{who[1:]} was added, but has never started."
@@ -170,13 +171,33 @@ def _down_issue(member: Observed, *, has_quorum: bool) -> Issue:
     return Issue(WARNING, "member_down", text, remedy)
 
 
-def _replication_issues(
-    member: Observed, newest: Report, up: Sequence[Observed]
-) -> Iterator[Issue]:
+def _storage_issues(member: Observed, quorum: Quorum) -> Iterator[Issue]:
+    """Explain why a member that is up stores new entries slowly, or not at all."""
     name, report = member.label, member.report
-    if member.id in newest.lagging:
-        remedy = "It catches up automatically. If this lasts, check its disk and network."
-        yield Issue(WARNING, "member_behind", f"{name} is far behind the leader.", remedy)
+    severity = CRITICAL if quorum.tolerance < 0 and not member.is_learner else WARNING
+    consequence = "" if member.is_learner else ", so it does not count towards the quorum"
+    if member.id in quorum.full:
+        text = f"The disk of {name} is full{consequence}."
+        yield Issue(severity, "disk_full", text, "Free some space on it.")
+    elif member.id in quorum.stalled:
+        text = f"The disk of {name} hangs{consequence}."
+        remedy = f"A write has taken over {STALL_SECONDS:g} s. Check the volume and the kernel log."
+        yield Issue(severity, "disk_stalled", text, remedy)
+    else:
+        if member.id in quorum.behind:
+            text = f"{name} is far behind the leader{consequence}."
+            remedy = "It catches up automatically. If this lasts, check its disk and network."
+            yield Issue(severity, "member_behind", text, remedy)
+        if report is not None and report.disk_seconds > _SLOW_DISK_SECONDS:
+            text = f"The disk of {name} is slow: a write takes {report.disk_seconds * 1000:.0f} ms."
+            if report.is_too_slow_to_vote and len(quorum.voters) > 1 and not member.is_learner:
+                text += " That is too long to elect a new leader."
+            remedy = "Stop other heavy writers on it, or move --wal-dir to a faster disk."
+            yield Issue(WARNING, "slow_disk", text, remedy)
+
+
+def _replication_issues(member: Observed, up: Sequence[Observed]) -> Iterator[Issue]:
+    name, report = member.label, member.report
     if report is None:
         if not member.is_outdated:
             text = f"{name} did not report its state in time, so it was not checked."
@@ -220,16 +241,9 @@ def _resource_issues(name: str, report: Report) -> Iterator[Issue]:
         yield Issue(
             WARNING,
             "memory",
-            f"{name} uses {_usage(report.memory_bytes, report.memory_limit)} of memory, and refuses"
-            " writes from 75% on.",
+            f"{name} uses {_usage(report.memory_bytes, report.memory_limit)} of memory. Near the"
+            " limit, it delays or rejects writes.",
             "Raise its memory limit, or delete keys.",
-        )
-    if report.disk_seconds > _SLOW_DISK_SECONDS:
-        yield Issue(
-            WARNING,
-            "slow_disk",
-            f"The disk of {name} is slow: a write takes {report.disk_seconds * 1000:.0f} ms.",
-            "Stop other heavy writers on it, or move --wal-dir to a faster disk.",
         )
     left = report.certificate_expiry - report.now
     if report.certificate and left < _CERTIFICATE_SECONDS:

@@ -113,25 +113,33 @@ class LeaderPriority:
         now = self._loop.time()
         self._healthy = self._find_healthy(now)
         self._schedule_check()
-        if self._is_moving or self._is_suspended(now):
+        core = self._node.core
+        predecessor = core.status().followers.get(self._predecessor)
+        if predecessor is not None and predecessor.is_impaired:
+            self._predecessor = 0  # It handed over because of its disk, not for an operator.
+        if self._is_moving or self._is_suspended(now) or not core.can_commit:
             return
         candidates = [
             follower
             for follower, streak in sorted(self._healthy.items())
-            if self._priority_of(follower) > self._priority
+            if self._priority_of(follower) > self._own_rank()
             and now - streak.began >= self._wait_of(follower)
         ]
         if candidates:
             self._hand_over(max(candidates, key=self._priority_of))
 
+    def _own_rank(self) -> int:
+        return 0 if self._node.core.disk_stalled else self._priority
+
     def _find_healthy(self, now: float) -> dict[int, _Streak]:
-        """Return the voters that respond, and have all that was committed at the last check."""
+        """Return the voters whose disks work, and hold what was committed at the last check."""
         core, healthy = self._node.core, {}
         for follower, progress in core.status().followers.items():
             if (
                 follower in core.configuration.voters
                 and self._peers.is_connected(follower)
                 and progress.recent_active
+                and not progress.is_impaired
                 and progress.match_index >= self._commit_index
             ):
                 new = _Streak(self._peers.active_since(follower), now)
@@ -163,7 +171,7 @@ class LeaderPriority:
             "moving the leadership to %x, whose leader priority %d is higher than this member's %d",
             transferee,
             self._priority_of(transferee),
-            self._priority,
+            self._own_rank(),
         )
         self._is_moving = True
         self._move_leader(transferee, done)

@@ -213,6 +213,7 @@ class MemberServer:
             for follower, progress in sorted(self.node.core.status().followers.items())
             if follower in voters
             and progress.recent_active
+            and not progress.is_impaired
             and self.transport.active_since(follower) is not None
         ]
         if active:

@@ -117,6 +117,7 @@ class Live:
             "steps": self._steps,
             "waiting": pending.count,
             "diskFull": node.core.disk_full,
+            "diskStalled": node.core.disk_stalled,
             "writes": writes,
             "reads": reads,
             "watches": watches,

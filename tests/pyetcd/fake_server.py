@@ -44,6 +44,8 @@ class FakeCore:
 
     answer: Status
     disk_full: bool = False
+    disk_stalled: bool = False
+    can_commit: bool = True
 
     def status(self) -> Status:
         return self.answer

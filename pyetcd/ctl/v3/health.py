@@ -59,7 +59,7 @@ def _best_verdict(settings: Settings, urls: Iterable[str]) -> dict[str, Any]:
     found = _ask_all(settings, urls)
     verdicts = [it for it in found.values() if isinstance(it, dict)]
     reached = [url for url, it in found.items() if isinstance(it, dict | NotEtcd)]
-    if reached and all(it["failure_tolerance"] < 0 for it in verdicts):
+    if reached and not any(_sees_leader(it) and "writable" in it for it in verdicts):
         # These endpoints may be cut off from a working cluster, or be of an earlier release.
         members = _advertised_urls(settings, reached[0])
         for url, it in _ask_all(settings, members.keys() - found.keys()).items():
@@ -67,7 +67,7 @@ def _best_verdict(settings: Settings, urls: Iterable[str]) -> dict[str, Any]:
             if isinstance(it, dict) and it["member_id"] == members[url]:
                 verdicts.append(it)
     if verdicts:
-        return max(verdicts, key=lambda it: it["failure_tolerance"])
+        return max(verdicts, key=_credibility)
     reasons = (
         f"{url} gives no verdict; for etcd and pyetcd 1.1, use pyetcdctl endpoint health --cluster"
         if isinstance(error, NotEtcd)
@@ -76,6 +76,19 @@ def _best_verdict(settings: Settings, urls: Iterable[str]) -> dict[str, Any]:
         if isinstance(error, Exception)
     )
     raise failure("the health of the cluster is unknown", _UNKNOWN, "\n".join(reasons))
+
+
+def _sees_leader(verdict: dict[str, Any]) -> bool:
+    return not any(it["check"] in ("no_quorum", "no_leader") for it in verdict["issues"])
+
+
+def _credibility(verdict: dict[str, Any]) -> tuple[bool, bool, bool, int]:
+    """Rank a verdict. Those without `writable` are from release 1.2, which overlooks hung disks.
+
+    Among members that see a working cluster, the one that knows of the most problems is right.
+    """
+    tolerance = verdict["failure_tolerance"]
+    return _sees_leader(verdict), "writable" in verdict, tolerance >= 0, -tolerance
 
 
 def _ask_all(settings: Settings, urls: Iterable[str]) -> dict[str, dict[str, Any] | Exception]:

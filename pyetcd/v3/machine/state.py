@@ -212,6 +212,10 @@ class V3State:
         """Return the names of the active alarms, such as "NOSPACE"."""
         return sorted({alarm.kind.name for alarm in self.alarms})
 
+    def owned_alarms(self) -> list[tuple[str, int]]:
+        """Return the name of each active alarm, with the member that it was raised for."""
+        return [(alarm.kind.name, alarm.member_id) for alarm in self.alarms]
+
     def _set_alarm(self, alarm: Alarm, *, is_active: bool) -> bool:
         """Change an alarm; return whether it is active, or was."""
         was_active = alarm in self.alarms

@@ -11,6 +11,7 @@ from pyetcd.v3.errors import (
     NO_LEADER,
     NOT_LEADER,
     RESOURCE_EXHAUSTED,
+    TIMED_OUT,
     TRANSFER_TIMED_OUT,
     V3Error,
 )
@@ -72,6 +73,9 @@ class MaintenanceService(WaitingService):
         alarms = []
         if request.action == api.AlarmAction.GET:
             await self.catch_up(request, call)
+            # etcd commits this request, and `endpoint health` relies on that to test writes.
+            if not self.server.node.core.can_commit:
+                raise V3Error(*TIMED_OUT)
             alarms = [
                 api.AlarmMember(*alarm)
                 for alarm in sorted(self.guard.state.alarms)

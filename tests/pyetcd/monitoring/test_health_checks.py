@@ -1,3 +1,5 @@
+import pytest
+
 from pyetcd.errors import RaftInternal
 from pyetcd.http import Router
 from pyetcd.monitoring.health_checks import HealthChecks
@@ -65,6 +67,25 @@ def test_serializable_health_needs_no_leader():
     server = FakeServer(leader=0)
     assert begin(server, "/health").response().status == 503
     assert begin(server, "/health?serializable=true").response().status == 200
+
+
+@pytest.mark.parametrize(
+    ("fault", "failing"),
+    [
+        ({}, []),
+        ({"disk_stalled": True}, ["/health"]),
+        ({"disk_full": True}, ["/health"]),
+        ({"can_commit": False}, ["/health", "/readyz"]),
+    ],
+)
+def test_bad_disks_never_fail_a_liveness_probe(fault, failing):
+    server = FakeServer()
+    vars(server.node.core).update(fault)
+    paths = ("/health", "/readyz", "/livez", "/health?serializable=true")
+    wires = {path: begin(server, path) for path in paths}
+    for confirm in server.readers:
+        confirm(None)
+    assert [path for path, wire in wires.items() if wire.response().status != 200] == failing
 
 
 def test_results_of_checks_are_metrics():

@@ -77,6 +77,11 @@ CAUSES: dict[str, dict[str, str]] = {
         f"etcd_server_is_leader{{{OF}}}": "1x60",
         f"pyetcd_server_voters{{{OF}}}": "3x60",
     },
+    "WritesStopped": {
+        f"pyetcd_server_failure_tolerance{{{OF}}}": "-1x60",
+        f"etcd_server_has_leader{{{OF}}}": "1x60",
+    },
+    "DiskStalled": {f"pyetcd_server_disk_stalled{{{OF}}}": "1x60"},
     "DiskFull": {f"etcd_wal_no_space{{{OF}}}": "1x60"},
     "BackupMissing": {
         f"pyetcd_backup_last_success_timestamp_seconds{{{OF}}}": "0x60",

@@ -6,8 +6,9 @@ from dataclasses import asdict, replace
 
 import pytest
 
-from pyetcd.monitoring.report import Report
-from pyetcd.monitoring.verdict import Observed, judge
+from pyetcd.monitoring.quorum import Observed
+from pyetcd.monitoring.report import STOPPED, WORKING, Report
+from pyetcd.monitoring.verdict import judge
 
 NOW = 1e9
 DAY = 86400.0
@@ -44,6 +45,13 @@ def checks(observed):
         (members(3, leader=0), "critical", -1, "All 3 members are up, but writes have stopped"),
         (members(3, full=[3]), "warning", 0, "All 3 members are up; one more failure"),
         (members(3, [2], full=[3]), "critical", -1, "2 of 3 members are up, but writes have"),
+        (members(3, stalled=[3]), "warning", 0, "All 3 members are up; one more failure"),
+        (members(3, [2], stalled=[3]), "critical", -1, "2 of 3 members are up, but writes have"),
+        (members(3, disk_seconds=0.7, election_seconds=1.0), "warning", 1, "All 3 members are up;"),
+        (members(3, disk_seconds=0.8, election_seconds=1.0), "warning", 0, "All 3 members are up;"),
+        # The followers cannot elect each other.
+        (members(3, responsive=[1, 3]), "warning", 0, "All 3 members are up; one more failure"),
+        (members(5, responsive=[1, 2, 3, 5]), "warning", 2, "All 5 members are up; writes"),
         (members(1, alarms=["NOSPACE"]), "critical", 0, "The only member is up, but the alarm"),
     ],
 )
@@ -51,6 +59,7 @@ def test_summary_and_tolerance(observed, status, tolerance, summary):
     found = verdict(observed)
     assert (found.status, found.failure_tolerance) == (status, tolerance)
     assert found.summary.startswith(summary)
+    assert found.writable == (status != "critical")
     assert bool(found.issues) == (status != "healthy")
 
 
@@ -73,6 +82,7 @@ BACKUPS = {"backup_interval": 3600.0, "backup_time": NOW - 60, "changes_interval
         ("backup", {"backup_interval": 60.0}, {"uptime": 601.0}),
         ("backup", BACKUPS | {"changes_time": NOW - 5}, {"changes_time": NOW - 70}),
         ("mixed_versions", {}, {"version": "1.3.0"}),
+        ("disk_stalled", {}, {"stalled": [3], "disk_seconds": 3.0}),
         ("not_ready", {}, {"problem": "it is catching up"}),
         ("disconnected", {}, {"responsive": [1, 3]}),
     ],
@@ -96,9 +106,41 @@ def test_learner_that_is_down_needs_attention_but_costs_no_tolerance():
 
 def test_leader_decides_who_is_up_and_who_is_behind():
     leader, *others = members()
-    leader.report.responsive, leader.report.lagging = [1, 2], [2]
+    leader.report.lagging = [2]
     assert verdict([*others, leader]).failure_tolerance == 0
+    leader.report.responsive = [1, 2]
+    assert verdict([*others, leader]).failure_tolerance == -1
     assert checks([*others, leader]) == ["member_behind", "member_down"]
+
+
+def test_leader_that_only_a_learner_remembers_is_gone():
+    *voters, learner = members(4, down=[1, 2], leader=0)
+    learner.report.leader = 1
+    assert not verdict([*voters, learner._replace(is_learner=True)]).writable
+
+
+def test_one_current_member_notices_that_members_of_release_1_2_commit_nothing():
+    assert checks(members(writes=WORKING)) == []
+    assert checks(members(writes=STOPPED)) == ["no_progress"]
+    leader, *others = members(writes=STOPPED)
+    leader.report.writes = WORKING
+    assert verdict([leader, *others]).writable
+
+
+def test_verdict_tells_a_paused_member_from_a_partitioned_and_a_dead_one():
+    *others, last = members(down=[3])
+    assert verdict([*others, last]).issues[0].text == "m3 is down or unreachable."
+    assert "paused" in verdict([*others, last._replace(is_frozen=True)]).issues[0].remedy
+    others[0].report.one_way = [3]
+    assert "one-way partition" in verdict([*others, last]).issues[0].text
+
+
+def test_alarm_names_its_member():
+    (issue,) = verdict(members(leader=3, alarms=["CORRUPT"], alarm_owners=["CORRUPT 2"])).issues
+    assert (issue.member, issue.text) == (
+        "m2",
+        "The alarm CORRUPT is active. It was raised for m2.",
+    )
 
 
 def test_member_that_the_leader_hears_is_up_without_a_report():

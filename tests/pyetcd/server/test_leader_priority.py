@@ -28,7 +28,8 @@ class World:
             for it in self.configuration.voters[1:]
         }
         self.connections = dict.fromkeys(self.followers, 0.0)
-        self.refuses = False
+        self.refuses = self.disk_stalled = False
+        self.can_commit = True
         self.moves: list[int] = []
         self.priority = LeaderPriority(
             priorities[0], 1, cast(Any, self), cast(Any, self), self.move
@@ -91,6 +92,8 @@ FAULTS: dict[str, Callable[[World], object]] = {
     "disconnected": lambda it: it.connections.pop(3),
     "silent": lambda it: setattr(it.followers[3], "recent_active", False),
     "behind": lambda it: setattr(it.followers[3], "match_index", 9),
+    "hung disk": lambda it: setattr(it.followers[3], "disk_stalled", True),
+    "full disk": lambda it: setattr(it.followers[3], "lacks_room", True),
     "learner": lambda it: setattr(it, "configuration", Configuration((1, 2), learners=(3,))),
     "restarted": lambda it: it.restart(3),
 }
@@ -104,6 +107,26 @@ async def test_member_that_is_not_healthy_for_the_whole_wait_is_passed_over(faul
     FAULTS[fault](world)
     await world.seconds_until_move()
     assert world.moves == [2]
+
+
+@pytest.mark.parametrize(("can_commit", "moves"), [(True, [2]), (False, [])])
+@virtual_time
+async def test_leader_with_a_hung_disk_hands_over_if_a_successor_can_be_elected(
+    can_commit: bool, moves: list[int]
+) -> None:
+    world = World(2, 1, 0)
+    world.disk_stalled, world.can_commit = True, can_commit
+    await world.seconds_until_move()
+    assert world.moves == moves
+
+
+@virtual_time
+async def test_member_that_handed_over_because_of_its_disk_leads_again_once_it_recovers() -> None:
+    world = World(1, 2, transferred_by=2)
+    world.followers[2].disk_stalled = True
+    await asyncio.sleep(60)
+    world.followers[2].disk_stalled = False
+    assert await world.seconds_until_move() == 5
 
 
 @virtual_time

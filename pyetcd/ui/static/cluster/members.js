@@ -92,7 +92,8 @@ class Card {
       this.#log.textContent = state.lastIndex.toLocaleString("en");
       this.#watches.textContent = state.watches.toLocaleString("en");
       this.#behind.textContent = behind.toLocaleString("en");
-      this.#disk.textContent = this.#diskMilliseconds === null ? "–" : `${this.#diskMilliseconds.toFixed(1)} ms`;
+      const latency = this.#diskMilliseconds === null ? "–" : `${this.#diskMilliseconds.toFixed(1)} ms`;
+      this.#disk.textContent = state.diskFull ? "full" : state.diskStalled ? "hangs" : latency;
     }
     const problem = problemOf(live, member, issues);
     const isUnknown = !live.isHeard(member) && !live.isSettled;

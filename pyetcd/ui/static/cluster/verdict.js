@@ -39,7 +39,8 @@ export class Verdict {
     const heard = live.sorted.filter((it) => live.isHeard(it));
     if (!heard.length) return live.isSettled ? unknown("This page cannot reach any member.") : previous;
     // The leader knows best, and a member without one may be cut off from a working cluster.
-    const rank = (it) => (it === live.leader ? 2 : it.state.leader ? 1 : 0);
+    // Members without `diskStalled` run release 1.2, whose verdict overlooks hung disks.
+    const rank = (it) => (it.state.leader ? 4 : 0) + ("diskStalled" in it.state ? 2 : 0) + (it === live.leader ? 1 : 0);
     for (const { url } of heard.sort((a, b) => rank(b) - rank(a))) {
       try {
         const signal = AbortSignal.any([this.#signal, AbortSignal.timeout(TIMEOUT_MILLISECONDS)]);

@@ -1,0 +1,106 @@
+"""Works out from the members' reports who can commit writes, and how many of them can fail."""
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from pyetcd.monitoring.report import STOPPED, Report
+from pyetcd.monitoring.tolerance import failure_tolerance
+
+
+class Observed(NamedTuple):
+    """What the judging member has learned about one member."""
+
+    id: int
+    # "" if it has never started
+    name: str
+    is_learner: bool = False
+    report: Report | None = None
+    # It responded, but its release has no reports.
+    is_outdated: bool = False
+    # The bounds on how many seconds its clock is ahead of the judging member's
+    clock_ahead: tuple[float, float] = (0.0, 0.0)
+    # Whether the judging member exchanges Raft messages with it
+    is_connected: bool = True
+    # Its machine accepted a connection, but its process did not respond.
+    is_frozen: bool = False
+
+    @property
+    def label(self) -> str:
+        """The name for messages."""
+        return self.name or f"member {self.id:x}"
+
+
+class Quorum(NamedTuple):
+    """The members by their state, as sets of IDs."""
+
+    # The report of the leader, or else of the best-informed member
+    newest: Report
+    # 0 for none
+    leader: int
+    voters: set[int]
+    up: set[int]
+    full: set[int]
+    stalled: set[int]
+    behind: set[int]
+    # -1 if writes have stopped
+    tolerance: int = -1
+
+    @property
+    def is_reachable(self) -> bool:
+        """Whether enough voters are up, whatever the state of their disks."""
+        return 2 * len(self.voters & self.up) > len(self.voters)
+
+    @property
+    def working(self) -> set[int]:
+        """The voters that are making entries durable."""
+        return (self.voters & self.up) - self.full - self.stalled - self.behind
+
+
+def assess(own: Report, members: Sequence[Observed]) -> Quorum:
+    """Return the state of the quorum, as seen by the member that made the report `own`."""
+    reports = [own, *(it.report for it in members if it.report is not None)]
+    # A member that is cut off from the leader may still reach one that is not.
+    newest = max(reports, key=lambda it: (it.term, it.leader == it.id, _leader_of(it)))
+    leader = _leader_of(newest)
+    if leader == newest.id:
+        up = set(newest.responsive)
+    else:
+        up = {it.id for it in members if it.is_connected and (it.report or it.is_outdated)}
+        up.add(leader)
+    quorum = Quorum(
+        newest,
+        leader,
+        voters={it.id for it in members if not it.is_learner},
+        up=up,
+        full={*newest.full, *(it.id for it in reports if it.id in it.full)},
+        stalled={*newest.stalled, *(it.id for it in reports if it.id in it.stalled)},
+        behind=set(newest.lagging),
+    )
+    # Members of release 1.2 do not report stalled disks, but the others see the effect.
+    writes = {it.writes for it in reports if it.leader == leader and it.writes}
+    if not leader or writes == {STOPPED}:
+        return quorum
+    if _tolerance(quorum, quorum.working, reports) < 0:
+        return quorum
+    # The next failure may be the leader's.
+    electors = quorum.working - {it.id for it in reports if it.is_too_slow_to_vote}
+    return quorum._replace(tolerance=max(_tolerance(quorum, electors, reports), 0))
+
+
+def _leader_of(report: Report) -> int:
+    """Return the leader that a member is connected to. A learner remembers one that is gone."""
+    return report.leader if report.leader in report.responsive else 0
+
+
+def _tolerance(quorum: Quorum, working: set[int], reports: Sequence[Report]) -> int:
+    """Return how many voters can fail, such that one of the others still reaches a quorum."""
+    voters = len(quorum.voters)
+    reached = {member: set(working) for member in working}
+    for report in reports:
+        if report.id in working:
+            for other in working - set(report.responsive):
+                reached[report.id].discard(other)
+                reached[other].discard(report.id)
+    # To survive n failures, n + 1 voters must each be able to lead after losing n of their peers.
+    spare = sorted((failure_tolerance(voters, len(it)) for it in reached.values()), reverse=True)
+    return sum(count >= failures for failures, count in enumerate(spare)) - 1

@@ -21,6 +21,7 @@ them, and check everything that they decode.
     v3_channel.py, v3_member_channel.py           their calls, retries and watch streams
     v3_protocols.py, http2_client.py              gRPC and JSON as bytes
     v3_history.py, v3_rights.py                   check the responses
+    verdicts.py                                   checks the health verdict against the truth
     link.py                                       TCP with delay, bandwidth and buffers
 """
 

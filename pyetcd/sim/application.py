@@ -45,6 +45,7 @@ from pyetcd.sim.request_checker import Entry, RequestChecker, Session
 from pyetcd.sim.requests import Request
 from pyetcd.sim.v3_history import V3History
 from pyetcd.sim.v3_load import V3Load
+from pyetcd.sim.verdicts import VerdictCheck
 from pyetcd.sim.watchers import V2Watcher
 from pyetcd.sim.wire import Answer, Call, Credential, json_request
 from pyetcd.v2.store import Store
@@ -176,6 +177,8 @@ class Etcd:
         self.v3_history.require_complete()
         self._verify_store(own.state.store)
         self.checker.check_registers()
+        if self.load.checks_verdict:
+            VerdictCheck(self, self._cluster).run_random(self.world.stream("verdicts"))
 
     def _verify_store(self, store: Store) -> None:
         history = self.checker.history

@@ -45,6 +45,8 @@ class Load:
     learners: bool = False
     # Lost disks. Their members replace themselves, and learners get their votes by themselves.
     disk_loss_seconds: float = 0.0
+    # Whether the run ends with lasting faults, which the health verdict must describe correctly.
+    checks_verdict: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,6 +131,8 @@ def draw_world(seed: int) -> World:
         # As in production.
         pre_vote=True,
         check_quorum=True,
+        probe_disk=True,
+        mixed_versions=seed % 4 == 0,
         max_uncommitted_bytes=max(options.max_uncommitted_bytes, _LEAST_UNCOMMITTED_BYTES),
         # The server decides on its snapshots.
         snapshot_entries=0,
@@ -150,6 +154,7 @@ def draw_world(seed: int) -> World:
         value_bytes=choice((0, 0, 0, 3_000)),
         bad_clients=choice((False, True, True)),
         outage_seconds=choice((0.0, 0.0, 0.0, 15.0)),
+        checks_verdict=seed % 2 == 0,
     )
     if load.v3_clients and load.bad_clients:
         # The longest is rare, because it takes as much CPU time as several runs.

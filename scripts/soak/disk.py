@@ -33,6 +33,8 @@ class Plan:
     # The duration of each flush in seconds.
     slowest: float = 0.0
     fastest: float = 0.0
+    # Whether flushes wait until the plan changes.
+    hangs: bool = False
     # The operation that fails ("write" or "flush"), after `after` successful ones.
     fails: str = ""
     after: int = 0
@@ -91,7 +93,7 @@ class FaultyFiles(DiskFiles):
         self._do("write", "write", descriptor, data, offset)
 
     def write_durably(self, descriptor: int, data: bytes, offset: int) -> None:
-        if self._look().slowest:
+        if (plan := self._look()).slowest or plan.hangs:
             # If the process is killed during the wait, only the first page was written.
             super().write(descriptor, data[: PAGE - offset % PAGE], offset)
             self._wait()
@@ -208,9 +210,10 @@ class FaultyFiles(DiskFiles):
 
     def _wait(self) -> None:
         """Extend a flush."""
-        plan = self._look()
+        # Not time.sleep: libfaketime breaks the system call that it makes.
+        while (plan := self._look()).hangs:
+            threading.Event().wait(0.05)
         if plan.slowest:
-            # Not time.sleep: libfaketime breaks the system call that it makes.
             threading.Event().wait(self._random.uniform(plan.fastest, plan.slowest))
 
 

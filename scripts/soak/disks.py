@@ -14,6 +14,7 @@ from scripts.soak.disk import Plan
 from scripts.soak.faults import Fault, Scene
 from scripts.soak.http import NoAnswer, ask_once
 from scripts.soak.members import Member, Unhealthy
+from scripts.soak.verdicts import check_verdict
 from tests.cluster.processes import key_path
 
 # Marks the log line with the reason for which a process ends.
@@ -34,6 +35,22 @@ async def slow_flushes(scene: Scene) -> None:
     for member in members:
         member.set_disk(Plan(seed=scene.random.getrandbits(32), fastest=0.01, slowest=0.5))
     await scene.hold(2.0, 4.0)
+    await check_verdict(scene, members, "is slow")
+    for member in members:
+        member.set_disk(None)
+
+
+async def hung(scene: Scene, whose: str) -> None:
+    """Let the flushes of some members hang."""
+    members = scene.majority()
+    if whose != "a majority":
+        find = scene.cluster.leader if whose == "the leader" else scene.cluster.follower
+        members = [await find()]
+    scene.note(f"hung disks of {[member.name for member in members]}")
+    for member in members:
+        member.set_disk(Plan(hangs=True))
+    await scene.hold(2.0, 4.0)
+    await check_verdict(scene, members, "hangs")
     for member in members:
         member.set_disk(None)
 
@@ -89,6 +106,7 @@ async def full(scene: Scene, whose: str) -> None:
     if len(filled) == len(scene.cluster.members) and not await _refuses(scene, members[0]):
         scene.problems.append(f"{members[0].name} does not report its full disk")
     await scene.hold()
+    await check_verdict(scene, filled, "is full")
     for member in members:
         member.set_disk(None)
     await scene.cluster.recover()
@@ -248,6 +266,10 @@ async def old_copy(scene: Scene) -> None:
 
 FAULTS: Final = (
     Fault("slow flushes", slow_flushes, mixes=True),
+    *(
+        Fault(f"hung disk of {whose}", partial(hung, whose=whose), mixes=True)
+        for whose in ("a follower", "the leader", "a majority")
+    ),
     Fault("kill during a write", kill_during_write, mixes=True),
     Fault("EIO on a write", partial(error, kind="write")),
     Fault("EIO on a flush", partial(error, kind="flush")),

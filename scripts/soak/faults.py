@@ -27,6 +27,8 @@ class Scene:
     # Two kinds of clients: what they have written, and connections for the v3 API.
     writers: Writers
     v3: V3Keys
+    # Whether several faults run at the same time.
+    is_mixed: bool = False
     # The actions of the fault, for the report.
     notes: list[str] = field(default_factory=list)
     # The problems that the fault itself has found.

@@ -9,6 +9,7 @@ from scripts.soak.faults import Fault, Scene
 from scripts.soak.http import Http, NoAnswer
 from scripts.soak.members import Member
 from scripts.soak.switch import Link
+from scripts.soak.verdicts import check_verdict
 from tests.cluster.processes import key_path
 
 # More than the entries that a member keeps before its snapshot, plus one snapshot interval.
@@ -35,6 +36,7 @@ async def end_some(scene: Scene, how: str, whose: str) -> None:
     await end(scene, members, how)
     # Without a majority, the clients can only wait.
     await (scene.hold() if len(members) == 1 else scene.hold(0.2, 1.5))
+    await check_verdict(scene, members, "is down")
     scene.cluster.start()
 
 
@@ -87,6 +89,7 @@ async def pause_leader(scene: Scene, seconds: float) -> None:
     leader.process.stop()
     try:
         await asyncio.sleep(seconds)
+        await check_verdict(scene, [leader], "accepts connections, but does not respond")
     finally:
         leader.process.cont()
 

@@ -1,30 +1,45 @@
 """Faults: partitions and unreliable links."""
 
+from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
 from scripts.soak.faults import Fault, Scene
 from scripts.soak.switch import Link
+from scripts.soak.verdicts import check_verdict
 
 CUT: Final = Link(loss=1.0)
 
 
 async def disturb(
-    scene: Scene, sources: list[int], targets: list[int], link: Link, *, both_ways: bool = False
+    scene: Scene,
+    sources: list[int],
+    targets: list[int],
+    link: Link,
+    *,
+    both_ways: bool = False,
+    blamed: Sequence[int] = (),
 ) -> None:
-    """Change the links from some nodes to others for some seconds."""
+    """Change the links from some nodes to others for some seconds.
+
+    The health verdict must name the `blamed` nodes.
+    """
     scene.network.set(sources, targets, link)
     if both_ways:
         scene.network.set(targets, sources, link)
     scene.network.apply()
     await scene.hold(2.0, 4.0)
+    # On links that are merely unreliable, a test write fails or succeeds by chance.
+    if link.loss == CUT.loss:
+        members = [it for it in scene.cluster.members if it.node in blamed]
+        await check_verdict(scene, members, "one-way" if link.inbound_only else "")
     scene.network.heal()
 
 
 async def isolate(scene: Scene, nodes: list[int]) -> None:
     """Disconnect nodes from all members, but not from the clients."""
     scene.note(f"isolate {nodes}")
-    await disturb(scene, nodes, scene.cluster.nodes, CUT, both_ways=True)
+    await disturb(scene, nodes, scene.cluster.nodes, CUT, both_ways=True, blamed=nodes)
 
 
 async def isolate_one(scene: Scene) -> None:
@@ -49,7 +64,7 @@ async def one_way(scene: Scene) -> None:
     others = [it for it in scene.cluster.nodes if it != node]
     ends = ([node], others) if scene.random.random() < 0.5 else (others, [node])
     scene.note(f"no packets from {ends[0]} to {ends[1]}")
-    await disturb(scene, *ends, CUT)
+    await disturb(scene, *ends, CUT, blamed=[node])
 
 
 async def leader_sees_half(scene: Scene) -> None:
@@ -58,7 +73,15 @@ async def leader_sees_half(scene: Scene) -> None:
     others = [node for node in scene.cluster.nodes if node != leader]
     disconnected = scene.random.sample(others, len(others) // 2)
     scene.note(f"the leader {leader} is disconnected from {disconnected}")
-    await disturb(scene, [leader], disconnected, CUT, both_ways=True)
+    await disturb(scene, [leader], disconnected, CUT, both_ways=True, blamed=disconnected)
+
+
+async def followers_apart(scene: Scene) -> None:
+    """Disconnect the followers from each other, so that none of them could replace the leader."""
+    leader = (await scene.cluster.leader()).node
+    followers = [node for node in scene.cluster.nodes if node != leader]
+    scene.note(f"the followers {followers} only reach the leader")
+    await disturb(scene, followers, followers, CUT, blamed=followers)
 
 
 async def bad_links(scene: Scene, link: Link) -> None:
@@ -71,12 +94,13 @@ async def loss(scene: Scene) -> None:
     await bad_links(scene, Link(loss=scene.random.uniform(0.05, 0.3)))
 
 
-async def black_hole(scene: Scene) -> None:
-    """Drop all packets to the peer port of one node."""
+async def black_hole(scene: Scene, *, inbound_only: bool = False) -> None:
+    """Drop all packets of the peer protocol to one node, or only those to its own peer port."""
     node = scene.choose().node
     others = [it for it in scene.cluster.nodes if it != node]
     scene.note(f"black hole at the peer port of {node}")
-    await disturb(scene, others, [node], Link(loss=1.0, peer_port_only=True))
+    link = Link(loss=1.0, peer_port_only=True, inbound_only=inbound_only)
+    await disturb(scene, others, [node], link, blamed=[node])
 
 
 FAULTS: Final = (
@@ -86,11 +110,13 @@ FAULTS: Final = (
     Fault("isolate all", isolate_all, mixes=True),
     Fault("one way only", one_way, mixes=True),
     Fault("leader sees half", leader_sees_half, mixes=True),
+    Fault("followers apart", followers_apart, mixes=True),
     Fault("delay", partial(bad_links, link=Link(delay=200, jitter=100)), mixes=True),
     Fault("loss", loss, mixes=True),
     Fault("duplicates", partial(bad_links, link=Link(duplicate=0.3)), mixes=True),
     Fault("reorder", partial(bad_links, link=Link(reorder=0.3)), mixes=True),
     Fault("slow links", partial(bad_links, link=Link(rate=100_000)), mixes=True),
     Fault("black hole", black_hole, mixes=True),
+    Fault("firewall", partial(black_hole, inbound_only=True), mixes=True),
     Fault("connection resets", partial(bad_links, link=Link(reset=0.05)), mixes=True),
 )

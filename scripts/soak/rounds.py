@@ -87,6 +87,7 @@ class Round:
 
     async def _run(self, faults: list[Fault], totals: Totals) -> list[str]:
         checker = self._make_client()
+        self.scene.is_mixed = len(faults) > 1
         await self.registers.prepare(checker)
         await self.v3_keys.prepare()
         if any(fault.fills for fault in faults):

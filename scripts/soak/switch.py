@@ -49,6 +49,8 @@ class Link:
     reset: float = 0.0
     # Whether the faults concern only connections to the peer port.
     peer_port_only: bool = False
+    # Whether that excludes the connections that the target has opened.
+    inbound_only: bool = False
 
 
 Table = dict[tuple[int, int], Link]
@@ -81,7 +83,7 @@ class Switch:
             return []  # IPv6 router solicitations of the kernel
         ends = source, target = packet[15], packet[19]
         link = self.table.get(ends, CLEAR)
-        if link is CLEAR or (link.peer_port_only and not _is_peer_traffic(packet)):
+        if link is CLEAR or (link.peer_port_only and not _is_peer_traffic(packet, link)):
             return [(now, target, packet)]
         draw = self._random.random
         if link.reset and draw() < link.reset and (ends_reset := _resets(packet)):
@@ -106,9 +108,12 @@ class Switch:
         return deliveries
 
 
-def _is_peer_traffic(packet: bytes) -> bool:
+def _is_peer_traffic(packet: bytes, link: Link) -> bool:
     header = (packet[0] & 15) * 4
-    return packet[9] == _TCP and PEER_PORT in struct.unpack_from(">HH", packet, header)
+    if packet[9] != _TCP:
+        return False
+    source_port, target_port = struct.unpack_from(">HH", packet, header)
+    return bool(target_port == PEER_PORT or (source_port == PEER_PORT and not link.inbound_only))
 
 
 def _resets(packet: bytes) -> tuple[bytes, bytes] | None:

@@ -1,6 +1,7 @@
 """`pyetcdctl health` and the failure tolerance, while real members fail."""
 
 import json
+import os
 import re
 import sys
 from urllib.request import urlopen
@@ -11,7 +12,8 @@ from pyetcd.client import Client
 from pyetcd.client.errors import Refused
 from pyetcd.ctl.main import run
 from pyetcd.testing import Cluster as InProcessCluster
-from tests.cluster.processes import Cluster, wait_for
+from scripts.soak.disk import Plan
+from tests.cluster.processes import IMPORT_PATH, Cluster, wait_for
 from tests.cluster.test_clocks import LIBFAKETIME, Clocks
 from tests.releases.sources import RELEASES, extract
 
@@ -53,7 +55,7 @@ def test_verdict_follows_failures_without_a_login(tmp_path, health):
         hung.stop()
         code, printed = health(killed.client_url, "WARNING: 2 of 3 members are up; one more")
         assert code == 1
-        assert f"{hung.name} is down or unreachable" in printed
+        assert f"{hung.name} is down or unreachable: it accepts connections" in printed
         assert tolerance(url) == 0
 
         killed.kill()
@@ -63,6 +65,69 @@ def test_verdict_follows_failures_without_a_login(tmp_path, health):
 
         leader.kill()
         assert health(url, "the health of the cluster is unknown")[0] == 3
+
+
+def with_faulty_disks(tmp_path, *sources):
+    """Return a cluster whose members run these sources, and obey the plan in `plan_of`."""
+    cluster = Cluster(tmp_path)
+    for member, source in zip(cluster.members, sources, strict=True):
+        member.command = [sys.executable, "-P", "-m", "scripts.soak.start", str(plan_of(member))]
+        member.environment["PYTHONPATH"] = os.pathsep.join(filter(None, [source, IMPORT_PATH]))
+    return cluster
+
+
+def plan_of(member):
+    return member.data_dir.with_suffix(".plan")
+
+
+def probes(member):
+    return [member.request("GET", path).status for path in ("/health", "/readyz", "/livez")]
+
+
+def test_idle_cluster_notices_hung_disks_and_their_recovery_without_writing(tmp_path, health):
+    with with_faulty_disks(tmp_path, "", "", "") as cluster:
+        leader, followers = cluster.leader(), cluster.followers()
+        url = leader.client_url
+        cluster.wait_agreed()
+        index = leader.raft_index()
+        for member in followers:
+            Plan(hangs=True).write(plan_of(member))
+        code, printed = health(url, "All 3 members are up, but writes have stopped")
+        assert code == 2
+        assert all(f"The disk of {it.name} hangs" in printed for it in followers)
+        wait_for(lambda: all(probes(it) == [503, 503, 200] for it in cluster.members), 20, "503")
+        assert tolerance(url) == -1
+        assert run(["--endpoints", url, "--command-timeout=500ms", "endpoint", "health"]) == 1
+
+        hung, recovered = followers
+        plan_of(recovered).unlink()
+        assert health(url, "All 3 members are up; one more failure stops writes")[0] == 1
+        wait_for(lambda: probes(hung) == [503, 200, 200], 20, "a ready member")
+        assert (probes(leader), tolerance(url)) == ([200, 200, 200], 0)
+        assert leader.raft_index() == index
+        # More than the leader sends without an acknowledgement
+        with Client(hung.client_url) as client:
+            for number in range(300):
+                client.put("key", str(number))
+
+        plan_of(hung).unlink()
+        assert run(["--endpoints", url, "cluster-health", "--wait"]) == 0
+        health(url, "writes continue if 1 fails")
+
+
+def test_member_of_release_1_2_does_not_hide_a_hung_disk(tmp_path, health):
+    sources = extract("1a7bd69e", tmp_path)
+    if sources is None:
+        pytest.skip("needs the history of git")
+    cluster = with_faulty_disks(tmp_path, str(sources), str(sources), "")
+    old, _, new = cluster.members
+    # It never campaigns, so the leader is of the earlier release.
+    new.flags += ["--election-timeout=20000"]
+    with cluster:
+        Plan(hangs=True).write(plan_of(new))
+        assert "one more failure" in health(old.client_url, f"The disk of {new.name} hangs")[1]
+        assert new.put("key", "value").status == 201
+        plan_of(new).unlink()
 
 
 def test_members_of_release_1_1_are_up_and_lead_to_a_member_with_a_verdict(tmp_path, health):

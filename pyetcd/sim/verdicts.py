@@ -1,0 +1,206 @@
+"""Checks the health verdict against the truth, while faults last on an idle cluster.
+
+1. A member that sees a leader says that writes work if and only if a test write succeeds. If one
+   succeeds, some member says so.
+2. Each verdict with a leader names the faulty members, and the causes.
+3. If a verdict claims a failure tolerance, writes survive the loss of another member.
+4. Once the faults have ended, all verdicts are healthy again.
+"""
+
+from collections.abc import Callable, Sequence
+from random import Random
+from typing import TYPE_CHECKING, Final
+
+from pyetcd.errors import EtcdError
+from pyetcd.monitoring.quorum import Observed
+from pyetcd.monitoring.report import Report, Reporter
+from pyetcd.monitoring.verdict import HEALTHY, Verdict, judge
+from pyetcd.server.commands import SetVersion
+from pyetcd.version import CLUSTER_VERSION
+from raft.sim import MILLISECOND, SECOND, SimulatedCluster, Unsafe
+
+if TYPE_CHECKING:
+    from pyetcd.sim.application import Etcd
+
+# Each fault, and the checks that may report it
+FAULTS: Final = {
+    "hung disk": ("disk_stalled",),
+    "slow disk": ("slow_disk",),
+    "full disk": ("disk_full",),
+    "killed": ("member_down",),
+    "paused": ("member_down",),
+    "deaf": ("member_down",),
+    "mute": ("member_down",),
+    "cut from one": ("member_down", "disconnected"),
+}
+# How long a verdict may take to notice a change
+_NOTICE_US: Final = 10 * SECOND
+# Longer than the request timeout, so that it includes an election and a retry
+_WRITE_US: Final = 15 * SECOND
+_STEP_US: Final = SECOND // 2
+_SLOW_US: Final = 220 * MILLISECOND
+_FOREVER_US: Final = 1_000 * SECOND
+
+
+class VerdictCheck:
+    """Injects lasting faults into a cluster that has recovered, and whose clients have stopped."""
+
+    def __init__(self, etcd: "Etcd", cluster: SimulatedCluster, slow_us: int = _SLOW_US) -> None:
+        self._etcd = etcd
+        self._cluster = cluster
+        self._clock = etcd.world.clock
+        # A write to a slow disk takes between half and twice this time.
+        etcd.world.options.slow_us = slow_us
+        self._configuration = etcd.world.facts.configuration
+
+    def run_random(self, rng: Random) -> None:
+        """Check up to two random faults. Raises Unsafe."""
+        members = self._configuration.servers
+        victims = rng.sample(members, min(rng.randint(1, 2), len(members)))
+        self.run({it: rng.choice(list(FAULTS)) for it in victims}, rng.choice(members))
+
+    def run(self, faults: dict[int, str], next_victim: int) -> None:
+        """Check the faults of some members, then the loss of `next_victim`. Raises Unsafe."""
+        self._etcd.world.trace(f"lasting faults: {faults}")
+        # Full disks first, because it takes writes to fill them.
+        in_order = sorted(faults.items(), key=lambda it: it[1] != "full disk")
+        faults = {victim: fault for victim, fault in in_order if self._inject(victim, fault)}
+        if self._etcd.world.options.mixed_versions:
+            # Old heartbeats say nothing about disks, so only a write can reveal some faults.
+            self._is_writable()
+        self._wait(_NOTICE_US)
+        verdicts = self._verdicts()
+        is_writable = self._is_writable()
+        if is_writable and not any(it.writable for it in verdicts):
+            raise Unsafe(f"with {faults}, a write succeeds despite {verdicts}")
+        for verdict in filter(_sees_leader, verdicts):
+            if verdict.writable != is_writable:
+                raise Unsafe(f"with {faults}, a write contradicts {verdict}")
+            self._check_blame(verdict, faults)
+        if any(it.failure_tolerance > 0 for it in verdicts):
+            self._cluster.servers[next_victim].stop(power=False)
+            if not self._is_writable():
+                raise Unsafe(f"with {faults}, writes stop without {next_victim:x}: {verdicts}")
+        self._check_recovery()
+        self._etcd.world.count("verdicts checked")
+
+    def _inject(self, victim: int, fault: str) -> bool:
+        """Return whether the fault has any effect."""
+        server, blocked = self._cluster.servers[victim], self._cluster.network.blocked
+        others = [it for it in self._configuration.servers if it != victim]
+        assert server.process is not None, f"{victim:x} is not running"
+        match fault:
+            case "hung disk":
+                server.process.storage.hangs = True
+            case "slow disk":
+                server.process.slow_until = self._clock.now + _FOREVER_US
+            case "full disk":
+                return self._fill(victim)
+            case "killed":
+                server.stop(power=False)
+            case "paused":
+                server.process.pause(_FOREVER_US)
+            case "deaf":
+                blocked.update((it, victim) for it in others)
+                return bool(others)
+            case "mute":
+                blocked.update((victim, it) for it in others)
+                return bool(others)
+            case _:
+                blocked.update((victim, it) for it in others[:1])
+                return bool(others)
+        return True
+
+    def _fill(self, victim: int) -> bool:
+        """Use up the space that a member has reserved, unless that takes too many writes."""
+        disk, core = self._cluster.servers[victim].disk, self._etcd.members[victim].process.core
+        disk.is_full = True
+        for _ in range(20):
+            for _ in range(30):
+                self._write(victim, lambda: None)
+            self._wait(_STEP_US)
+            if core.disk_full:
+                return True
+        disk.is_full = False
+        return False
+
+    def _check_blame(self, verdict: Verdict, faults: dict[int, str]) -> None:
+        is_partitioned = bool(self._cluster.network.blocked)
+        for victim, fault in faults.items():
+            name = self._etcd.members[victim].server.name
+            # A second fault can cut the member off, which hides the state of its disk.
+            checks = FAULTS[fault] + (("member_down", "no_report") if is_partitioned else ())
+            if not any(it.check in checks and name in it.text for it in verdict.issues):
+                # If two members cannot talk, it suffices to name the one that is left out.
+                if fault != "cut from one" or not any(it.check in checks for it in verdict.issues):
+                    raise Unsafe(f"{name} ({fault}) is missing from {verdict}")
+
+    def _check_recovery(self) -> None:
+        self._cluster.heal()
+        if any(it.is_spoiled for it in self._cluster.servers.values()):
+            return  # A restart may have found an earlier bit flip.
+        deadline = self._clock.now + 2 * _NOTICE_US
+        while unhealthy := [it for it in self._verdicts() if it.status != HEALTHY]:
+            if self._clock.now > deadline:
+                raise Unsafe(f"the faults have ended, but the verdict is {unhealthy[0]}")
+            self._wait(_STEP_US)
+
+    def _responding(self) -> list[int]:
+        return [
+            it.server_id
+            for it in self._cluster.running()
+            if it.paused_until <= self._clock.now and it.server_id in self._configuration.servers
+        ]
+
+    def _verdicts(self) -> list[Verdict]:
+        reports = {
+            it: Reporter(self._etcd.members[it].server, list, lambda: iter(())).report()
+            for it in self._responding()
+        }
+        return [judge(own, self._observe(own, reports)) for own in reports.values()]
+
+    def _observe(self, own: Report, reports: dict[int, Report]) -> Sequence[Observed]:
+        """Return what `ClusterHealth` would collect over the peer ports."""
+        server, observed = self._etcd.members[own.id].server, []
+        for member in server.cluster.in_order():
+            is_connected = member.id == own.id or server.transport.is_connected(member.id)
+            report = reports.get(member.id) if is_connected else None
+            observed.append(
+                Observed(
+                    member.id,
+                    member.name,
+                    member.is_learner,
+                    report,
+                    is_connected=is_connected,
+                    is_frozen=is_connected and report is None,
+                )
+            )
+        return observed
+
+    def _is_writable(self) -> bool:
+        """Return whether a write through any member succeeds."""
+        successes: list[bool] = []
+        for _ in range(_WRITE_US // _STEP_US):
+            for member in self._responding():
+                self._write(member, lambda: successes.append(True))
+            self._wait(_STEP_US)
+            if successes:
+                return True
+        return False
+
+    def _write(self, member_id: int, succeeded: Callable[[], None]) -> None:
+        """Propose a command that changes nothing, because the histories know no other writers."""
+        member = self._etcd.members[member_id]
+
+        def done(result: object) -> None:
+            if not isinstance(result, EtcdError):
+                succeeded()
+
+        member.process.later(0, lambda: member.server.propose(SetVersion(CLUSTER_VERSION), done))
+
+    def _wait(self, microseconds: int) -> None:
+        self._clock.run_until(self._clock.now + microseconds)
+
+
+def _sees_leader(verdict: Verdict) -> bool:
+    return not any(it.check in ("no_quorum", "no_leader") for it in verdict.issues)

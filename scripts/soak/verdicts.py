@@ -1,0 +1,86 @@
+"""Checks the health verdict against the truth, while a fault lasts."""
+
+import asyncio
+from collections.abc import Sequence
+from typing import Any, Final
+
+from scripts.soak.faults import Scene
+from scripts.soak.http import NoAnswer
+from scripts.soak.members import Member, Unhealthy
+
+# How long a verdict may be wrong, on a busy machine
+NOTICE_SECONDS: Final = 25.0
+_REQUEST_SECONDS: Final = 5.0
+
+
+async def check_verdict(scene: Scene, blamed: Sequence[Member] = (), cause: str = "") -> None:
+    """Require a verdict that agrees with a test write, and whose failure tolerance is real.
+
+    It must also name each of `blamed`, in an issue that contains `cause`.
+    """
+    if scene.is_mixed:
+        return  # Other faults keep changing the truth.
+    verdicts: list[Any] = []
+    problem = ""
+
+    async def is_right() -> bool:
+        nonlocal problem
+        verdicts[:] = await _ask_all(scene, "GET", "/health/cluster")
+        problem = _contradiction(verdicts, await _is_writable(scene), blamed, cause)
+        return not problem
+
+    try:
+        await scene.cluster.until(is_right, "a correct verdict", NOTICE_SECONDS)
+    except Unhealthy as error:
+        scene.problems.append(f"{error}, but {problem}: {verdicts}")
+        return
+    if any(it["failure_tolerance"] > 0 for it in verdicts):
+        await _check_tolerance(scene)
+
+
+def _contradiction(
+    verdicts: list[Any], is_writable: bool, blamed: Sequence[Member], cause: str
+) -> str:
+    # A member that is cut off only knows that it cannot reach a quorum.
+    informed = [
+        verdict
+        for verdict in verdicts
+        if not any(it["check"] in ("no_quorum", "no_leader") for it in verdict["issues"])
+    ]
+    if {it["writable"] for it in informed or verdicts} - {is_writable}:
+        return f"a write {'succeeds' if is_writable else 'fails'}"
+    for verdict in informed or verdicts:
+        texts = [it["text"] for it in verdict["issues"] if cause in it["text"]]
+        for member in blamed:
+            is_cut_off_itself = not informed and verdict["member"] == member.name
+            if not is_cut_off_itself and not any(member.name in it for it in texts):
+                return f"{verdict['member']} does not name {member.name} with {cause!r}"
+    return ""
+
+
+async def _check_tolerance(scene: Scene) -> None:
+    victim = scene.choose()
+    scene.note(f"kill {victim.name}, which the verdict allows")
+    await asyncio.to_thread(victim.process.kill)
+    try:
+        await scene.cluster.until(lambda: _is_writable(scene), f"a write without {victim.name}")
+    except Unhealthy as error:
+        scene.problems.append(f"the failure tolerance was wrong: {error}")
+    victim.process.start()
+
+
+async def _is_writable(scene: Scene) -> bool:
+    return bool(await _ask_all(scene, "PUT", "/v2/keys/soak-health?value=verdict"))
+
+
+async def _ask_all(scene: Scene, method: str, path: str) -> list[Any]:
+    """Return the successful responses of all members that are running and not paused."""
+
+    async def ask(member: Member) -> Any:
+        try:
+            return await scene.cluster.ask(member, method, path, seconds=_REQUEST_SECONDS)
+        except NoAnswer:
+            return None
+
+    members = [it for it in scene.cluster.running() if not it.process.paused]
+    return [it for it in await asyncio.gather(*map(ask, members)) if it]

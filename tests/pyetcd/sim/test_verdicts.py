@@ -1,0 +1,57 @@
+"""The health verdict is true under lasting faults, and the simulation notices if it is not."""
+
+from functools import partial
+
+import pytest
+
+from pyetcd.monitoring import quorum
+from pyetcd.sim import Load
+from pyetcd.sim.application import Etcd
+from pyetcd.sim.verdicts import FAULTS, VerdictCheck
+from raft.consensus import core
+from raft.sim import SECOND, Options, Simulation, Unsafe
+
+pytestmark = pytest.mark.skipif(
+    not core.__file__.endswith(".py"), reason="the simulation replaces parts of compiled classes"
+)
+
+
+def check(*faults: str, loses: int = 0, slow_us: int = 220_000, **options: bool) -> None:
+    """Check a fault for each member, with the leader first, and then the loss of one of them."""
+    settings = {"probe_disk": True, "mixed_versions": False, **options}
+    usual = Options(1, snapshot_entries=0, clients=0, segment_bytes=4096, **settings)
+    simulation = Simulation(usual, None, partial(Etcd, Load(watchers=0)))
+    world, cluster, etcd = simulation.world, simulation.cluster, simulation.application
+    cluster.heal()
+    etcd.start(cluster)
+    world.clock.run_until(3 * SECOND)
+    members = sorted(cluster.servers, key=lambda it: it != cluster.leader().server_id)
+    victims = {member: fault for member, fault in zip(members, faults, strict=True) if fault}
+    VerdictCheck(etcd, cluster, slow_us).run(victims, members[loses])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("fault", FAULTS)
+def test_verdict_is_true(fault: str) -> None:
+    check(fault, "", "", loses=1)
+    check("", "", fault)
+    check("", fault, fault)
+    check("hung disk", fault, "", mixed_versions=True)
+
+
+@pytest.mark.slow
+def test_disks_that_commit_but_cannot_elect_give_no_tolerance() -> None:
+    check("", "slow disk", "slow disk", slow_us=1_400_000)
+
+
+@pytest.mark.slow
+def test_check_finds_a_verdict_that_overlooks_idle_disks() -> None:
+    with pytest.raises(Unsafe, match="a write contradicts"):
+        check("", "hung disk", "hung disk", probe_disk=False)
+
+
+@pytest.mark.slow
+def test_check_finds_a_tolerance_that_is_too_high(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(quorum, "_tolerance", lambda *_: 1)
+    with pytest.raises(Unsafe, match="writes stop without"):
+        check("", "", "hung disk")

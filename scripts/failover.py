@@ -4,6 +4,8 @@ Prints a row for each way to end a leader: the number of times, and the median a
 without an acknowledged write. Meanwhile, clients write through the other members. Afterwards, each
 member must have all acknowledged writes.
 
+In the rows for hung and slow disks, which need strace, all clients use the member with that disk.
+
 The last row is the time from the start of a killed member until it has everything and answers.
 `--etcd PATH` measures a real etcd, too.
 """
@@ -24,6 +26,7 @@ from typing import Any, Final, NamedTuple
 
 from pyetcd.testing.certificates import certificates
 from pyetcd.testing.gateway import call, member_and_leader
+from scripts.bad_disk import HAS_STRACE, HUNG_SECONDS, delayed_flushes
 from scripts.bench.members import find_leader
 from scripts.bench.options import etcd_program, is_chosen, parse, positive, require_rows
 from tests.cluster.load import Load
@@ -37,6 +40,9 @@ AFTER_SECONDS: Final = 0.5
 # so that requests begin all the time.
 PATIENCE_SECONDS: Final = (0.3, 0.6)
 PAUSE_SECONDS: Final = 0.002
+# How long a disk is bad, and what a slow one takes for each flush
+BAD_DISK_SECONDS: Final = 5.0
+SLOW_DISK_SECONDS: Final = 0.7
 # How long anything may take at all
 LIMIT_SECONDS: Final = 30.0
 # Both pyetcd and etcd log this for each member that they reach.
@@ -51,6 +57,7 @@ class Clients(Load):
 
     def __init__(self, members: list[Member], clients: int, value: str, prefix: str) -> None:
         super().__init__(members, writers=clients, prefix=prefix)
+        self.patience_seconds = PATIENCE_SECONDS
         self._text = encoded(value)
         # The start of the newest acknowledged write
         self._newest = 0.0
@@ -65,7 +72,7 @@ class Clients(Load):
             raise
 
     def _put(self, connection: HTTPConnection, key: str, value: str) -> bool:
-        connection.timeout = random.uniform(*PATIENCE_SECONDS)
+        connection.timeout = random.uniform(*self.patience_seconds)
         began = time.monotonic()
         body = json.dumps({"key": encoded(key), "value": self._text})
         connection.request("POST", "/v3/kv/put", body)
@@ -128,6 +135,8 @@ class Scene(NamedTuple):
     cluster: Cluster
     clients: Clients
     random: random.Random
+    # The members that the clients use
+    used: list[Member]
 
     def hold(self) -> None:
         """Let the clients write for a moment."""
@@ -210,6 +219,23 @@ def pause(scene: Scene) -> float:
     return began
 
 
+def delay_disk(scene: Scene, seconds: float) -> float:
+    """Delay the flushes of the member that the clients use."""
+    (member,) = scene.used
+    assert member.process is not None, f"{member.name} is not running"
+    # The clients have no other member to try.
+    scene.clients.patience_seconds = (LIMIT_SECONDS, LIMIT_SECONDS)
+    scene.hold()
+    began = time.monotonic()
+    with delayed_flushes(member.process.pid, seconds):
+        time.sleep(BAD_DISK_SECONDS)
+    return began
+
+
+hang_disk: Final = partial(delay_disk, seconds=HUNG_SECONDS)
+slow_disk: Final = partial(delay_disk, seconds=SLOW_DISK_SECONDS)
+
+
 class Way(NamedTuple):
     """A way to end the leader, and the cluster for it."""
 
@@ -221,6 +247,8 @@ class Way(NamedTuple):
     flags: tuple[str, ...] = ()
     # Between the members
     has_tls: bool = False
+    # "leader" or "follower", if the clients only use that member
+    bad_disk: str = ""
 
 
 WAYS: Final = (
@@ -238,6 +266,10 @@ WAYS: Final = (
     Way("SIGTERM", terminate),
     # The connections stay open, so the others wait for the election timeout.
     Way("paused: at least an election timeout", pause),
+    Way("hung disk of the leader", hang_disk, clients=4, bad_disk="leader"),
+    Way("hung disk of a follower", hang_disk, clients=4, bad_disk="follower"),
+    Way("slow disk of the leader", slow_disk, clients=4, bad_disk="leader"),
+    Way("slow disk of a follower", slow_disk, clients=4, bad_disk="follower"),
 )
 
 
@@ -281,9 +313,10 @@ def end_leader(way: Way, cluster: Cluster, prefix: str, rng: random.Random) -> R
     """End the leader once, restart what was killed, and check all writes."""
     leader = find_leader(cluster)
     others = [member for member in cluster.members if member is not leader]
-    with Clients(others, way.clients, way.value, prefix) as clients:
+    used = {"leader": [leader], "follower": others[:1]}.get(way.bad_disk, others)
+    with Clients(used, way.clients, way.value, prefix) as clients:
         clients.wait_for_write()
-        began = way.end(Scene(cluster, clients, rng))
+        began = way.end(Scene(cluster, clients, rng, used))
         clients.wait_for_write()
         time.sleep(AFTER_SECONDS)
         gap = clients.longest_gap(began)
@@ -319,6 +352,9 @@ def main() -> None:
     options = parse(parser)
     require_rows("--only", options.only, [it.name for it in WAYS])
     ways = [it for it in WAYS if is_chosen(it.name, options.only)]
+    if not HAS_STRACE and any(it.bad_disk for it in ways):
+        print("The rows for bad disks are omitted, because strace is not installed.")
+        ways = [it for it in ways if not it.bad_disk]
     commands = [COMMAND, *([[options.etcd]] if options.etcd else [])]
     catch_ups: list[list[float]] = [[] for _ in commands]
     print(f"{'milliseconds: median, longest':48} times {'pyetcd':>14}", end="")

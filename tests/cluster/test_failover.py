@@ -1,10 +1,12 @@
 """The measurement of failovers ends leaders, and notices lost writes."""
 
 import random
+import time
 from pathlib import Path
 
 import pytest
 
+from scripts.bad_disk import HAS_STRACE, HUNG_SECONDS, delayed_flushes
 from scripts.failover import WAYS, check, run
 from tests.cluster.processes import COMMAND, OTHER_SERVER, Cluster
 
@@ -24,6 +26,19 @@ def test_killed_leader_is_replaced_before_an_election_timeout() -> None:
     results = list(run(way, COMMAND, 2, random.Random(1), ELECTION_SECONDS))
     assert [len(it.catch_ups) for it in results] == [1, 1]
     assert all(0 < it.seconds_without_writes < ELECTION_SECONDS for it in results)
+
+
+@pytest.mark.skipif(not HAS_STRACE, reason="needs strace")
+def test_delayed_flushes_delay_writes_only_during_the_block(tmp_path: Path) -> None:
+    with Cluster(tmp_path, size=1) as cluster:
+        (member,) = cluster.members
+        with delayed_flushes(member.process.pid, 0.3):
+            began = time.monotonic()
+            member.put("key", "slow")
+            assert time.monotonic() - began > 0.3
+        with delayed_flushes(member.process.pid, HUNG_SECONDS):
+            pass
+        assert member.put("key", "fast").status == 200
 
 
 def test_lost_write_is_noticed(tmp_path: Path) -> None:

@@ -154,6 +154,8 @@ class Core:
         This is an observation for health checks, and lags a few seconds behind a failure.
         """
         state, role = self._state, self._elections.role
+        if isinstance(role, Leader):
+            return role.can_commit()
         if isinstance(role, Follower) and role.elapsed_ticks > role.timeout_ticks:
             return False  # The leader is gone, but this server cannot start an election.
         # A leader of an earlier release does not say so, but its entries stay uncommitted.

@@ -153,7 +153,7 @@ class Leader:
             if self._is_blocked():
                 return StepDown("too many voters have a full disk to form a quorum")
         if self._ticks % config.heartbeat_ticks == 0:
-            self.state.can_commit = self._can_commit()
+            self.state.can_commit = self.can_commit()
             self._send_heartbeats()
             if self.leadership_transfer.leaving or self.state.log.disk_full:
                 self.leadership_transfer.find_successor(self.progress)
@@ -318,6 +318,18 @@ class Leader:
             if server_id != self.state.config.server_id
         }
 
+    def can_commit(self) -> bool:
+        """Return whether a quorum is making entries durable."""
+        state = self.state
+        storing = {
+            server_id
+            for server_id, it in self.describe_followers().items()
+            if self._is_presumed_up(server_id) and not it.is_impaired
+        }
+        if not (state.disk_stalled or state.log.disk_full):
+            storing.add(state.config.server_id)
+        return has_quorum(state.configuration, storing)
+
     def catch_up_indexes(self) -> dict[int, int]:
         """See `Core.catch_up_indexes`."""
         base_index = self.state.log.base.index
@@ -362,18 +374,6 @@ class Leader:
             progress.disk_stalled,
             is_behind=is_overdue or progress.state is ProgressState.SNAPSHOT,
         )
-
-    def _can_commit(self) -> bool:
-        """Return whether a quorum is making entries durable."""
-        state = self.state
-        storing = {
-            server_id
-            for server_id, it in self.describe_followers().items()
-            if self._is_presumed_up(server_id) and not it.is_impaired
-        }
-        if not (state.disk_stalled or state.log.disk_full):
-            storing.add(state.config.server_id)
-        return has_quorum(state.configuration, storing)
 
     def _has_caught_up(self, server_id: int) -> bool:
         """Return whether a server has nearly the whole log.

@@ -60,8 +60,8 @@ MESSAGES: list[Message] = [
     AppendResponse(0),
     AppendReject(7, 5, 1),
     InstallSnapshot(META),
-    Heartbeat(3, 0, can_commit=False),
-    HeartbeatResponse(2**64 - 1, disk_stalled=True),
+    Heartbeat(3, 0),
+    HeartbeatResponse(2**64 - 1),
     Propose([(NORMAL, b"x"), (CONFIG, b"")]),
     ProposeReject("no leader", [(NORMAL, b"x")]),
     ReadIndex(1),
@@ -83,7 +83,8 @@ def frame(*rows: object) -> bytes:
 
 def test_frame_with_all_classes_of_messages_is_decoded_unchanged() -> None:
     assert {type(message) for message in MESSAGES} == set(get_args(Message))
-    sent = [Envelope(1, 2**63, 3, message) for message in MESSAGES]
+    added_fields = [Heartbeat(3, 0, can_commit=False), HeartbeatResponse(1, disk_stalled=True)]
+    sent = [Envelope(1, 2**63, 3, message) for message in [*MESSAGES, *added_fields]]
     assert decode_envelopes(encode_envelopes(sent, NEWEST_VERSION)) == sent
 
 

@@ -2,7 +2,7 @@
 
 import math
 
-from raft import BOUNDS, Durations
+from raft import BOUNDS, DiskDurations, Durations
 
 
 def test_duration_is_counted_below_its_upper_bound() -> None:

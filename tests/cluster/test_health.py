@@ -116,7 +116,7 @@ def test_idle_cluster_notices_hung_disks_and_their_recovery_without_writing(tmp_
 
 
 def test_member_of_release_1_2_does_not_hide_a_hung_disk(tmp_path, health):
-    sources = extract("1a7bd69e", tmp_path)
+    sources = extract(RELEASES["1.2.0"], tmp_path)
     if sources is None:
         pytest.skip("needs the history of git")
     cluster = with_faulty_disks(tmp_path, str(sources), str(sources), "")

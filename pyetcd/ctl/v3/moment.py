@@ -78,7 +78,7 @@ async def find_revision(cluster: ClusterClient, typed: str, *, is_reported: bool
 
 def not_offered(error: Refused | NotEtcd, problem: str, hint: str) -> Failed:
     """Return the failure if a server lacks a method, or else that of the error."""
-    is_missing = isinstance(error, NotEtcd) or error.status in (404, 405)
+    is_missing = not isinstance(error, Refused) or error.status in (404, 405)
     return failure(f"the server {problem}", hint=hint) if is_missing else failure(error)
 
 

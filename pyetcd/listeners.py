@@ -127,6 +127,7 @@ class Listeners:
             open_stream=v3_api.open_stream,
             limits=limits,
         )
+        self.budget = self._clients.budget
         few = Limits(connections=MAX_PAGE_CONNECTIONS, budget_bytes=_PAGE_BUDGET_BYTES)
         metrics = Router(pages.routes(Ports.METRICS, **handlers))
         self._metrics = Listener(metrics, clock=time.time, limits=few)

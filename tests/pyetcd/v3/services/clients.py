@@ -33,6 +33,7 @@ class RecordedCall:
 
     remote_address = "127.0.0.1:1"
     has_left = False
+    is_stalled = False
     budget_bytes = 1 << 40
     patience_seconds = UNREAD_SECONDS
 

@@ -27,7 +27,8 @@ KEPT_LOG_BYTES: Final[StepSize] = 48 << 20
 KEPT_LOG_SHARE: Final = 0.05
 # The only member of a cluster keeps less, since a member that joins can start from a snapshot.
 KEPT_ALONE_BYTES: Final[StepSize] = 256 << 10
-# In a small container, neither size may exceed this share of the memory limit.
+# In a small container, neither size may exceed this share of the memory limit. However large the
+# last snapshot is, twice that share starts the next one, so that a full member can restart.
 MEMORY_SHARE: Final = 1 / 16
 # How often to check whether a follower needs a snapshot, while part of the log is only on disk
 POLL_SECONDS: Final = 0.25
@@ -79,6 +80,7 @@ class MemberSnapshots(SnapshotPolicy):
         is_long = entries >= self._count and (
             log_bytes >= self._min_log_bytes or entries >= MAX_COUNTS * self._count
         )
-        return (is_long or log_bytes >= self._fitting(MAX_LOG_BYTES)) and (
-            log_bytes >= LOG_SHARE * self._applier.snapshot_bytes
+        least = min(
+            LOG_SHARE * self._applier.snapshot_bytes, 2 * MEMORY_SHARE * self._budget.memory_limit
         )
+        return (is_long or log_bytes >= self._fitting(MAX_LOG_BYTES)) and log_bytes >= least

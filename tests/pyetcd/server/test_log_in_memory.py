@@ -3,6 +3,7 @@
 import pytest
 
 from pyetcd.server import snapshots
+from pyetcd.server.budget import UNLIMITED
 from pyetcd.sim import Load
 from pyetcd.sim.member import SimulatedMember
 from pyetcd.v3.messages.rpc import PutRequest
@@ -93,6 +94,16 @@ def test_evicted_entries_count_towards_the_next_snapshot(monkeypatch):
     write(cluster, 4)
     assert core.snapshot_index > 0
     assert core.unsnapshotted_bytes < KEPT_BYTES
+
+
+@pytest.mark.parametrize(("limit", "is_saved"), [(16 * KEPT_BYTES, True), (UNLIMITED, False)])
+def test_log_of_a_large_state_leaves_memory_for_a_restart(monkeypatch, limit, is_saved):
+    monkeypatch.setattr(snapshots, "MAX_LOG_BYTES", KEPT_BYTES)
+    cluster = SimulatedCluster(1)
+    server = cluster.leader.server
+    server.applier.snapshot_bytes, server.budget.memory_limit = 12 * KEPT_BYTES, limit
+    write(cluster, 12)
+    assert (server.node.core.snapshot_index > 0) == is_saved
 
 
 @pytest.mark.parametrize("restarts", [True, False])

@@ -222,7 +222,7 @@ async def _start_member(config: Config, on_end: Callable[[], None]) -> Repairing
             notify_service_manager("READY=1")
             watched = asyncio.create_task(send_signs_of_life(os.environ, None))
 
-    environment = Environment(memory_limit=container_limit(), on_first_start=on_first_start)
+    environment = Environment(memory_limit=container_limit, on_first_start=on_first_start)
     member = RepairingMember(config, die=die, on_removed=on_end, environment=environment)
     is_starting = True
     try:

@@ -7,6 +7,7 @@ the data directory and starts the parts. It writes nothing before the flags have
 import asyncio
 import logging
 import random
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack
 from dataclasses import replace
@@ -29,13 +30,13 @@ from pyetcd.config import AUTO, Config
 from pyetcd.http.tls_port import PeerNetwork
 from pyetcd.listeners import BoundPorts, Listeners
 from pyetcd.monitoring.certificates import certificate_metrics
-from pyetcd.monitoring.metric import Metric, gauge
+from pyetcd.monitoring.metric import Metric, counters, gauge
 from pyetcd.parsers.urls import Urls, is_loopback, is_secure
 from pyetcd.server.apply import ApiState
 from pyetcd.server.interfaces import Peers, RaftNode
 from pyetcd.server.leader_priority import introduce
 from pyetcd.server.membership import Membership
-from pyetcd.server.memory_guard import MemoryGuard, quota_warning
+from pyetcd.server.memory_guard import MemoryGuard
 from pyetcd.server.server import MemberServer
 from pyetcd.server.traffic import CountedTransport
 from pyetcd.system import real_time as time
@@ -98,8 +99,8 @@ class Environment(NamedTuple):
     wrap_methods: Callable[[Methods], Methods] = _unchanged
     # Returns these states, and others that execute the commands of tests.
     states: Callable[[V2State, V3State], list[ApiState]] = _states
-    # The memory of the container, if the member has the process to itself.
-    memory_limit: int | None = None
+    # The memory of the container, or what reads it, if the member has the process to itself.
+    memory_limit: int | Callable[[], int | None] | None = None
     # The connections between members, and the requests of a start; None uses real sockets.
     peer_network: Network | None = None
     bootstrap_network: bootstrap.Network | None = None
@@ -204,9 +205,8 @@ class RunningMember:
             config, self.server, v2, v3, self._metrics, environment.wrap_methods, get
         )
         if (limit := environment.memory_limit) is not None:
-            if warning := quota_warning(config, limit):
-                log.warning("%s", warning)
-            MemoryGuard(self.server.budget, limit, self.server.call_later).start()
+            read_limit = limit if callable(limit) else lambda: limit
+            MemoryGuard(self.server, config, self._listeners.budget, read_limit).start()
         if recovered.snapshot is not None:
             chunks = disk.read_snapshot(recovered.snapshot)
             self.server.applier.restore(recovered.snapshot, chunks)
@@ -357,6 +357,14 @@ class RunningMember:
     def _metrics(self) -> Iterator[Metric]:
         """Yield the metrics of the parts that no API has."""
         yield from certificate_metrics(self._certificates.clients, self._certificates.peers)
+        refusals = Counter(self.server.budget.refused_writes)
+        refusals.update(self._listeners.budget.refusals)
+        yield counters(
+            "pyetcd_server_refusals_total",
+            "Requests that were refused or cut off to stay within a quota or the memory limit.",
+            ("cause",),
+            [((cause,), count) for cause, count in sorted(refusals.items())],
+        )
         if self._backups is not None:
             yield from self._backups.metrics()
         if self._succession is not None:

@@ -55,6 +55,12 @@ class Client(Protocol):
     def crash(self, error: Exception) -> None:
         """Report a bug that prevents the answer, and end the request."""
 
+    def hold(self, size: int) -> bool:
+        """Charge the client for memory; return False if that exceeds its budget."""
+
+    def release(self, size: int) -> None:
+        """Give back what `hold` has charged."""
+
 
 class Reader(Protocol):
     """The client that receives an answer in pieces."""

@@ -55,6 +55,8 @@ from pyetcd.system.log_outputs import Rotation
 MAX_ELECTION_MILLISECONDS: Final = 50_000
 # Otherwise one lost heartbeat could cause an election.
 MIN_HEARTBEATS_PER_ELECTION: Final = 5
+# The budget of connections is at least this many times --max-request-bytes.
+_CONNECTION_QUOTA_REQUESTS: Final = 16
 # What a quota of 0 means.
 DEFAULT_QUOTA_BYTES: Final = 2 * 1024**3
 # A member keeps each write in one piece, also in snapshots and in messages to other members.
@@ -182,6 +184,14 @@ class Config:
     explicit: frozenset[str]
     # Lines to log as soon as the log is set up.
     notes: tuple[Note, ...]
+    # Whether flags set these quotas to other values than 0; if not, a memory limit can lower them.
+    is_quota_given: bool = False
+    is_connection_quota_given: bool = False
+
+    @property
+    def min_connection_quota_bytes(self) -> int:
+        """The smallest budget for connections in which the largest request always fits."""
+        return _CONNECTION_QUOTA_REQUESTS * self.max_request_bytes
 
     @property
     def is_in_memory(self) -> bool:
@@ -301,6 +311,8 @@ def parse(argv: Sequence[str], environ: Mapping[str, str]) -> Config:
         max_txn_operations=settings.number("max-txn-ops"),
         quota_bytes=settings.number("quota-backend-bytes") or DEFAULT_QUOTA_BYTES,
         connection_quota_bytes=_connection_quota_bytes(settings, request_bytes),
+        is_quota_given=_is_given(settings, "quota-backend-bytes"),
+        is_connection_quota_given=_is_given(settings, "quota-connection-bytes"),
         history_bytes=history_bytes,
         history_revisions=history_revisions,
         history_seconds=history_seconds,
@@ -380,10 +392,14 @@ def _max_request_bytes(settings: Settings) -> int:
     return size
 
 
+def _is_given(settings: Settings, name: str) -> bool:
+    return name in settings.explicit and settings.number(name) != 0
+
+
 def _connection_quota_bytes(settings: Settings, request_bytes: int) -> int:
     """Return the budget of clients, in which the largest request always fits. 0 is the default."""
     name = "quota-connection-bytes"
-    default, least = int(FLAGS[name].default), 16 * request_bytes
+    default, least = int(FLAGS[name].default), _CONNECTION_QUOTA_REQUESTS * request_bytes
     given = settings.number(name) or default
     if given < least and given != default:
         settings.warn(

@@ -86,6 +86,9 @@ class ApiState(Protocol):
     def history_size(self) -> int:
         """The bytes that count towards the budget for history."""
 
+    def needs_space(self, command: Command) -> bool:
+        """Return whether a command can enlarge the state."""
+
     def check_command(self, command: Command) -> None:
         """Raise BadCommand for a command that `execute` could not handle."""
 
@@ -188,6 +191,11 @@ class Applier:
         """Return the revision of the permissions that apply to a command."""
         state = self._state_of.get(type(command))
         return 0 if state is None else state.auth_revision
+
+    def needs_space(self, command: Command) -> bool:
+        """Return whether a command can enlarge the state."""
+        state = self._state_of.get(type(command))
+        return state is not None and state.needs_space(command)
 
     def next_expiration(self) -> int | None:
         """Return the cluster time at which something expires next; None if nothing does."""

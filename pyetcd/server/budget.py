@@ -4,22 +4,27 @@ A member checks them before it proposes a write, never while it applies one. So 
 different limits, or of different releases, still reach the same state, and data that already
 exceeds a limit still loads.
 
-Both budgets follow from --quota-backend-bytes:
-
     state     up to the quota; further writes are refused
-    history   up to `history_limit` plus the unused part of the quota; the leader compacts the rest.
-              If it cannot keep up, writes are refused until it has.
+    history   up to `history_allowance`; the rest is compacted
 
-Writes in flight, which are proposed but not yet applied, reserve space in both. No member knows
-those of the others, so each one may only reserve its share of the free space.
+A compaction takes a moment, and frees nothing that a reader, a backup or a snapshot still needs. So
+the history may exceed its allowance by `slack`. Writes receive the slack evenly over
+`PACING_SECONDS`, and wait for their part of it (see `proposals.py`). That gives readers time to
+finish, while small writes hardly notice.
+
+Writes in flight, which are proposed but not yet applied, reserve space in both budgets. No member
+knows those of the others, so each one may only reserve its share of the free space.
 """
 
 import logging
+import math
 from collections.abc import Callable, Sequence
 from typing import Final
 
+from pyetcd.errors import RaftInternal
 from pyetcd.scheduler import Client
 from pyetcd.server.apply import ApiState
+from pyetcd.server.readers import PACING_SECONDS
 from pyetcd.system.throttled_log import ThrottledLog
 
 log = logging.getLogger(__name__)
@@ -31,13 +36,35 @@ TOO_MANY_REQUESTS: Final = "etcdserver: too many requests"
 # The history limit is a quarter of the quota, within these bounds.
 MIN_HISTORY_BYTES: Final = 16 << 20
 MAX_HISTORY_BYTES: Final = 512 << 20
-# How far the history may exceed its allowance, at least, while a compaction is in progress
-MIN_SLACK_BYTES: Final = 32 << 20
-# What a member may have in flight beyond its share, so that the small writes that fill the quota
-# end with the alarm instead of `too many requests`
-_EXTRA_IN_FLIGHT_BYTES: Final = 1 << 20
 # More than any machine has, and still a small integer in compiled code
 UNLIMITED: Final = 1 << 60
+
+# The log line for each cause of a refusal, with the size of the write, its client, what is in use,
+# and the limit. The causes are the labels of a metric.
+_NO_SPACE_FOR: Final = "no space for a write of %d bytes from %s, because the data has %d bytes and"
+_REFUSED: Final = "refused a write of %d bytes from %s, because"
+_EXPLANATIONS: Final = {
+    "quota": f"{_NO_SPACE_FOR} --quota-backend-bytes is %d: delete keys or raise the quota",
+    "memory_limit": (
+        f"{_NO_SPACE_FOR} the memory limit allows only %d: delete keys or raise the memory limit"
+    ),
+    "alarm": (
+        f"{_REFUSED} the NOSPACE alarm is active; the data has %d bytes, and the quota of this"
+        " member is %d"
+    ),
+    "history": (
+        f"{_REFUSED} it timed out while the history had %d bytes and its budget was %d: a reader"
+        " or a snapshot delays the compaction; raise --quota-backend-bytes or the memory limit"
+    ),
+    "writes_in_flight": (
+        f"{_REFUSED} it timed out behind %d bytes of writes in flight, of which this member admits"
+        " %d at a time: check the disks and the quorum, or send fewer writes at once"
+    ),
+}
+
+
+class OverBudget(RaftInternal):
+    """A write that had to wait was not proposed. Its cause is NO_SPACE or TOO_MANY_REQUESTS."""
 
 
 class Budget:
@@ -51,6 +78,8 @@ class Budget:
         self.clock = clock
         # For all requests that exceed a limit
         self.refusals = ThrottledLog(log, clock)
+        # The number of refused writes, by cause
+        self.refused_writes = dict.fromkeys(_EXPLANATIONS, 0)
         # Called after each update
         self.listeners: list[Callable[[], object]] = []
         # Called when a write exceeds the quota
@@ -61,33 +90,57 @@ class Budget:
         self.memory_limit = UNLIMITED
         self.size = 0
         self.history_size = 0
-        # The size of this member's writes in flight, and how much more they may reserve
+        # The size of this member's writes in flight, and up to which size any further one may start
         self.in_flight = 0
-        self._reservable = 0
+        self.in_flight_limit = 0
+        # This member's share of the free space, which can be more than that
+        self._share = 0
+        # The number of writes that wait for the budget
+        self.waiting = 0
         # The members that share the free space; learners do not accept writes
         self.voter_count = 1
-        # The largest write that is admitted; negative if none is
+        # The unused part of the quota; negative if the state exceeds it
         self.room = 0
         self.configured_quota = quota_bytes if quota_bytes >= 0 else UNLIMITED
-        # Lower than the configured one while memory is short
+        # Lower than the configured one if the memory limit requires it
         self.quota = 0
-        self.history_limit = 0
-        # What the history may take at the current size of the state
+        # What state and history may take together
+        self._total = 0
+        self._configured_history = 0
+        # What the history may take at the current size of the state, and without a retention
         self.history_allowance = 0
+        self.history_limit = 0
         self.slack = 0
-        self.limit_to(UNLIMITED)
+        # While the history exceeds its allowance: when the pacing began, and its size at that time
+        self._is_pacing = False
+        self._paced_since = 0.0
+        self._paced_from = 0
+        self.limit_to(UNLIMITED, UNLIMITED)
 
-    def limit_to(self, total: int) -> None:
-        """Lower the limits until state and history fit into `total` bytes; UNLIMITED lifts that."""
-        quota = self.configured_quota
-        history_limit = min(max(quota // 4, MIN_HISTORY_BYTES), MAX_HISTORY_BYTES)
-        self.history_limit = min(history_limit, total // 5)
-        self.quota = quota if total == UNLIMITED else min(quota, total - self.history_limit)
-        self.slack = min(max(self.history_limit // 2, MIN_SLACK_BYTES), total // 5)
+    def limit_to(self, capacity: int, margin: int) -> None:
+        """Keep the state within `capacity`, and the history within the rest of it plus `margin`.
+
+        The slack is at most another `margin`. UNLIMITED lifts these limits.
+        """
+        self.quota = min(self.configured_quota, capacity)
+        history = min(max(self.quota // 4, MIN_HISTORY_BYTES), MAX_HISTORY_BYTES)
+        self._configured_history = history
+        self._total = min(self.quota + history, capacity + margin)
+        self.slack = min(history, margin)
         self._measure()
 
+    @property
+    def reported_quota(self) -> int:
+        """The quota as the APIs show it: -1 if there is none."""
+        return -1 if self.quota == UNLIMITED else self.quota
+
+    @property
+    def limiting_setting(self) -> str:
+        """What an operator has to raise for a larger quota."""
+        return "the memory limit" if self.quota < self.configured_quota else "--quota-backend-bytes"
+
     def update(self) -> None:
-        """Measure the state again, because it has changed."""
+        """Measure the state again, because it has changed or time has passed."""
         self._measure()
         for listener in self.listeners:
             listener()
@@ -98,62 +151,71 @@ class Budget:
             size += state.size
             history_size += state.history_size
         self.size, self.history_size = size, history_size
-        unused = self.quota - size
-        self.history_allowance = self.history_limit + max(unused, 0)
-        unused_history = self.history_allowance + self.slack - history_size
-        share = min(unused, unused_history) // self.voter_count
-        self._reservable = share + _EXTRA_IN_FLIGHT_BYTES - self.in_flight
-        self.room = unused if unused_history >= 0 and self._reservable >= 0 else min(unused, -1)
+        self.room = self.quota - size
+        self.history_allowance = self._total - min(size, self.quota)
+        self.history_limit = min(self._configured_history, self.history_allowance)
+        self._share = min(max(self.room, 0) // self.voter_count, self.slack)
+        unused_history = self.history_allowance - history_size
+        self.in_flight_limit = min(self._share, unused_history // self.voter_count)
+        if unused_history >= 0:
+            self._is_pacing = False
+        elif not self._is_pacing:
+            self._is_pacing = True
+            self._paced_since, self._paced_from = self.clock(), history_size
 
-    def reserve(self, size: int) -> None:
-        """Count a proposal, until the caller subtracts it from `in_flight`."""
-        self.in_flight += size
-        self._reservable -= size
-        if self._reservable < 0:
-            self.room = -1
+    # --------------------------------------------------------------------------- waiting writes
+
+    def can_start(self, size: int) -> bool:
+        """Return whether a write of `size` bytes may be proposed now, or has to wait."""
+        if not self._is_pacing:
+            return self.in_flight <= self.in_flight_limit
+        # In floating point, because compiled code multiplies large integers slowly.
+        elapsed = min((self.clock() - self._paced_since) / PACING_SECONDS, 1.0)
+        granted = elapsed * (self.history_allowance + self.slack - self._paced_from)
+        unused = self._paced_from + granted - self.history_size
+        return self.in_flight <= self._share and self.in_flight * self.voter_count + size <= unused
+
+    def restart_pacing(self) -> None:
+        """Give the readers of the next compaction their own time, because this one is complete."""
+        self._is_pacing = False
+        self._measure()
+
+    def pressure_seconds(self) -> float:
+        """Return for how long the history has slowed writes down, if one is waiting now.
+
+        The result is negative if none is, and infinite if the slack is exceeded. Only writes
+        through other members can cause that, or a single write that is larger than the slack.
+        """
+        if self.history_size > self.history_allowance + self.slack:
+            return math.inf
+        return self.clock() - self._paced_since if self._is_pacing and self.waiting else -1.0
+
+    # --------------------------------------------------------------------------------- refusals
 
     def refusal(self, size: int, client: Client) -> str:
-        """Return etcd's error text if a write of `size` bytes must be refused; otherwise ""."""
+        """Return etcd's error text if there is no space for a write of `size` bytes; else ""."""
         if size > self.room:
-            # Writes in flight may have timed out since the last update.
-            self._measure()
-        if size <= self.room:
-            return NO_SPACE if self.has_alarm else ""
-        fits = self.size + size <= self.quota
-        if fits and self.history_size <= self.history_allowance + self.slack:
-            # No alarm, because the writes in flight may only replace keys.
-            self.refusals.warning(
-                "refused a write of %d bytes from %s, because the %d bytes in flight may fill what"
-                " is left of --quota-backend-bytes: send fewer writes at once, or raise the quota",
-                size,
-                client.remote_address,
-                self.in_flight,
-            )
-            return TOO_MANY_REQUESTS
-        if fits:
-            self.refusals.warning(
-                "refused a write of %d bytes from %s, because the history has %d bytes and"
-                " --quota-backend-bytes allows %d: waiting for a compaction, or for the end of a"
-                " backup or a large read",
-                size,
-                client.remote_address,
-                self.history_size,
-                self.history_allowance,
-            )
-            return TOO_MANY_REQUESTS
-        if self.quota < self.configured_quota:
-            limit = "the memory limit allows only %d: delete keys or raise the memory limit"
+            cause = "memory_limit" if self.quota < self.configured_quota else "quota"
+            self._explain(cause, size, client, self.size, self.quota)
+            self.on_full()
+        elif self.has_alarm:
+            self._explain("alarm", size, client, self.size, self.quota)
         else:
-            limit = "--quota-backend-bytes is %d: delete keys or raise the quota"
-        self.refusals.warning(
-            "no space for a write of %d bytes from %s, because the data has %d bytes and " + limit,
-            size,
-            client.remote_address,
-            self.size,
-            self.quota,
-        )
-        self.on_full()
+            return ""
         return NO_SPACE
+
+    def timeout(self, size: int, client: Client) -> str:
+        """Return etcd's error text for a write that has waited until its deadline."""
+        if self._is_pacing and self.in_flight <= self._share:
+            self._explain("history", size, client, self.history_size, self.history_allowance)
+        else:
+            limit = self._share if self._is_pacing else self.in_flight_limit
+            self._explain("writes_in_flight", size, client, self.in_flight, limit)
+        return TOO_MANY_REQUESTS
+
+    def _explain(self, cause: str, size: int, client: Client, used: int, limit: int) -> None:
+        self.refused_writes[cause] += 1
+        self.refusals.warning(_EXPLANATIONS[cause], size, client.remote_address, used, limit)
 
 
 def _do_nothing() -> None: ...

@@ -1,124 +1,189 @@
-"""Lowers a member's budgets before it reaches the memory limit of its container.
+"""Derives a member's budgets from the memory limit of its container, and follows that limit.
 
-How much memory a byte of data needs depends on the size of the keys and on the allocator, so the
-guard measures it. When the process reaches three quarters of the limit, the budgets shrink to what
-the member holds at that moment. From there on, everything works as with a smaller quota: the
-history is compacted, and the alarm NOSPACE stays active until keys are deleted. The last quarter is
-for the writes in flight, and for the log that a restart has to replay.
+The top quarter of the limit is headroom. The process, its data and its history share the rest:
+
+    | process | data and history | connections | history | slack | requests being processed |
+                                 ^ ceiling: 1/2      1/8     1/8    1/4 of the headroom
+
+The quota counts a key as little more than its bytes, which is accurate for large values. Small keys
+need up to half as much again, and so can a fragmented heap. Rather than assume the worst case for
+everybody, the guard measures the process whenever the data has grown. If it has reached the
+ceiling, the budgets stop at what the member holds at that moment. Only writes lead to that check,
+and it excludes the memory of connections, so readers cannot lower the quota.
 """
 
 import logging
 from collections.abc import Callable
-from typing import Final
+from typing import Final, NamedTuple
 
 from pyetcd.config import Config
-from pyetcd.server.budget import UNLIMITED, Budget
+from pyetcd.http.budget import Budget as ConnectionBudget
+from pyetcd.server.budget import UNLIMITED
+from pyetcd.server.server import MemberServer
 from pyetcd.system.memory import anonymous_memory, release_free_memory
 
 log = logging.getLogger(__name__)
 
 CHECK_SECONDS: Final = 2.0
-# Shares of the limit: where the budgets shrink, and how much more shrinks them again. They are
-# restored two steps below the first threshold.
-_HIGH: Final = 0.75
-_STEP: Final = 0.04
-# Requests in flight and the log do not get smaller with the limit, so a small container keeps more
-# than a quarter free: this much, but at most half.
-_MIN_HEADROOM_BYTES: Final = 64 << 20
-# During a shortage, how often freed memory is returned to the kernel. That blocks the event loop.
-_RELEASE_SECONDS: Final = 20.0
-# The memory is measured again whenever the data has changed by this much.
-_MEASURED_BYTES: Final = 1 << 20
-# Data of this size is not the reason for a shortage.
-_MIN_BUDGET_BYTES: Final = 4 << 20
-# The formula in docs/limits.md
-_QUOTA_FACTOR: Final = 3
-_BASE_BYTES: Final = 256 << 20
+# Requests do not get smaller with the limit, so a small container has this much headroom, but at
+# most half of its limit.
+MIN_HEADROOM_BYTES: Final = 64 << 20
+# Slightly less than an empty member needs, so that the plan never refuses data that would fit
+PROCESS_BYTES: Final = 24 << 20
+# The process is measured whenever data and history have grown by this much.
+MEASURED_BYTES: Final = 1 << 20
 
 
-def memory_needed(config: Config) -> int:
-    """Return the memory that a member needs when all of its budgets are full."""
-    return _QUOTA_FACTOR * config.quota_bytes + config.connection_quota_bytes + _BASE_BYTES
+class Plan(NamedTuple):
+    """How a memory limit is divided, in bytes."""
+
+    # What the process may use apart from its connections
+    ceiling: int
+    # What data and history may take below the ceiling
+    capacity: int
+    # What the history may take in addition, and its slack
+    margin: int
+    # What connections may take even if the data has reached the ceiling
+    connections: int
 
 
-def quota_warning(config: Config, limit: int) -> str:
-    """Return a warning if the quota cannot fit into a memory limit; otherwise ""."""
-    needed = memory_needed(config)
-    if config.quota_bytes >= 0 and needed <= limit:
-        return ""
-    need = f"need up to {needed >> 20} MiB" if config.quota_bytes >= 0 else "set no limit"
-    return (
-        f"the memory limit of this container is {limit >> 20} MiB, but --quota-backend-bytes and"
-        f" --quota-connection-bytes {need}: the alarm NOSPACE may be raised before the quota is"
-        " reached; lower the quotas or raise the memory limit"
-    )
+def plan_for(limit: int) -> Plan:
+    """Divide a memory limit."""
+    headroom = min(max(limit // 4, MIN_HEADROOM_BYTES), limit // 2)
+    ceiling, margin = limit - headroom, headroom // 8
+    return Plan(ceiling, max(ceiling - PROCESS_BYTES, margin), margin, headroom // 2)
 
 
 class MemoryGuard:
-    """Compares the memory of this process with its limit."""
+    """Sets the budgets of a member that has its process to itself."""
 
     def __init__(
         self,
-        budget: Budget,
-        limit: int,
-        call_later: Callable[[float, Callable[[], object]], None],
+        server: MemberServer,
+        config: Config,
+        connections: ConnectionBudget,
+        read_limit: Callable[[], int | None],
         measure: Callable[[], int] = anonymous_memory,
     ) -> None:
-        self._budget = budget
-        self._limit = limit
-        self._call_later = call_later
+        """`read_limit` returns None without a limit, and `measure` returns 0 if it fails."""
+        self._server = server
+        self._budget = server.budget
+        self._config = config
+        self._connections = connections
+        self._read_limit = read_limit
         self._measure = measure
-        self._high = max(min(_HIGH * limit, limit - _MIN_HEADROOM_BYTES), limit / 2)
-        # The memory at which the budgets shrink next
-        self._threshold = self._high
-        # The size of state and history that is known to fit
-        self._fitting = UNLIMITED
-        # Their size at the last measurement
+        self._plan = plan_for(UNLIMITED)
+        # The capacity of the plan, or less if the data was measured to need more than it counts
+        self._capacity = UNLIMITED
+        # The memory at which the capacity is lowered next
+        self._mark = UNLIMITED
+        # The smallest size of data and history since the last measurement
         self._measured_at = 0
-        self._next_release = 0.0
 
     def start(self) -> None:
-        """Measure whenever the data has grown, and every few seconds."""
-        self._budget.memory_limit = self._limit
+        """Apply the plan, and keep it up to date."""
+        self._follow_limit()
         self._budget.listeners.insert(0, self._on_update)
-        self._call_later(CHECK_SECONDS, self._on_timer)
+        self._server.call_later(CHECK_SECONDS, self._on_timer)
+
+    # --------------------------------------------------------------------------------- the plan
+
+    def _follow_limit(self) -> None:
+        budget = self._budget
+        limit = self._read_limit() or UNLIMITED
+        if limit == budget.memory_limit:
+            return
+        budget.memory_limit = limit
+        self._plan = plan = plan_for(limit)
+        self._mark = plan.ceiling
+        self._set_capacity(UNLIMITED if limit == UNLIMITED else plan.capacity)
+        self._resize_connections(self._own_memory())
+        connections = f"{self._connections.limit >> 20} MiB"
+        if (least := self._connection_limit(0)) < self._connections.limit:
+            connections += f" ({least >> 20} MiB when the quota is full)"
+        log.info(
+            "memory plan for %s: storage quota %s, history %d MiB, connections %s",
+            "no limit" if limit == UNLIMITED else f"a limit of {limit >> 20} MiB",
+            "unlimited" if budget.quota == UNLIMITED else f"{budget.quota >> 20} MiB",
+            budget.history_limit >> 20,
+            connections,
+        )
+        self._warn_of_flags(limit)
+
+    def _warn_of_flags(self, limit: int) -> None:
+        budget, config = self._budget, self._config
+        text = "the memory limit of this container is %d MiB, which leaves %d MiB for --%s: %s"
+        if config.is_quota_given and budget.quota < budget.configured_quota:
+            remedy = "the lower quota applies; raise the memory limit, or remove the flag"
+            log.warning(text, limit >> 20, budget.quota >> 20, "quota-backend-bytes", remedy)
+        left = self._plan.connections + self._plan.capacity - budget.quota
+        if config.is_connection_quota_given and left < config.connection_quota_bytes:
+            remedy = "clients can exhaust the memory; raise the limit, or remove the flag"
+            log.warning(text, limit >> 20, left >> 20, "quota-connection-bytes", remedy)
+
+    def _set_capacity(self, capacity: int) -> None:
+        self._capacity = capacity
+        self._budget.limit_to(capacity, self._plan.margin)
+
+    def _resize_connections(self, own_memory: int) -> None:
+        self._connections.resize(self._connection_limit(max(self._plan.ceiling - own_memory, 0)))
+
+    def _connection_limit(self, unused: int) -> int:
+        """Return the budget of connections, which borrow half of the memory that is unused."""
+        config = self._config
+        if config.is_connection_quota_given:
+            return config.connection_quota_bytes
+        planned = max(self._plan.connections + unused // 2, config.min_connection_quota_bytes)
+        return min(planned, config.connection_quota_bytes)
+
+    # ----------------------------------------------------------------------------- measurements
+
+    def _own_memory(self) -> int:
+        return self._measure() - self._connections.used
 
     def _on_update(self) -> None:
-        total = self._budget.size + self._budget.history_size
-        if abs(total - self._measured_at) >= _MEASURED_BYTES:
-            self._check()
+        budget = self._budget
+        total = budget.size + budget.history_size
+        if total < self._measured_at + MEASURED_BYTES:
+            self._measured_at = min(self._measured_at, total)
+            return
+        self._measured_at = total
+        # While a member replays its log, that log is in memory as well.
+        if budget.memory_limit != UNLIMITED and self._server.is_ready:
+            if (own := self._own_memory()) >= self._mark:
+                release_free_memory()
+                if (own := self._own_memory()) >= self._mark:
+                    self._stop_growth(total, own)
+            self._resize_connections(own)
+
+    def _stop_growth(self, total: int, own_memory: int) -> None:
+        # A process reuses what it has freed, so only further growth shows that even less fits.
+        self._mark = own_memory + self._plan.margin
+        quota = self._budget.quota
+        self._set_capacity(max(min(total, self._capacity), self._plan.margin))
+        if self._budget.quota < quota:
+            self._budget.refusals.warning(
+                "this member uses %d MiB of its memory limit of %d MiB, so it lowers its storage"
+                " quota to %d MiB: delete keys or raise the memory limit",
+                own_memory >> 20,
+                self._budget.memory_limit >> 20,
+                self._budget.quota >> 20,
+            )
 
     def _on_timer(self) -> None:
-        self._call_later(CHECK_SECONDS, self._on_timer)
-        now = self._budget.clock()
-        if self._fitting != UNLIMITED and now >= self._next_release:
-            self._next_release = now + _RELEASE_SECONDS
-            release_free_memory()
-        self._check()
-        self._budget.update()
-
-    def _check(self) -> None:
-        budget = self._budget
-        total = self._measured_at = budget.size + budget.history_size
-        used = self._measure()
-        if used >= self._threshold:
-            release_free_memory()
-            # Unless that has freed a whole step, the next write would repeat it.
-            if (used := self._measure()) >= self._threshold - _STEP * self._limit:
-                self._shrink(total, used)
-        elif self._fitting != UNLIMITED and used < self._high - 2 * _STEP * self._limit:
-            log.info("the memory is down to %d MiB; the full quota applies again", used >> 20)
-            self._fitting, self._threshold = UNLIMITED, self._high
-            budget.limit_to(UNLIMITED)
-
-    def _shrink(self, total: int, used: int) -> None:
-        self._fitting = max(min(total, self._fitting * 4 // 5), _MIN_BUDGET_BYTES)
-        self._threshold = max(used, self._threshold) + _STEP * self._limit
-        self._budget.limit_to(self._fitting)
-        log.warning(
-            "this member uses %d MiB of its memory limit of %d MiB, so it limits data and history"
-            " to %d MiB: delete keys or raise the memory limit",
-            used >> 20,
-            self._limit >> 20,
-            self._fitting >> 20,
-        )
+        self._server.call_later(CHECK_SECONDS, self._on_timer)
+        if not self._measure():
+            return  # Out of file descriptors, so the limit would seem to be gone.
+        self._follow_limit()
+        budget, plan = self._budget, self._plan
+        if budget.memory_limit != UNLIMITED:
+            is_lowered = self._capacity < plan.capacity
+            if is_lowered and budget.size + plan.margin > self._capacity:
+                release_free_memory()
+            own = self._own_memory()
+            if own < plan.ceiling - plan.margin:
+                self._mark = plan.ceiling
+                fitting = budget.size + budget.history_size + plan.ceiling - own
+                self._set_capacity(min(max(fitting, self._capacity), plan.capacity))
+            self._resize_connections(own)
+        budget.update()

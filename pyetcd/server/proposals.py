@@ -28,8 +28,9 @@ from typing import Final, TypeVar, cast
 
 from pyetcd.errors import EtcdError, NotSent, RaftInternal
 from pyetcd.scheduler import Client, Scheduler
-from pyetcd.server.budget import Budget
+from pyetcd.server.budget import Budget, OverBudget
 from pyetcd.server.commands import Command, MemberChange, config_change, encode
+from pyetcd.server.held_writes import HeldWrites
 from pyetcd.server.interfaces import Peers, RaftNode
 from pyetcd.server.membership import LearnerNotReady, MembershipError
 from pyetcd.server.request_ids import RequestIds, peek_request_id
@@ -114,6 +115,7 @@ class Pending:
         self._sample_due = True
         self._scheduler = scheduler
         self._budget = budget
+        self._held = HeldWrites(budget, self._reserve_and_start, self._refuse_held)
         self._waiters = waiters
         self._node = node
         self._transport = transport
@@ -144,7 +146,7 @@ class Pending:
     @property
     def count(self) -> int:
         """The number of proposals that wait."""
-        return len(self._waiters)
+        return len(self._waiters) + self._budget.waiting
 
     def stop(self) -> None:
         """Stop the timers. Call `end` as well."""
@@ -157,7 +159,7 @@ class Pending:
         """Answer all waiting and all further requests with an error. The first cause stays."""
         if self._ended is None:
             self._ended = RaftInternal(cause)
-        for waiter in _take_due(self._waiters, _LAST_SWEEP):
+        for waiter in _take_due(self._waiters, _LAST_SWEEP) + self._held.take_all():
             waiter.answer(self._ended)
         for reader in _take_due(self._readers, _LAST_SWEEP):
             reader.answer(self._ended)
@@ -176,10 +178,12 @@ class Pending:
         last_sweep: int = 0,
         client: Client | None = None,
         user: str = "",
+        may_wait: bool = False,
     ) -> None:
         """Propose a command; see `MemberServer.propose`.
 
-        `last_sweep` is the deadline, if the request has waited before.
+        `last_sweep` is the deadline, if the request has waited before. With `may_wait`, the
+        command of a client waits until the budget allows it.
         """
         if self._ended is not None:
             self._loop.call_soon(done, self._ended)
@@ -193,9 +197,10 @@ class Pending:
         proposal = Proposal(
             done, self._on_bug, last_sweep, command, auth_revision, NORMAL, client, user
         )
-        self._start(proposal)
-        proposal.budget, proposal.reserved = self._budget, len(proposal.data) + _PROPOSAL_BYTES
-        self._budget.reserve(proposal.reserved)
+        if may_wait and client is not None:
+            self._held.add(proposal, client)
+        else:
+            self._reserve_and_start(proposal)
 
     def propose_change(self, command: MemberChange, done: Done, client: Client | None) -> None:
         """Propose a change of the members."""
@@ -271,6 +276,14 @@ class Pending:
             self._retry()
 
     # ---------------------------------------------------------------------------------- inside
+
+    def _reserve_and_start(self, proposal: Proposal) -> None:
+        self._start(proposal)
+        proposal.budget, proposal.reserved = self._budget, len(proposal.data) + _PROPOSAL_BYTES
+        self._budget.in_flight += proposal.reserved
+
+    def _refuse_held(self, proposal: Proposal, refusal: OverBudget) -> None:
+        self._loop.call_soon(proposal.answer, refusal)
 
     def _start(self, proposal: Proposal) -> None:
         """Propose a command with a new request id."""
@@ -377,6 +390,7 @@ class Pending:
             self.failed_reads += 1
             reader.answer(self._timeouts.error())
         self._drop_abandoned()
+        self._held.sweep(self.sweeps)
         self._cut_off_sweeps = self._cut_off_sweeps + 1 if self._timeouts.is_cut_off() else 0
         if self._cut_off_sweeps * SWEEP_SECONDS > PATIENCE_SECONDS:
             self._refuse_unsent()

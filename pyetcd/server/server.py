@@ -322,14 +322,17 @@ class MemberServer:
         again, and proposes the command again with the same `last_sweep`, so that the first deadline
         holds.
 
-        A command that has reached no leader is dropped when its `client` has left. The history
-        names the `user`, if all members understand that.
+        A client's command that needs space may have to wait for the budget, and is OverBudget if
+        that fails. A command that has reached no leader is dropped when its `client` has left. The
+        history names the `user`, if all members understand that.
         """
         if self._is_understood(command, done):
             auth_revision = self.applier.auth_revision(command)
             if user and self.cluster.command_version < USERS_VERSION:
                 user = ""
-            self.pending.propose(command, done, auth_revision, last_sweep, client, user)
+            is_tight = self.budget.in_flight > self.budget.in_flight_limit
+            may_wait = is_tight and self.applier.needs_space(command)
+            self.pending.propose(command, done, auth_revision, last_sweep, client, user, may_wait)
 
     def read_index(
         self, done: ReadDone, client: Client | None = None, request: object = None

@@ -32,9 +32,10 @@ def _limit_files(root: Path) -> Iterator[Path]:
     for line in lines:
         controllers, _, group = line.partition(":")[2].partition(":")
         if not controllers:
-            mount, name = "sys/fs/cgroup", "memory.max"
+            # The kernel throttles a process above memory.high, which is as bad as killing it.
+            mount, names = "sys/fs/cgroup", ["memory.max", "memory.high"]
         elif "memory" in controllers.split(","):
-            mount, name = "sys/fs/cgroup/memory", "memory.limit_in_bytes"
+            mount, names = "sys/fs/cgroup/memory", ["memory.limit_in_bytes"]
         else:
             continue
         # Without a cgroup namespace, a container sees the host's path, but has only its own group
@@ -42,7 +43,7 @@ def _limit_files(root: Path) -> Iterator[Path]:
         path = PurePosixPath(group.lstrip("/"))
         if ".." not in path.parts:
             for ancestor in (path, *path.parents):
-                yield root / mount / ancestor / name
+                yield from (root / mount / ancestor / name for name in names)
 
 
 def anonymous_memory() -> int:

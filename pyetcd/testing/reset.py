@@ -49,6 +49,9 @@ class Resetting:
     def history_size(self) -> int:
         return 0
 
+    def needs_space(self, command: Command) -> bool:
+        return False
+
     def check_command(self, command: Command) -> None:
         pass
 

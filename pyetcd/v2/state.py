@@ -27,7 +27,7 @@ from pyetcd.v2.commands import (
     ttl_expiration,
 )
 from pyetcd.v2.store import Event, Expiration, Store
-from pyetcd.v2.users import AuthError, BadAuth, V2Auth, Written
+from pyetcd.v2.users import AuthError, BadAuth, V2Auth, Written, growth
 
 # The event of a write; the changed user or role, or None if it was deleted; or the refusal.
 Result: TypeAlias = Event | Written | EtcdError | AuthError | None
@@ -57,6 +57,12 @@ class V2State:
     def history_size(self) -> int:
         """The bytes of the recent events."""
         return self.store.events.size
+
+    def needs_space(self, command: Any) -> bool:
+        """Return whether a command can enlarge the state."""
+        if isinstance(command, (Set, Update, CompareAndSwap)):
+            return not command.refresh
+        return isinstance(command, (Create, CreateInOrder)) or growth(command) > 0
 
     def check_command(self, command: Any) -> None:
         """Raise BadCommand if the command has a path that no key can have."""

@@ -7,8 +7,8 @@ With --auto-compaction-retention, the history may fill its whole allowance (see 
 it, the history stays within the lower `history_limit`, except for keys that were deleted in the
 last hour: a deletion frees as much of the quota as its history needs, so it can be reverted.
 
-Compacted versions stay in memory while a response or a snapshot needs them. Its client is cut off
-shortly before they would make the member refuse everybody's writes.
+Compacted versions stay in memory while a response or a snapshot needs them. While writes wait for
+that memory, these readers are asked to give way; see `pyetcd/server/readers.py`.
 """
 
 import logging
@@ -29,8 +29,6 @@ log = logging.getLogger(__name__)
 CHECK_SECONDS: Final = 5.0
 # For how long deleted keys are protected
 PROTECTED_SECONDS: Final = 3600
-# How long an interrupted response can take to release its versions
-_INTERRUPT_SECONDS: Final = 0.25
 # The compactions while the history is replaced once. Each one writes to the log.
 _STEPS: Final = 100
 # A compaction drops at least so many revisions if the history has a number of them.
@@ -91,29 +89,24 @@ class AutoCompaction:
     def _on_update(self) -> None:
         store = self._store
         if store.is_discarding:
-            if not store.can_discard:
-                self._interrupt_readers_if_needed()
-            elif not self._is_freeing:
-                self._is_freeing = True
-                self._server.call_later(0.0, self._free)
+            if store.can_discard:
+                if not self._is_freeing:
+                    self._is_freeing = True
+                    self._server.call_later(0.0, self._free)
+            elif not self._is_interrupting and self._budget.pressure_seconds() >= 0:
+                self._is_interrupting = True
+                # Not now, because the applier may be in the middle of a batch.
+                self._server.call_later(0.0, self._interrupt_readers)
         elif (
             self._budget.history_size > self._budget.history_allowance
             or store.history_size - store.deleted_size > self._limit()
         ):
             self._begin_compaction()
 
-    def _interrupt_readers_if_needed(self) -> None:
-        budget = self._budget
-        tolerated = budget.history_allowance + budget.slack * 3 // 4
-        if budget.history_size > tolerated and not self._is_interrupting:
-            self._is_interrupting = True
-            # Not now, because the applier may be in the middle of a batch.
-            self._server.call_later(0.0, self._store.interrupt_readers)
-            self._server.call_later(_INTERRUPT_SECONDS, self._after_interrupt)
-
-    def _after_interrupt(self) -> None:
+    def _interrupt_readers(self) -> None:
         self._is_interrupting = False
-        self._budget.update()
+        if (seconds := self._budget.pressure_seconds()) >= 0:
+            self._store.interrupt_readers(seconds)
 
     def _limit(self) -> int:
         """Return the limit for all history except recent deletions."""
@@ -130,6 +123,8 @@ class AutoCompaction:
             self._server.call_later(0.0, self._free)
         else:
             self._is_freeing = False
+            if not self._store.is_discarding:
+                self._budget.restart_pacing()
             self._budget.update()
 
     def _begin_compaction(self) -> None:
@@ -138,7 +133,8 @@ class AutoCompaction:
             return
         server, budget = self._server, self._budget
         # The leader would have acted by now if it had as little memory as this member.
-        is_urgent = budget.history_size > budget.history_allowance + budget.slack // 2
+        excess = budget.history_size - budget.history_allowance
+        is_urgent = excess > budget.slack // 2 or (excess > 0 and budget.waiting > 0)
         if server.is_leader or (is_urgent and server.is_ready):
             self._is_compacting = True
             server.scheduler.add(self._compact())
@@ -180,19 +176,20 @@ class AutoCompaction:
         if is_early or revision > protected + 1:
             self._early.warning(
                 "compacting the history before revision %d early, because its %d MiB exceed the"
-                " budget; raise --quota-backend-bytes%s to keep more",
+                " budget; raise %s to keep more",
                 revision,
                 store.history_size >> 20,
-                self._other_remedy(),
+                self._remedy(),
             )
         else:
             self._log_compaction(revision)
         self._server.propose(Compact(revision), self._on_compacted)
 
-    def _other_remedy(self) -> str:
-        if self._budget.quota < self._budget.configured_quota:
-            return " and the memory limit"
-        return " and set --auto-compaction-retention" if self._config.history_bytes else ""
+    def _remedy(self) -> str:
+        limit = self._budget.limiting_setting
+        return (
+            f"{limit} and set --auto-compaction-retention" if self._config.history_bytes else limit
+        )
 
     def _on_compacted(self, result: Result) -> None:
         if result is None:

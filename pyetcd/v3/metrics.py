@@ -161,7 +161,9 @@ def _server_metrics(server: MemberServer, config: Config) -> Iterator[Metric | H
         "Heartbeats that were sent late because the leader was busy.",
         server.node.late_heartbeats,
     )
-    yield gauge("etcd_server_quota_backend_bytes", "The storage quota, or -1.", config.quota_bytes)
+    yield gauge(
+        "etcd_server_quota_backend_bytes", "The storage quota, or -1.", server.budget.reported_quota
+    )
 
 
 def _store_metrics(store: Store, counted: int) -> Iterator[Metric | Histogram]:

@@ -8,7 +8,6 @@ import pytest
 import yaml
 
 from pyetcd.config import parse
-from pyetcd.server.memory_guard import memory_needed
 from tests.docs.page import blocks
 
 PAGE = (Path(__file__).parents[2] / "docs" / "containers.md").read_text()
@@ -57,6 +56,7 @@ def test_pod_meets_the_restricted_level_and_requests_the_memory_of_the_formula()
     assert pod["securityContext"]["seccompProfile"] == {"type": "RuntimeDefault"}
     assert container["securityContext"]["allowPrivilegeEscalation"] is False
     assert container["securityContext"]["capabilities"] == {"drop": ["ALL"]}
-    needed = memory_needed(parse(members_of_kubernetes()[0][0][1:], {}))
+    config = parse(members_of_kubernetes()[0][0][1:], {})
+    needed = 3 * config.quota_bytes + config.connection_quota_bytes + (256 << 20)
     memory = {it["memory"] for it in container["resources"].values()}
     assert memory == {f"{needed / 2**30:g}Gi"}

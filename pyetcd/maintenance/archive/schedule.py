@@ -26,11 +26,13 @@ from pyetcd.maintenance.archive.worker import Failures, ThreadWorker, Worker, ca
 from pyetcd.maintenance.errors import BackupError
 from pyetcd.monitoring.metric import Metric, counter, gauge
 from pyetcd.scheduler import Work
+from pyetcd.server.readers import BACKUP_SECONDS, KEEPS_HISTORY
 from pyetcd.server.server import MemberServer
 from pyetcd.step_size import StepSize
 from pyetcd.v3.machine.database import DatabaseFile
 from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.services.snapshot import with_digest
+from pyetcd.v3.store.frozen import FrozenStore
 
 log = logging.getLogger(__name__)
 
@@ -46,9 +48,6 @@ _FOLLOWERS_PER_SLOT: Final = 20
 _POLL_SECONDS: Final = 1.0
 # How much is handed to the worker at once
 _BLOCK_BYTES: Final = 1 << 20
-# The store cannot free compacted versions during a backup. A slow one is abandoned when clients
-# have written this much meanwhile, or the size of the backup if that is more.
-_PINNED_BYTES: Final = 256 << 20
 _DELETED_AT_ONCE: Final[StepSize] = 50
 _DIGEST_BYTES: Final = 32
 
@@ -88,6 +87,8 @@ class ScheduledBackups:
         self._last_success = 0
         # By the clock of the event loop
         self._saved_at = -math.inf
+        # Whether the backup in progress has released the history that it needs
+        self._is_abandoned = False
         self._failures = Failures(f"could not save a backup in {self._location}")
 
     def start(self) -> None:
@@ -222,7 +223,8 @@ class ScheduledBackups:
         names = (Name.create(it, server.cluster_id, server.name) for it in moments)
         name = next(it for it in names if it not in taken)
         frozen = self._state.store.freeze()
-        is_saved = False
+        is_saved = self._is_abandoned = False
+        frozen.on_interrupt(partial(self._give_way, frozen))
         try:
             has_changes = bool(self._config.changes_seconds)
             summary, file = capture_backup(
@@ -240,16 +242,19 @@ class ScheduledBackups:
         self._last_success, self._saved_at = name.time, asyncio.get_running_loop().time()
         log.info("saved the backup %s/%s with %d bytes", self._location, name.file, size)
 
+    def _give_way(self, frozen: FrozenStore, reason: str, seconds: float) -> None:
+        """Abandon a backup that holds up writes, even while its storage hangs."""
+        if reason == KEEPS_HISTORY and seconds >= BACKUP_SECONDS:
+            self._is_abandoned = True
+            frozen.release()
+
     async def _upload(self, name: Name, size: int, file: DatabaseFile) -> None:
         # A member with its data on the same disk needs room, too.
         begin = partial(self._location.upload, name.file, size, reserve=size)
         upload = await self._worker.run(begin)
-        written_limit = self._recent.total_bytes + max(_PINNED_BYTES, size)
         chunks = with_digest(file.chunks())
         try:
             while block := await self._next_block(chunks):
-                if self._state.store.is_discarding and self._recent.total_bytes > written_limit:
-                    raise BackupError("the storage is too slow for the rate of writes")
                 await self._worker.run(partial(upload.write, block))
             await self._worker.run(upload.commit)
         except BaseException:
@@ -285,6 +290,8 @@ class ScheduledBackups:
         def work() -> Work:
             try:
                 while not done.done():
+                    if self._is_abandoned:
+                        raise BackupError("the storage is too slow for the rate of writes")
                     next(steps)
                     yield None
             except StopIteration:

@@ -6,7 +6,7 @@ from weakref import ref
 
 from pyetcd.http import Request, Stream
 from pyetcd.scheduler import Scheduler, in_pieces
-from pyetcd.server.readers import AddReader, PastReader
+from pyetcd.server.readers import AddReader, PastReader, must_give_way
 
 
 def answer_in_pieces(
@@ -43,7 +43,9 @@ def send_pieces(
     # Weak, because the stores must not keep an abandoned answer alive.
     find_rest = ref(rest)
 
-    def interrupt(reason: str) -> None:
+    def interrupt(reason: str, seconds: float) -> None:
+        if not must_give_way(seconds, is_stalled=stream.is_stalled):
+            return
         stream.give_up(reason)
         # At once, because many new answers can begin before this one has its next time slice.
         if (it := find_rest()) is not None:

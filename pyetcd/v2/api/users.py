@@ -23,6 +23,7 @@ from pyetcd.http.json_body import (
     to_text,
     to_texts,
 )
+from pyetcd.server.budget import OverBudget
 from pyetcd.server.permission_changes import PermissionChanges
 from pyetcd.server.server import MemberServer
 from pyetcd.server.waiting import PermissionsChanged, Result
@@ -246,6 +247,8 @@ class Accounts:
             if isinstance(command, EnableAuth):
                 self._warn_of_open_access()
             request.respond(200, self._head)
+        elif isinstance(result, OverBudget):
+            self._answer_message(request, 500, result.cause)
         else:
             log.error("got unexpected response error (%s)", result)
             self._answer_message(request, 500, "Internal Server Error")

@@ -5,6 +5,7 @@ takes. The store does not know which of the nodes that it has replaced or remove
 them, so it assumes that all are, up to the size of the nodes that the response can show.
 """
 
+import math
 import sys
 from typing import NamedTuple
 
@@ -50,7 +51,7 @@ class Readers:
             if self.displaced_size - oldest.displaced_size <= self.limit:
                 return
             self.remove(reader_id)
-            oldest.interrupt(KEEPS_HISTORY)
+            oldest.interrupt(KEEPS_HISTORY, math.inf)
 
 
 class Reader:

@@ -44,11 +44,12 @@ def check_alarms(alarms: Iterable[Alarm], command: Any) -> None:
     kinds = {alarm.kind for alarm in alarms}
     if AlarmType.CORRUPT in kinds and isinstance(command, _CHANGES):
         raise V3Error(*CORRUPT)
-    if AlarmType.NOSPACE in kinds and _needs_space(command):
+    if AlarmType.NOSPACE in kinds and writes_keys_or_leases(command):
         raise V3Error(*NO_SPACE)
 
 
-def _needs_space(command: Any) -> bool:
+def writes_keys_or_leases(command: Any) -> bool:
+    """Return whether a command can add a key, a version of a key, or a lease."""
     if isinstance(command, TxnRequest):
         return check_txn(command, max_operations=sys.maxsize).put_bytes > 0
     return isinstance(command, PutRequest | GrantLease | Revert | Undo)

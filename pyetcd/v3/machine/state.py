@@ -14,7 +14,13 @@ from pyetcd.server.commands import BadCommand, Command
 from pyetcd.server.readers import Interrupt, PastReader
 from pyetcd.step_size import StepSize
 from pyetcd.v3.errors import V3Error
-from pyetcd.v3.machine.alarms import Alarm, check_alarms, decode_alarms, encode_alarms
+from pyetcd.v3.machine.alarms import (
+    Alarm,
+    check_alarms,
+    decode_alarms,
+    encode_alarms,
+    writes_keys_or_leases,
+)
 from pyetcd.v3.machine.commands import (
     AddToken,
     AuthCommand,
@@ -32,7 +38,7 @@ from pyetcd.v3.machine.past import Reversion
 from pyetcd.v3.machine.permissions import may_change_lease
 from pyetcd.v3.machine.requests import check_delete_range, check_put, check_txn
 from pyetcd.v3.machine.revision_times import RevisionTimes
-from pyetcd.v3.machine.users import BadAuth, V3Auth
+from pyetcd.v3.machine.users import BadAuth, V3Auth, growth
 from pyetcd.v3.messages.history import RevertResponse
 from pyetcd.v3.messages.lease import LeaseRevokeRequest
 from pyetcd.v3.messages.maintenance import AlarmType
@@ -118,6 +124,10 @@ class V3State:
         store = self.store
         can_shrink = store.compact_revision < store.revision or store.is_discarding
         return store.history_size if can_shrink else 0
+
+    def needs_space(self, command: Any) -> bool:
+        """Return whether a command can enlarge the state."""
+        return writes_keys_or_leases(command) or growth(command) > 0
 
     def check_command(self, command: Command) -> None:
         """Raise BadCommand if no member would have proposed the command."""

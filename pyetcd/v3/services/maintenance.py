@@ -53,7 +53,7 @@ class MaintenanceService(WaitingService):
             # Equal, because tools take a difference as a reason to defragment.
             dbSize=size,
             dbSizeInUse=size,
-            dbSizeQuota=self.config.quota_bytes,
+            dbSizeQuota=server.budget.reported_quota,
             leader=server.leader,
             raftIndex=server.node.core.status().commit_index,
             raftTerm=server.term,

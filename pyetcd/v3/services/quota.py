@@ -1,8 +1,8 @@
 """Refuses writes of the v3 API that exceed a budget, and manages the alarm NOSPACE.
 
 The first write that exceeds the quota activates the alarm. Then all members refuse writes that need
-space, until keys were deleted or a user has deactivated the alarm. A member that is short of memory
-also activates it, because it has to apply the writes that the other members accept.
+space, until keys were deleted or a user has deactivated the alarm. A member whose memory limit is
+too low for the data also activates it, because it has to apply the writes that the others accept.
 """
 
 import logging
@@ -40,6 +40,7 @@ class Quota:
         # The refused calls that wait for this member's alarm; None unless it is being proposed
         self._waiting: list[Call] | None = None
         self._is_renewing = False
+        self._has_started = False
         self._budget.on_full = self._on_full
         self._budget.listeners.append(self._on_update)
 
@@ -49,16 +50,19 @@ class Quota:
 
     def admit(self, size: int, call: Call) -> bool:
         """Return whether there is space for a write of `size` bytes; otherwise refuse the call."""
-        if size <= self._budget.room:
+        budget = self._budget
+        if size <= budget.room:
+            if budget.has_alarm and size:
+                # Only for the log and the metric. The write is refused when it is applied, unless
+                # another member has already deactivated the alarm.
+                budget.refusal(size, call)
             return True
-        cause = self._budget.refusal(size, call)
-        if not cause:
-            return True
-        if cause == NO_SPACE and self._waiting is not None:
+        budget.refusal(size, call)
+        if self._waiting is not None:
             # So that the client finds the alarm when it looks for the reason
             self._waiting.append(call)
         else:
-            call.fail(V3Error(RESOURCE_EXHAUSTED, cause))
+            call.fail(V3Error(RESOURCE_EXHAUSTED, NO_SPACE))
         return False
 
     def _on_full(self) -> None:
@@ -79,25 +83,32 @@ class Quota:
     def _on_update(self) -> None:
         budget, alarms = self._budget, self._state.alarms
         budget.has_alarm = bool(alarms) and AlarmType.NOSPACE in [it.kind for it in alarms]
+        if not self._has_started and self._server.is_ready:
+            self._has_started = True
+            if budget.room < 0:
+                self._warn_of_excess("starts above its storage quota")
         if budget.room < 0 and self._server.is_ready and self._is_exhausted():
             self._on_full()
             if not self._is_renewing:
-                log.warning(
-                    "this member needs the alarm NOSPACE to stay within its memory: it has %d bytes"
-                    " of data and %d bytes of history",
-                    budget.size,
-                    budget.history_size,
-                )
+                self._warn_of_excess("needs the NOSPACE alarm to stay within its memory")
                 self._is_renewing = True
                 self._server.call_later(_RENEWAL_SECONDS, self._renew)
 
+    def _warn_of_excess(self, problem: str) -> None:
+        budget = self._budget
+        log.warning(
+            "this member %s: the data has %d bytes, but %s allows %d; writes fail until you delete"
+            " keys or raise it",
+            problem,
+            budget.size,
+            budget.limiting_setting,
+            budget.quota,
+        )
+
     def _is_exhausted(self) -> bool:
-        """Tell whether this member lacks memory for a reason that the others cannot see."""
-        budget, store = self._budget, self._state.store
-        if budget.quota < min(budget.size, budget.configured_quota):
-            return True
-        is_pinned = store.is_discarding and not store.can_discard
-        return is_pinned and budget.history_size > budget.history_allowance + 2 * budget.slack
+        """Tell whether the data exceeds this member's memory, which the others cannot see."""
+        budget = self._budget
+        return budget.quota < min(budget.size, budget.configured_quota)
 
     def _renew(self) -> None:
         self._is_renewing = self._is_exhausted()

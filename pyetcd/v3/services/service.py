@@ -8,6 +8,7 @@ from mypy_extensions import mypyc_attr
 
 from pyetcd.config import Config
 from pyetcd.errors import EtcdError, NotSent
+from pyetcd.server.budget import OverBudget
 from pyetcd.server.commands import Command
 from pyetcd.server.server import MemberServer
 from pyetcd.server.waiting import PermissionsChanged, Result
@@ -104,7 +105,7 @@ class Service:
             return None
         if isinstance(result, NotSent):
             return V3Error(*(PROPOSAL_TIMED_OUT if has_timed_out(result) else NOT_SENT))
-        if NO_ROOM in result.cause:
+        if isinstance(result, OverBudget) or NO_ROOM in result.cause:
             return V3Error(RESOURCE_EXHAUSTED, result.cause)
         # The command may still be applied, and clients do not retry a write after this error.
         return V3Error(UNAVAILABLE, result.cause)

@@ -1,11 +1,11 @@
 """Keeps a slow client from holding more old versions than the history's budget allows.
 
 A large response refers to versions until its client has read them, which can take for ever. So it
-keeps the history, where the budget counts them, and fails when that memory is needed for writes.
+keeps the history, where the budget counts them, and fails if it holds up writes for too long.
 """
 
 from pyetcd.server.apply import ApiState
-from pyetcd.server.readers import PastReader
+from pyetcd.server.readers import PastReader, must_give_way
 from pyetcd.v3.store import Store
 from pyetcd.v3.transport.call import Call
 
@@ -13,8 +13,8 @@ from pyetcd.v3.transport.call import Call
 def keep_history_for(call: Call, store: Store | ApiState) -> PastReader:
     """Keep old versions until the result is released, but fail the call if they take too much."""
 
-    def interrupt(reason: str) -> None:
-        if not call.is_closed:
+    def interrupt(reason: str, seconds: float) -> None:
+        if not call.is_closed and must_give_way(seconds, is_stalled=call.is_stalled):
             call.give_up(reason)
 
     return store.add_reader(interrupt)

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 
+from pyetcd.server.readers import Interrupt
 from pyetcd.v3.store.history import History
 from pyetcd.v3.store.keys import Keys
 from pyetcd.v3.store.leases import Leases
@@ -52,6 +53,10 @@ class FrozenStore:
     def history(self) -> Iterator[Version]:
         """Return all changes since the compacted revision in their order."""
         return self._history.between(self.compact_revision, self.revision)
+
+    def on_interrupt(self, callback: Interrupt) -> None:
+        """See `Reader.on_interrupt`. Nothing may be read after `release`."""
+        self._reader.on_interrupt(callback)
 
     def release(self) -> None:
         """Let the store discard old versions again, also before nobody refers to this object."""

@@ -4,6 +4,8 @@ Do not compile this module. A reader can end because its iterator is dropped, an
 generator does not run `finally`.
 """
 
+import math
+
 from pyetcd.server.readers import KEEPS_HISTORY, KEEPS_REPLACED_KEYS, Interrupt
 
 
@@ -21,17 +23,17 @@ class Readers:
         """Return the oldest revision that a current or future reader can need."""
         return min([compact_revision, *self._counts])
 
-    def interrupt_oldest(self, compact_revision: int) -> None:
-        """Ask the readers that keep the oldest compacted versions to end."""
+    def interrupt_oldest(self, compact_revision: int, seconds: float) -> None:
+        """Ask the readers that keep the oldest compacted versions to end; see `Interrupt`."""
         oldest = self.oldest_needed(compact_revision)
         for revision, interrupt in list(self.interruptible.values()):
             if revision == oldest < compact_revision:
-                interrupt(KEEPS_HISTORY)
+                interrupt(KEEPS_HISTORY, seconds)
 
     def interrupt_all(self) -> None:
         """Ask all readers to end, because a snapshot replaces the keys."""
         for _, interrupt in list(self.interruptible.values()):
-            interrupt(KEEPS_REPLACED_KEYS)
+            interrupt(KEEPS_REPLACED_KEYS, math.inf)
 
     def add(self, revision: int, change: int) -> None:
         """Change the number of readers that began at a compacted revision."""
@@ -53,7 +55,7 @@ class Reader:
         readers.add(compact_revision, 1)
 
     def on_interrupt(self, callback: Interrupt) -> None:
-        """Let `callback` be called if memory is short; it should soon lead to `release`."""
+        """Let `callback` be called if memory is short; it decides whether to `release`."""
         if self._readers is not None:
             self._readers.interruptible[id(self)] = self._revision, callback
 

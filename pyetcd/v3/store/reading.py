@@ -84,9 +84,9 @@ class ReadableStore:
         reader.on_interrupt(interrupt)
         return reader
 
-    def interrupt_readers(self) -> None:
-        """Ask the readers that keep the oldest compacted versions to end; see `on_interrupt`."""
-        self._readers.interrupt_oldest(self.compact_revision)
+    def interrupt_readers(self, seconds: float) -> None:
+        """Ask the readers that keep the oldest compacted versions to end; see `Interrupt`."""
+        self._readers.interrupt_oldest(self.compact_revision, seconds)
 
     def header(self) -> ResponseHeader:
         """Return a header with the revision."""

@@ -49,10 +49,6 @@ class Call(Protocol):
         """Whether the client should read the messages that it was sent before it gets more."""
 
     @property
-    def is_stalled(self) -> bool:
-        """Whether the client has stopped reading the response."""
-
-    @property
     def has_room(self) -> bool:
         """Whether the next message of a large response may follow. If not, its timeout runs."""
 

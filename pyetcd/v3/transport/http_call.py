@@ -99,10 +99,6 @@ class HttpCall:
         return self._lines is not None and self._lines.is_backlogged
 
     @property
-    def is_stalled(self) -> bool:
-        return self._stream is not None and self._stream.is_stalled
-
-    @property
     def has_room(self) -> bool:
         if self._stream is None or self._has_ended:
             return True

@@ -7,6 +7,7 @@ from functools import partial
 import msgpack
 import pytest
 
+from pyetcd.errors import EtcdError
 from pyetcd.scheduler import finish
 from pyetcd.server import apply, budget, tables
 from pyetcd.server.chunks import join, split
@@ -14,7 +15,13 @@ from pyetcd.sim import Load
 from pyetcd.system.throttled_log import INTERVAL_SECONDS
 from pyetcd.v2 import commands as v2
 from pyetcd.v2.state import V2State
-from pyetcd.v3.errors import NO_SPACE, REQUEST_TOO_LARGE, TOO_MANY_OPERATIONS, TOO_MANY_REQUESTS
+from pyetcd.v3.errors import (
+    NO_SPACE,
+    REQUEST_TOO_LARGE,
+    TOO_MANY_OPERATIONS,
+    TOO_MANY_REQUESTS,
+    UNAVAILABLE,
+)
 from pyetcd.v3.machine import commands as v3
 from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.messages.auth_service import (
@@ -191,57 +198,127 @@ def test_many_leases_are_encoded_in_steps():
     assert copy.store.leases.expirations() == state.store.leases.expirations()
 
 
-@pytest.fixture
-def little_in_flight(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(budget, "_EXTRA_IN_FLIGHT_BYTES", 10_000)
-
-
 def flood(client: Client, keys: Iterable[bytes]) -> list[RecordedCall]:
     """Begin writes of 10 kB each, all before the first one is applied."""
     return [client.begin("KV.Put", PutRequest(key, bytes(10_000))) for key in keys]
 
 
 @pytest.mark.parametrize("members", [1, 3])
-def test_concurrent_writes_do_not_overshoot_the_quota(little_in_flight, members, caplog):
+def test_concurrent_writes_do_not_overshoot_the_quota(members):
     cluster = SimulatedCluster(members)
     clients = [Client(cluster, member, quota_bytes=90_000) for member in cluster.running()]
     calls = []
     for number, client in enumerate(clients):
         calls += flood(client, [b"%d/%d" % (number, it) for it in range(20)])
     cluster.run(1)
-    assert {call.ended for call in calls} == {"OK", TOO_MANY_REQUESTS}
-    assert 90_000 < cluster.leader.server.budget.size < 90_000 + members * 20_000
-    assert re.search("from 127.0.0.1:1, .+ in flight.+ --quota-backend-bytes", caplog.text)
-    assert clients[0].ask("KV.Put", PutRequest(b"a")) == NO_SPACE
+    assert {call.ended for call in calls} == {"OK", NO_SPACE}
+    assert 80_000 < cluster.leader.server.budget.size < 90_000 + members * 11_000
+    assert cluster.leader.v3_state.alarm_names() == ["NOSPACE"]
 
 
-def test_concurrent_writes_do_not_overshoot_the_history_budget(little_in_flight):
+def test_concurrent_writes_do_not_overshoot_the_history_budget():
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader, quota_bytes=10_000_000)
     limits = client.member.server.budget
-    client.store.history_size = limits.history_allowance + limits.slack - 15_000
+    client.store.history_size = limits.history_allowance - 15_000
     limits.update()
-    assert [call.ended for call in flood(client, [b"a"] * 4)] == [None] * 3 + [TOO_MANY_REQUESTS]
+    flood(client, [b"a"] * 4)
+    assert limits.waiting == 2
 
 
-def test_concurrent_overwrites_raise_no_alarm(little_in_flight):
+def test_concurrent_overwrites_wait_for_each_other_in_order():
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader, quota_bytes=40_000)
-    assert flood(client, [b"a"] * 10)[-1].ended == TOO_MANY_REQUESTS
+    limits = client.member.server.budget
+    for _ in range(2):
+        calls = flood(client, [b"a"] * 10)
+        assert calls[-1].held_bytes > 10_000
+        cluster.run(0.1)
+        revisions = [call.messages[0].header.revision for call in calls]
+        assert revisions == sorted(revisions)
+        assert (limits.in_flight, limits.waiting, calls[-1].held_bytes) == (0, 0, 0)
+
+
+def test_writes_of_the_v2_api_wait_too():
+    cluster = SimulatedCluster(1)
+    set_quota(cluster.leader, 12_000)
+    server, results = cluster.leader.server, []
+    for command in [put("/a", LONG)] * 5 + [v2.Delete("/b", False, False)]:
+        server.propose(command, results.append, client=RecordedCall(PutRequest, {}))
+    assert server.budget.waiting == 2
     cluster.run(0.1)
-    assert client.ask("KV.Put", PutRequest(b"a")).header
-    assert client.member.server.budget.in_flight == 0
+    assert [isinstance(it, EtcdError) for it in results] == [False] * 3 + [True] + [False] * 2
 
 
-def test_writes_that_fail_give_their_space_back(little_in_flight):
+def test_waiting_writes_are_limited_by_the_connection_budget(monkeypatch):
+    monkeypatch.setattr(RecordedCall, "budget_bytes", 5000)
+    cluster = SimulatedCluster(1)
+    client = Client(cluster, cluster.leader, quota_bytes=40_000)
+    calls = flood(client, [b"a"] * 6)
+    cluster.run(0.1)
+    assert [call.ended for call in calls] == ["OK"] * 4 + [TOO_MANY_REQUESTS] * 2
+
+
+def test_waiting_write_is_dropped_when_its_client_leaves():
+    cluster = SimulatedCluster(1)
+    client = Client(cluster, cluster.leader, quota_bytes=40_000)
+    flood(client, [b"a"] * 5 + [b"b"])[-1].cancel()
+    cluster.run(1)
+    assert client.store.key_count == 1
+
+
+def test_waiting_writes_are_answered_when_the_member_stops():
+    cluster = SimulatedCluster(1)
+    calls = flood(Client(cluster, cluster.leader, quota_bytes=40_000), [b"a"] * 10)
+    cluster.leader.server.stop()
+    assert {call.ended for call in calls} == {(UNAVAILABLE, "etcdserver: server stopped")}
+
+
+def test_waiting_writes_time_out_with_their_cause(caplog):
+    cluster = SimulatedCluster(1)
+    client = Client(cluster, cluster.leader, quota_bytes=40_000)
+    limits = client.member.server.budget
+    limits.in_flight += 50_000
+    (call,) = flood(client, [b"a"])
+    cluster.run(client.member.server.config.request_timeout_seconds + 1)
+    assert (call.ended, client.store.key_count) == (TOO_MANY_REQUESTS, 0)
+    assert limits.refused_writes["writes_in_flight"] == 1
+    assert re.search("from 127.0.0.1:1, .+ 50000 bytes of writes in flight", caplog.text)
+
+
+def test_writes_that_fail_give_their_space_back():
     cluster = SimulatedCluster(3)
     client = Client(cluster, cluster.followers[0], quota_bytes=40_000)
     cluster.isolate(client.member)
     calls = flood(client, [b"a"] * 10)
-    assert calls[-1].ended == TOO_MANY_REQUESTS
     cluster.run(8)
     assert all(call.ended for call in calls)
-    assert flood(client, [b"a"])[0].ended is None
+    limits = client.member.server.budget
+    assert (limits.in_flight, limits.waiting) == (0, 0)
+
+
+def test_refusals_are_counted_by_cause():
+    cluster = SimulatedCluster(1)
+    client = Client(cluster, cluster.leader, quota_bytes=3000)
+    for size in (5000, 1, 1):
+        assert client.ask("KV.Put", PutRequest(b"a", bytes(size))) == NO_SPACE
+    counts = client.member.server.budget.refused_writes
+    assert {cause: count for cause, count in counts.items() if count} == {"quota": 1, "alarm": 2}
+
+
+@pytest.mark.parametrize(("quota", "warnings"), [(3000, 1), (30_000, 0)])
+def test_member_that_starts_above_its_quota_says_so(quota, warnings, caplog):
+    cluster = SimulatedCluster(1)
+    propose(cluster.leader, PutRequest(b"a", bytes(5000)))
+    cluster.run(0.1)
+    cluster.kill(cluster.leader)
+    cluster.restart()
+    (member,) = cluster.running()
+    set_quota(member, quota)
+    cluster.run(10)
+    assert member.v3_state.store.key_count == 1
+    text = "starts above its storage quota: the data has 5201 bytes, but --quota-backend-bytes"
+    assert caplog.text.count(text) == warnings
 
 
 @pytest.mark.parametrize(

@@ -1,16 +1,22 @@
+import logging
+
 import pytest
 
 from pyetcd.config import parse
+from pyetcd.http.budget import Budget as ConnectionBudget
 from pyetcd.server import memory_guard
-from pyetcd.server.budget import Budget
-from pyetcd.server.memory_guard import MemoryGuard, quota_warning
+from pyetcd.server.memory_guard import MemoryGuard
+from pyetcd.sim.member import SimulatedMember
 from pyetcd.system.memory import container_limit
+from pyetcd.v3.compaction import AutoCompaction
 from pyetcd.v3.errors import NO_SPACE
+from pyetcd.v3.messages.maintenance import StatusRequest
 from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest
 from pyetcd.v3.services.quota import CHECK_SECONDS
 from tests.pyetcd.server.cluster import SimulatedCluster
-from tests.pyetcd.v3.services.clients import Client
+from tests.pyetcd.v3.services.clients import Client, set_quota
 
+MIB = 1 << 20
 V1 = "memory/%smemory.limit_in_bytes"
 
 
@@ -21,6 +27,8 @@ V1 = "memory/%smemory.limit_in_bytes"
         ("0::/", {"memory.max": "max\n"}, None),
         ("0::/pod/one", {"pod/memory.max": "5000", "pod/one/memory.max": "max"}, 5000),
         ("0::/pod/one", {"pod/memory.max": "5000", "pod/one/memory.max": "4000"}, 4000),
+        ("0::/", {"memory.max": "5000", "memory.high": "4000"}, 4000),
+        ("0::/pod/one", {"pod/memory.high": "4000", "pod/one/memory.max": "max"}, 4000),
         ("0::/../other", {"memory.max": "5000"}, None),
         ("5:cpu:/a\n4:memory:/b\n0::/", {V1 % "a/": "1", V1 % "b/": "5000"}, 5000),
         ("4:cpu,memory:/docker/1a2b", {V1 % "": "5000"}, 5000),
@@ -39,59 +47,185 @@ def test_limit_is_read_from_cgroup_files(tmp_path, groups, files, limit):
     assert container_limit(tmp_path) == limit
 
 
-@pytest.mark.parametrize(("quota", "warns"), [(100 << 20, False), (0, True), (-1, True)])
-def test_quota_that_cannot_fit_is_reported(quota, warns):
-    config = parse([f"--quota-backend-bytes={quota}"], {})
-    assert ("limit of this container is 2048 MiB" in quota_warning(config, 2 << 30)) == warns
+class Container:
+    """A guarded member whose data needs `factor` times the memory that it counts."""
 
-
-@pytest.mark.parametrize(("limit", "threshold"), [(1024, 768), (160, 96), (100, 50)])
-def test_small_container_keeps_more_than_a_quarter_free(limit, threshold):
-    def is_limited_at(megabytes: int) -> bool:
-        budget, timers = Budget(2 << 30, [], float), []
+    def __init__(
+        self, member: SimulatedMember, limit: int | None, *flags: str, factor: float = 1
+    ) -> None:
+        config = parse(list(flags), {})
+        set_quota(member, config.quota_bytes)
+        self._store = member.v3_state.store
+        self.limit = limit
+        self.factor = factor
+        self.other_bytes = memory_guard.PROCESS_BYTES
+        self.budget = member.server.budget
+        self.connections = ConnectionBudget(config.connection_quota_bytes)
         guard = MemoryGuard(
-            budget, limit << 20, lambda _, it: timers.append(it), lambda: megabytes << 20
+            member.server, config, self.connections, lambda: self.limit, self.measure
         )
         guard.start()
-        timers[0]()
-        return budget.quota < budget.configured_quota
+        AutoCompaction(member.server, member.v3_state, config).start()
 
-    assert (is_limited_at(threshold - 1), is_limited_at(threshold)) == (False, True)
+    def measure(self) -> int:
+        data = round(self.factor * (self._store.size + self._store.history_size))
+        return self.other_bytes + data + self.connections.used
+
+    @property
+    def mebibytes(self) -> tuple[int, int, int]:
+        """The budgets for data, history and connections."""
+        return (
+            self.budget.quota >> 20,
+            self.budget.history_limit >> 20,
+            self.connections.limit >> 20,
+        )
+
+
+@pytest.mark.parametrize(
+    ("limit", "flags", "budgets"),
+    [
+        (None, [], (2048, 512, 512)),
+        (16 << 30, [], (2048, 512, 512)),
+        (1 << 30, [], (744, 186, 500)),
+        (256 * MIB, [], (168, 42, 116)),
+        (256 * MIB, ["--quota-backend-bytes=0", "--quota-connection-bytes=0"], (168, 42, 116)),
+        (128 * MIB, [], (40, 16, 52)),
+        (48 * MIB, [], (3, 6, 24)),
+        (512 * MIB, ["--quota-backend-bytes=67108864"], (64, 16, 244)),
+        (512 * MIB, ["--quota-connection-bytes=33554432"], (360, 90, 32)),
+    ],
+)
+def test_budgets_follow_from_the_limit_unless_flags_set_them(limit, flags, budgets, caplog):
+    assert Container(SimulatedCluster(1).leader, limit, *flags).mebibytes == budgets
+    assert "memory limit" not in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("flag", "warning"),
+    [
+        ("--quota-backend-bytes=-1", "leaves 168 MiB for --quota-backend-bytes"),
+        ("--quota-backend-bytes=2147483648", "leaves 168 MiB for --quota-backend-bytes"),
+        ("--quota-connection-bytes=536870912", "leaves 32 MiB for --quota-connection-bytes"),
+    ],
+)
+def test_flag_that_cannot_fit_is_reported(flag, warning, caplog):
+    Container(SimulatedCluster(1).leader, 256 * MIB, flag)
+    assert f"the memory limit of this container is 256 MiB, which {warning}" in caplog.text
+
+
+def test_plan_follows_a_changing_limit_and_is_logged_once_each_time(caplog):
+    caplog.set_level(logging.INFO, memory_guard.__name__)
+    cluster = SimulatedCluster(1)
+    container = Container(cluster.leader, None)
+    client = Client(cluster, cluster.leader)
+    for limit, quota in (256 * MIB, 168), (1 << 30, 744), (None, 2048):
+        container.limit = limit
+        cluster.run(3 * memory_guard.CHECK_SECONDS)
+        assert client.ask("Maintenance.Status", StatusRequest()).dbSizeQuota == quota * MIB
+    assert [line for line in caplog.messages if line.startswith("memory plan")][::2] == [
+        "memory plan for a limit of 256 MiB: storage quota 168 MiB, history 42 MiB, connections"
+        " 116 MiB (32 MiB when the quota is full)",
+        "memory plan for no limit: storage quota 2048 MiB, history 512 MiB, connections 512 MiB",
+    ]
+
+
+def test_limit_stays_while_files_cannot_be_read():
+    cluster = SimulatedCluster(1)
+    container = Container(cluster.leader, 256 * MIB, factor=0)
+    container.limit, container.other_bytes = None, 0
+    cluster.run(2 * memory_guard.CHECK_SECONDS)
+    assert container.mebibytes == (168, 42, 116)
+
+
+def test_connections_give_back_what_the_data_needs():
+    cluster = SimulatedCluster(1)
+    container = Container(cluster.leader, 256 * MIB)
+    for used, connections in (200, 32), (24, 116), (112, 72):
+        container.other_bytes = used * MIB
+        cluster.run(memory_guard.CHECK_SECONDS)
+        assert container.mebibytes == (168, 42, connections)
+
+
+@pytest.fixture
+def tiny(monkeypatch: pytest.MonkeyPatch) -> int:
+    """Return a memory limit with a ceiling of 150 kB, all of which is for data."""
+    monkeypatch.setattr(memory_guard, "MEASURED_BYTES", 1000)
+    monkeypatch.setattr(memory_guard, "MIN_HEADROOM_BYTES", 0)
+    monkeypatch.setattr(memory_guard, "PROCESS_BYTES", 1)
+    return 200_000
+
+
+def fill(client: Client, prefix: bytes = b"") -> int:
+    """Add keys until there is no space; return the size of the data."""
+    for number in range(200):
+        if client.ask("KV.Put", PutRequest(b"%b%03d" % (prefix, number), bytes(2800))) == NO_SPACE:
+            return client.store.size
+    raise AssertionError("all keys were accepted")
+
+
+@pytest.mark.parametrize("factor", [1, 1.5, 2])
+def test_data_may_grow_until_the_process_reaches_the_ceiling(tiny, factor):
+    cluster = SimulatedCluster(1)
+    container = Container(cluster.leader, tiny, factor=factor)
+    fill(Client(cluster, cluster.leader))
+    assert container.measure() == pytest.approx(150_000, abs=6500)
+    assert container.budget.refused_writes["memory_limit"] == 1
+
+
+def test_memory_of_connections_does_not_lower_the_quota(tiny):
+    cluster = SimulatedCluster(1)
+    container = Container(cluster.leader, tiny)
+    container.connections.used = tiny
+    assert fill(Client(cluster, cluster.leader)) > 145_000
+
+
+def test_without_writes_no_amount_of_memory_changes_the_state(tiny):
+    cluster = SimulatedCluster(1)
+    container = Container(cluster.leader, tiny)
+    client = Client(cluster, cluster.leader)
+    for _ in range(10):
+        client.ask("KV.Put", PutRequest(b"a", bytes(2800)))
+    container.other_bytes = tiny
+    cluster.run(3 * memory_guard.CHECK_SECONDS)
+    assert (client.store.compact_revision, client.member.v3_state.alarm_activations) == (-1, 0)
+
+
+def test_history_gives_way_to_data(tiny):
+    cluster = SimulatedCluster(1)
+    container = Container(cluster.leader, tiny, factor=2)
+    client = Client(cluster, cluster.leader)
+    for _ in range(60):
+        assert client.ask("KV.Put", PutRequest(b"a", bytes(2800))).header
+        assert container.measure() < tiny
+    assert fill(client) > 70_000
+
+
+def test_quota_recovers_after_a_spike(tiny):
+    cluster = SimulatedCluster(1)
+    container = Container(cluster.leader, tiny)
+    client = Client(cluster, cluster.leader)
+    for _ in range(2):
+        container.other_bytes = tiny
+        client.ask("KV.Put", PutRequest(b"a", bytes(2800)))
+        assert container.budget.quota < 10_000
+        container.other_bytes = 1
+        cluster.run(memory_guard.CHECK_SECONDS)
+        assert container.budget.quota > 149_000
 
 
 @pytest.mark.slow
-def test_follower_near_its_limit_stops_writes_until_keys_are_deleted(monkeypatch, caplog):
-    monkeypatch.setattr(memory_guard, "_MEASURED_BYTES", 1000)
-    monkeypatch.setattr(memory_guard, "_MIN_BUDGET_BYTES", 1000)
-    monkeypatch.setattr(memory_guard, "_MIN_HEADROOM_BYTES", 0)
+def test_full_follower_stops_writes_until_keys_are_deleted_or_its_limit_is_raised(tiny, caplog):
     cluster = SimulatedCluster(3)
     client = Client(cluster, cluster.leader)
-    server = cluster.followers[0].server
-    # Like a real allocator, this one keeps what it has once had.
-    peaks = [0]
-
-    def measure() -> int:
-        peaks.append(2 * server.budget.size)
-        return max(peaks)
-
-    MemoryGuard(server.budget, 200_000, server.call_later, measure).start()
-    results = [client.ask("KV.Put", PutRequest(b"%02d" % it, bytes(3000))) for it in range(40)]
-    assert results[-1] == NO_SPACE
-    assert 140_000 < measure() < 180_000
+    container = Container(cluster.followers[0], tiny, factor=2)
+    for _ in range(2):
+        assert 70_000 < fill(client) < 90_000
+        cluster.run(3 * CHECK_SECONDS)
+        assert client.ask("KV.Put", PutRequest(b"a")) == NO_SPACE
+        client.ask("KV.DeleteRange", DeleteRangeRequest(b"0", b"1"))
+        cluster.run(3 * CHECK_SECONDS)
+    fill(client)
+    assert caplog.text.count("is deactivated") == 2 * len(cluster.running())
+    container.limit = 2 * tiny
     cluster.run(3 * CHECK_SECONDS)
-    assert "is deactivated" not in caplog.text
-    client.ask("KV.DeleteRange", DeleteRangeRequest(b"00", b"15"))
-    cluster.run(3 * CHECK_SECONDS)
-    assert client.ask("KV.Put", PutRequest(b"a")).header
-
-
-def test_full_quota_applies_again_after_a_spike(monkeypatch):
-    monkeypatch.setattr(memory_guard, "_MIN_HEADROOM_BYTES", 0)
-    cluster = SimulatedCluster(1)
-    server, used = cluster.leader.server, [80]
-    MemoryGuard(server.budget, 100, server.call_later, lambda: used[0]).start()
-    cluster.run(memory_guard.CHECK_SECONDS + 1)
-    assert server.budget.quota < server.budget.configured_quota
-    used[0] = 65
-    cluster.run(memory_guard.CHECK_SECONDS)
-    assert server.budget.quota == server.budget.configured_quota
+    assert 140_000 < fill(client, b"more") < 170_000

@@ -29,11 +29,11 @@ READS = {"listing": LISTING, "v2 snapshot": V2_SNAPSHOT, "v3 snapshot": V3_SNAPS
 def cluster(monkeypatch: pytest.MonkeyPatch) -> SimulatedCluster:
     """Return a member whose readers may keep one and a half copies of its v2 keys."""
     monkeypatch.setattr(budget, "MIN_HISTORY_BYTES", 0)
-    monkeypatch.setattr(budget, "MIN_SLACK_BYTES", QUOTA * 3 // 4)
     # So that the events take all of the history's allowance
     monkeypatch.setattr(EventTrimming, "_check", lambda _: None)
     cluster = SimulatedCluster(1, start_seconds=1.5)
     set_quota(cluster.leader, QUOTA)
+    cluster.leader.server.budget.slack = QUOTA * 3 // 4
     rewrite(cluster)
     return cluster
 

@@ -6,8 +6,9 @@ import pytest
 from pyetcd.config import parse
 from pyetcd.scheduler import in_pieces
 from pyetcd.server import budget
+from pyetcd.server.readers import PACING_SECONDS
 from pyetcd.v3.compaction import CHECK_SECONDS, PROTECTED_SECONDS, AutoCompaction
-from pyetcd.v3.errors import NO_SPACE, RESOURCE_EXHAUSTED, UNAVAILABLE
+from pyetcd.v3.errors import RESOURCE_EXHAUSTED, UNAVAILABLE
 from pyetcd.v3.machine.commands import Compact
 from pyetcd.v3.messages import Message
 from pyetcd.v3.messages.browse import ChildrenRequest, SearchRequest, UsageRequest
@@ -20,7 +21,6 @@ from pyetcd.v3.messages.rpc import (
     RequestOp,
     TxnRequest,
 )
-from pyetcd.v3.services import quota
 from tests.pyetcd.server.cluster import SimulatedCluster, propose
 from tests.pyetcd.v3.services.clients import RESPONSES, Client, RecordedCall, set_quota
 
@@ -31,7 +31,6 @@ QUOTA = 200_000
 @pytest.fixture(autouse=True)
 def small_budgets(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(budget, "MIN_HISTORY_BYTES", 0)
-    monkeypatch.setattr(budget, "MIN_SLACK_BYTES", 0)
 
 
 def start(
@@ -137,15 +136,26 @@ def test_member_with_less_memory_than_the_leader_compacts():
     assert follower.v3_state.store.history_size < QUOTA * 3 // 2
 
 
-def test_writes_wait_for_history_that_a_reader_keeps():
+def test_writes_wait_for_a_snapshot_and_fail_only_at_their_deadline(caplog):
     cluster = SimulatedCluster(1)
     client = start(cluster, QUOTA)
-    reader = client.store.keep_history()
-    assert rewrite(client, 40) == {(RESOURCE_EXHAUSTED, budget.TOO_MANY_REQUESTS)}
-    assert client.store.history_size < QUOTA * 3 // 2
-    reader.release()
-    cluster.run(CHECK_SECONDS + 1)
-    assert not rewrite(client, 5)
+    limits = client.member.server.budget
+    for cycle in (1, 2):
+        snapshot = client.store.freeze()
+        for _ in range(40):
+            if errors := rewrite(client, 1):
+                break
+        assert errors == {(RESOURCE_EXHAUSTED, budget.TOO_MANY_REQUESTS)}
+        assert limits.history_size <= limits.history_allowance + limits.slack
+        assert limits.refused_writes["history"] == sum(limits.refused_writes.values()) == cycle
+        waiting = client.begin("KV.Put", PutRequest(b"a", bytes(10_000)))
+        assert client.ask("KV.DeleteRange", DeleteRangeRequest(b"other")).header
+        cluster.run(1)
+        assert waiting.ended is None
+        snapshot.release()
+        cluster.run(1)
+        assert waiting.ended == "OK"
+    assert "a reader or a snapshot delays the compaction" in caplog.text
 
 
 class StalledCall(RecordedCall):
@@ -154,6 +164,7 @@ class StalledCall(RecordedCall):
     def __init__(self, client: Client, name: str, request: Message) -> None:
         super().__init__(RESPONSES[name], {})
         self.buffered_bytes = 1 << 30
+        self.is_stalled = True
         self._scheduler = client.member.server.scheduler
         client.methods[name](request, self)
         client.cluster.run(0.1)
@@ -179,13 +190,13 @@ LARGE_RESPONSES = [
 def test_stalled_client_is_cut_off_before_writes_fail(name, request_):
     cluster = SimulatedCluster(1)
     client = start(cluster, QUOTA)
-    client.member.server.budget.slack = QUOTA
     client.ask("Lease.LeaseGrant", LeaseGrantRequest(1000, 7))
     for number in range(300):
         client.store.put(PutRequest(b"f/%d" % number, lease=7))
     call = StalledCall(client, name, request_)
-    assert not rewrite(client, 25)
-    assert client.store.compact_revision > 0
+    assert not rewrite(client, 10)
+    client.store.compact(client.store.revision)
+    assert not rewrite(client, 1)
     assert call.ended is None
     for _ in range(25):
         assert not rewrite(client, 1)
@@ -208,7 +219,7 @@ def test_stalled_listing_of_long_keys_can_be_cut_off(name, request_):
         client.ask("KV.Put", PutRequest(b"f/%d" % number + b"x" * 500_000))
     call = StalledCall(client, name, request_)
     client.store.compact(client.store.revision)
-    client.store.interrupt_readers()
+    client.store.interrupt_readers(0.0)
     assert call.ended == (UNAVAILABLE, "the client reads too slowly")
 
 
@@ -226,19 +237,100 @@ def test_client_is_not_cut_off_for_history_that_an_older_reader_keeps():
     older.release()
 
 
+def slow_download(client: Client) -> StalledCall:
+    """Begin a response whose client makes progress, but never finishes."""
+    call = StalledCall(client, "Maintenance.Snapshot", SnapshotRequest())
+    call.is_stalled = False
+    return call
+
+
+def fill_history(client: Client) -> None:
+    """Overwrite a key until the history exceeds its allowance."""
+    limits = client.member.server.budget
+    while limits.history_size <= limits.history_allowance:
+        assert not rewrite(client, 1)
+
+
+def rewrite_for(client: Client, seconds: float) -> None:
+    clock = client.member.server.budget.clock
+    end = clock() + seconds
+    while clock() < end:
+        result = client.ask("KV.Put", PutRequest(b"b", bytes(2000)))
+        assert not isinstance(result, tuple)
+
+
 @pytest.mark.slow
-def test_reader_of_another_member_stops_writes_until_it_ends(caplog):
+def test_writes_slow_down_for_a_reader_that_makes_progress():
+    cluster = SimulatedCluster(1)
+    client = start(cluster, QUOTA)
+    for _ in range(3):
+        download = slow_download(client)
+        fill_history(client)
+        rewrite_for(client, PACING_SECONDS - 5)
+        download.buffered_bytes = 0
+        cluster.run(1)
+        assert download.ended == "OK"
+    assert not client.member.v3_state.alarms
+
+
+def test_small_writes_overtake_a_large_one_that_waits_for_a_reader():
+    cluster = SimulatedCluster(1)
+    client = start(cluster, QUOTA)
+    slow_download(client)
+    fill_history(client)
+    large = client.begin("KV.Put", PutRequest(b"a", bytes(10_000)))
+    small = client.begin("KV.Put", PutRequest(b"b"))
+    cluster.run(0.5)
+    assert (small.ended, large.ended) == ("OK", None)
+
+
+@pytest.mark.slow
+def test_trickling_reader_slows_writes_down_for_a_limited_time():
+    cluster = SimulatedCluster(1)
+    client = start(cluster, QUOTA)
+    for _ in range(2):
+        download = slow_download(client)
+        fill_history(client)
+        rewrite_for(client, PACING_SECONDS - 3)
+        assert download.ended is None
+        rewrite_for(client, 5)
+        assert download.ended == (UNAVAILABLE, "the client reads too slowly")
+
+
+@pytest.mark.slow
+def test_reader_of_a_later_compaction_gets_its_own_time():
+    cluster = SimulatedCluster(1)
+    client = start(cluster, QUOTA, history_bytes=1000)
+    first = slow_download(client)
+    fill_history(client)
+    rewrite_for(client, PACING_SECONDS - 10)
+    second = slow_download(client)
+    first.buffered_bytes = 0
+    rewrite_for(client, 20)
+    assert (first.ended, second.ended) == ("OK", None)
+
+
+def test_stalled_reader_gives_way_before_one_that_makes_progress():
+    cluster = SimulatedCluster(1)
+    client = start(cluster, QUOTA)
+    reading = slow_download(client)
+    stalled = StalledCall(client, "Maintenance.Snapshot", SnapshotRequest())
+    fill_history(client)
+    cluster.run(1)
+    assert stalled.ended is None, "no write waits for it yet"
+    assert not rewrite(client, 1)
+    assert (stalled.ended, reading.ended) == ((UNAVAILABLE, "the client reads too slowly"), None)
+
+
+def test_reader_of_another_member_raises_no_alarm():
     cluster = SimulatedCluster(3)
     client = start(cluster, QUOTA)
-    store = cluster.followers[0].v3_state.store
-    reader = store.keep_history()
-    assert rewrite(client, 40) == {NO_SPACE}
-    assert store.history_size < 2 * QUOTA
-    cluster.run(3 * quota.CHECK_SECONDS)
-    assert "is deactivated" not in caplog.text
-    reader.release()
-    cluster.run(3 * quota.CHECK_SECONDS)
-    assert not rewrite(client, 5)
+    follower = Client(cluster, cluster.followers[0])
+    download = slow_download(follower)
+    assert not rewrite(client, 40)
+    assert download.ended == (UNAVAILABLE, "the client reads too slowly")
+    assert follower.store.history_size < QUOTA * 3 // 2
+    assert follower.member.v3_state.alarm_activations == 0
 
 
 def test_deletion_of_more_than_the_budget_does_not_block_writes():

@@ -2,12 +2,14 @@
 
 import pytest
 
-from pyetcd.maintenance.archive import recent_entries, schedule
+from pyetcd.maintenance.archive import recent_entries
 from pyetcd.maintenance.errors import BackupError
+from pyetcd.server import budget
 from pyetcd.v3.machine.commands import Compact
-from pyetcd.v3.messages.rpc import DeleteRangeRequest
+from pyetcd.v3.messages.rpc import PutRequest
 from tests.pyetcd.maintenance.archive.simulated import BackedUpCluster, Storage, restored_content
 from tests.pyetcd.server.cluster import propose
+from tests.pyetcd.v3.test_compaction import start
 
 YEAR = 365 * 86_400 * 10**9
 FULL = "last_success_timestamp_seconds"
@@ -135,18 +137,27 @@ def test_changes_during_a_slow_full_backup_outlast_the_buffer(
         assert f"/{newest.summary.position.index + 1:016d}-" in first
 
 
-def test_slow_full_backup_is_abandoned_before_it_pins_too_much_history(
-    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+@pytest.mark.parametrize(("storage_seconds", "is_abandoned"), [(0.3, False), (20, True)])
+def test_backup_is_abandoned_if_it_holds_up_writes_for_long(
+    storage_seconds: float,
+    is_abandoned: bool,
+    monkeypatch: pytest.MonkeyPatch,
+    caplog: pytest.LogCaptureFixture,
 ) -> None:
-    monkeypatch.setattr(schedule, "_PINNED_BYTES", 0)
-    monkeypatch.setattr(schedule, "_BLOCK_BYTES", 1)
-    with BackedUpCluster(1, interval=5) as cluster:
-        cluster.workers[cluster.leader][0].seconds = 1
-        for _ in range(14):
-            cluster.write(1, size=50_000)
-            propose(cluster.leader, DeleteRangeRequest(b"k", b"l"))
-            propose(cluster.leader, Compact(cluster.leader.v3_state.store.revision))
-        assert "the storage is too slow for the rate of writes" in caplog.text
+    monkeypatch.setattr(budget, "MIN_HISTORY_BYTES", 0)
+    with BackedUpCluster(1, interval=5, changes=0) as cluster:
+        client = start(cluster, quota_bytes=100_000)
+        worker = cluster.workers[cluster.leader][0]
+        worker.seconds = 0.3
+        while not client.store.reader_count:
+            cluster.run(0.05)
+        worker.seconds = storage_seconds
+        for _ in range(30):
+            assert client.ask("KV.Put", PutRequest(b"a", bytes(10_000))).header
+        worker.seconds = 0.01
+        cluster.run(storage_seconds + 6)
+        assert ("the storage is too slow for the rate of writes" in caplog.text) == is_abandoned
+        assert restored_content(cluster.storage.restore()) == cluster.content()
 
 
 @pytest.mark.parametrize("jump", [YEAR, -YEAR])

@@ -33,7 +33,6 @@ class RecordedCall:
 
     remote_address = "127.0.0.1:1"
     has_left = False
-    is_stalled = False
     budget_bytes = 1 << 40
     patience_seconds = UNREAD_SECONDS
 
@@ -131,7 +130,7 @@ class RecordedCall:
 def set_quota(member: SimulatedMember, quota_bytes: int) -> None:
     budget = member.server.budget
     budget.configured_quota = quota_bytes if quota_bytes >= 0 else UNLIMITED
-    budget.limit_to(UNLIMITED)
+    budget.limit_to(UNLIMITED, UNLIMITED)
 
 
 class Client:

@@ -1,0 +1,100 @@
+"""Writes that wait for the budget before they are proposed.
+
+They wait while the writes in flight may fill the quota, and while the history is paced; see
+`budget.py`. Their clients' connection budget pays for them, and their usual deadline applies.
+"""
+
+from collections import deque
+from collections.abc import Callable
+
+from pyetcd.scheduler import Client
+from pyetcd.server.budget import TOO_MANY_REQUESTS, Budget, OverBudget
+from pyetcd.server.commands import encode
+from pyetcd.server.waiting import Proposal
+
+
+class _Held:
+    __slots__ = ("client", "proposal", "size")
+
+    def __init__(self, proposal: Proposal, client: Client, size: int) -> None:
+        self.proposal = proposal
+        self.client = client
+        self.size = size
+
+
+class HeldWrites:
+    """The waiting writes of one member, in the order of their arrival. None of them is in a log."""
+
+    def __init__(
+        self,
+        budget: Budget,
+        start: Callable[[Proposal], None],
+        refuse: Callable[[Proposal, OverBudget], None],
+    ) -> None:
+        """Each write is passed to either `start` or `refuse`, unless `take_all` returns it."""
+        self._budget = budget
+        self._start = start
+        self._refuse = refuse
+        self._queue: deque[_Held] = deque()
+        budget.listeners.append(self._start_oldest)
+
+    def add(self, proposal: Proposal, client: Client) -> None:
+        """Start a write that needs space, now or as soon as the budget allows it."""
+        # The encoded copy is dropped, because it would double the memory of a waiting write.
+        size = len(encode(0, proposal.command))
+        if self._budget.can_start(size):
+            self._start(proposal)
+        elif client.hold(size):
+            self._keep(_Held(proposal, client, size))
+        else:
+            self._refuse(proposal, OverBudget(TOO_MANY_REQUESTS))
+
+    def sweep(self, sweep: int) -> None:
+        """Refuse the writes that are due, and let small ones overtake a large one that waits."""
+        if not self._queue:
+            return
+        # Nothing else notices that time has passed, or that a reader has ended.
+        self._budget.update()
+        for held in self._take_all():
+            if held.client.has_left or held.proposal.last_sweep <= sweep:
+                cause = TOO_MANY_REQUESTS
+                if not held.client.has_left:
+                    cause = self._budget.timeout(held.size, held.client)
+                self._end(held, cause)
+            elif self._budget.can_start(held.size):
+                self._admit(held)
+            else:
+                self._keep(held)
+
+    def take_all(self) -> list[Proposal]:
+        """Remove and return all writes."""
+        return [held.proposal for held in self._take_all()]
+
+    def _take_all(self) -> deque[_Held]:
+        queue, self._queue = self._queue, deque()
+        self._budget.waiting = 0
+        return queue
+
+    def _keep(self, held: _Held) -> None:
+        self._queue.append(held)
+        self._budget.waiting += 1
+
+    def _start_oldest(self) -> None:
+        while self._queue and self._budget.can_start(self._queue[0].size):
+            self._budget.waiting -= 1
+            self._admit(self._queue.popleft())
+
+    def _admit(self, held: _Held) -> None:
+        # The writes before it may have filled the quota.
+        client = held.client
+        self._end(
+            held, TOO_MANY_REQUESTS if client.has_left else self._budget.refusal(held.size, client)
+        )
+
+    def _end(self, held: _Held, cause: str) -> None:
+        """Start a write, or refuse it if there is a cause."""
+        held.client.release(held.size)
+        if cause:
+            self._refuse(held.proposal, OverBudget(cause))
+        else:
+            self._start(held.proposal)

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Iterator
 from heapq import merge
+from io import BytesIO
 from itertools import islice
 from typing import Any, Final, NamedTuple
 
@@ -45,13 +46,15 @@ def pack_in_steps(record: list[object]) -> Iterator[bytes]:
 
 def _pack(record: list[object]) -> Iterator[bytes]:
     packer = msgpack.Packer(unicode_errors="surrogateescape")
-    packed = bytearray(packer.pack_array_header(len(record)))
+    # Unlike a bytearray, this yields its content without a copy, which can take most of the quota.
+    packed = BytesIO()
+    packed.write(packer.pack_array_header(len(record)))
     for field in record:
         if not isinstance(field, Table):
-            packed += packer.pack(field)
+            packed.write(packer.pack(field))
             continue
         items = field.items
-        packed += packer.pack_array_header(len(items))
+        packed.write(packer.pack_array_header(len(items)))
         runs = []
         for run in _batches(iter(items)):
             runs.append(sorted(run))
@@ -59,13 +62,10 @@ def _pack(record: list[object]) -> Iterator[bytes]:
                 yield b""
         for names in _batches(iter(merge(*runs))):
             for name in names:
-                packed += packer.pack(field.row(name, items[name]))
+                packed.write(packer.pack(field.row(name, items[name])))
             if len(names) == _ROWS_AT_ONCE:
                 yield b""
-    chunk = bytes(packed)
-    # Before the chunk is written, because it can take most of the quota.
-    del packed
-    yield chunk
+    yield packed.getvalue()
 
 
 def _batches(names: Iterator[str]) -> Iterator[list[str]]:

@@ -79,6 +79,8 @@ class MemoryGuard:
         self._mark = UNLIMITED
         # The smallest size of data and history since the last measurement
         self._measured_at = 0
+        # Their largest size since `_recover` has returned memory to the kernel
+        self._largest = 0
 
     def start(self) -> None:
         """Apply the plan, and keep it up to date."""
@@ -147,7 +149,7 @@ class MemoryGuard:
         if total < self._measured_at + MEASURED_BYTES:
             self._measured_at = min(self._measured_at, total)
             return
-        self._measured_at = total
+        self._measured_at, self._largest = total, max(self._largest, total)
         # While a member replays its log, that log is in memory as well.
         if budget.memory_limit != UNLIMITED and self._server.is_ready:
             if (own := self._own_memory()) >= self._mark:
@@ -157,17 +159,19 @@ class MemoryGuard:
             self._resize_connections(own)
 
     def _stop_growth(self, total: int, own_memory: int) -> None:
+        budget, plan, quota = self._budget, self._plan, self._budget.quota
         # A process reuses what it has freed, so only further growth shows that even less fits.
-        self._mark = own_memory + self._plan.margin
-        quota = self._budget.quota
-        self._set_capacity(max(min(total, self._capacity), self._plan.margin))
-        if self._budget.quota < quota:
-            self._budget.refusals.warning(
+        self._mark = own_memory + plan.margin
+        # The history pays for the excess, so that the existing keys can still be overwritten.
+        fitting = max(total - (own_memory - plan.ceiling), budget.size + plan.margin)
+        self._set_capacity(max(min(fitting, total, self._capacity), plan.margin))
+        if budget.quota < quota:
+            budget.refusals.warning(
                 "this member uses %d MiB of its memory limit of %d MiB, so it lowers its storage"
                 " quota to %d MiB: delete keys or raise the memory limit",
                 own_memory >> 20,
-                self._budget.memory_limit >> 20,
-                self._budget.quota >> 20,
+                budget.memory_limit >> 20,
+                budget.quota >> 20,
             )
 
     def _on_timer(self) -> None:
@@ -175,15 +179,20 @@ class MemoryGuard:
         if not self._measure():
             return  # Out of file descriptors, so the limit would seem to be gone.
         self._follow_limit()
+        if self._budget.memory_limit != UNLIMITED:
+            if self._capacity < self._plan.capacity:
+                self._recover()
+            self._resize_connections(self._own_memory())
+        self._budget.update()
+
+    def _recover(self) -> None:
+        """Raise a lowered capacity by the memory that has become free."""
         budget, plan = self._budget, self._plan
-        if budget.memory_limit != UNLIMITED:
-            is_lowered = self._capacity < plan.capacity
-            if is_lowered and budget.size + plan.margin > self._capacity:
-                release_free_memory()
-            own = self._own_memory()
-            if own < plan.ceiling - plan.margin:
-                self._mark = plan.ceiling
-                fitting = budget.size + budget.history_size + plan.ceiling - own
-                self._set_capacity(min(max(fitting, self._capacity), plan.capacity))
-            self._resize_connections(own)
-        budget.update()
+        total = budget.size + budget.history_size
+        # Not every time, because it blocks the event loop.
+        if total + plan.margin < self._largest or budget.size + plan.margin > self._capacity:
+            self._largest = total
+            release_free_memory()
+        if (unused := plan.ceiling - self._own_memory()) > plan.margin:
+            self._mark = plan.ceiling
+            self._set_capacity(min(max(total + unused, self._capacity), plan.capacity))

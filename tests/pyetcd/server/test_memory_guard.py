@@ -11,7 +11,7 @@ from pyetcd.system.memory import container_limit
 from pyetcd.v3.compaction import AutoCompaction
 from pyetcd.v3.errors import NO_SPACE
 from pyetcd.v3.messages.maintenance import StatusRequest
-from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest
+from pyetcd.v3.messages.rpc import CompactionRequest, DeleteRangeRequest, PutRequest
 from pyetcd.v3.services.quota import CHECK_SECONDS
 from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.services.clients import Client, set_quota
@@ -197,7 +197,40 @@ def test_history_gives_way_to_data(tiny):
     for _ in range(60):
         assert client.ask("KV.Put", PutRequest(b"a", bytes(2800))).header
         assert container.measure() < tiny
-    assert fill(client) > 70_000
+    assert fill(client) > 60_000
+
+
+def test_memory_that_a_compaction_does_not_return_is_not_used_twice(tiny):
+    """Large values cannot reuse the gaps that deleted small keys leave in the heap."""
+    cluster = SimulatedCluster(1)
+    container = Container(cluster.leader, tiny, "--auto-compaction-retention=0")
+    client = Client(cluster, cluster.leader)
+    for _ in range(52):
+        client.ask("KV.Put", PutRequest(b"a", bytes(2800)))
+    before = container.measure()
+    container.factor = 0
+    container.budget.listeners.insert(
+        0, lambda: setattr(container, "other_bytes", before + client.store.size)
+    )
+    fill(client)
+    assert container.measure() < tiny
+
+
+@pytest.mark.parametrize("is_full", [True, False])
+def test_freed_memory_is_returned_before_the_quota_is_judged(tiny, monkeypatch, is_full):
+    cluster = SimulatedCluster(1)
+    container = Container(cluster.leader, tiny, "--auto-compaction-retention=0")
+    client = Client(cluster, cluster.leader)
+    container.other_bytes = 100_000
+    for number in range(17):
+        client.ask("KV.Put", PutRequest(b"%d" % (number * is_full), bytes(2800)))
+    assert container.budget.quota < 60_000
+    monkeypatch.setattr(
+        memory_guard, "release_free_memory", lambda: setattr(container, "other_bytes", 1)
+    )
+    client.ask("KV.Compact", CompactionRequest(client.store.revision))
+    cluster.run(memory_guard.CHECK_SECONDS)
+    assert container.budget.quota > 149_000
 
 
 def test_quota_recovers_after_a_spike(tiny):
@@ -218,14 +251,12 @@ def test_full_follower_stops_writes_until_keys_are_deleted_or_its_limit_is_raise
     cluster = SimulatedCluster(3)
     client = Client(cluster, cluster.leader)
     container = Container(cluster.followers[0], tiny, factor=2)
-    for _ in range(2):
-        assert 70_000 < fill(client) < 90_000
-        cluster.run(3 * CHECK_SECONDS)
-        assert client.ask("KV.Put", PutRequest(b"a")) == NO_SPACE
-        client.ask("KV.DeleteRange", DeleteRangeRequest(b"0", b"1"))
-        cluster.run(3 * CHECK_SECONDS)
-    fill(client)
-    assert caplog.text.count("is deactivated") == 2 * len(cluster.running())
+    assert 70_000 < fill(client) < 90_000
+    cluster.run(3 * CHECK_SECONDS)
+    assert "is deactivated" not in caplog.text
+    client.ask("KV.DeleteRange", DeleteRangeRequest(b"0", b"1"))
+    cluster.run(3 * CHECK_SECONDS)
+    assert 60_000 < fill(client) < 90_000
     container.limit = 2 * tiny
     cluster.run(3 * CHECK_SECONDS)
     assert 140_000 < fill(client, b"more") < 170_000

@@ -32,7 +32,7 @@ from pyetcd.server.commands import BadCommand
 from pyetcd.server.consistency_check import Diverged
 from pyetcd.system import garbage, logs
 from pyetcd.system.log_outputs import open_outputs
-from pyetcd.system.memory import container_limit
+from pyetcd.system.memory import container_limit, keep_large_buffers
 from pyetcd.system.process import (
     end_on_signals,
     name_process,
@@ -115,6 +115,7 @@ def main() -> None:
     log.info("Python Version: %s, pyetcd runs %s", sys.version.split()[0], code)
     sys.setswitchinterval(SWITCH_SECONDS)
     gc.set_threshold(*garbage.THRESHOLDS)
+    keep_large_buffers()
     sys.exit(_run_loop(run(partial(start, config))))
 
 

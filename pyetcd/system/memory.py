@@ -1,13 +1,17 @@
-"""Reads the memory limit of this process's container, and how much of it the process uses."""
+"""Reads the memory limit and the memory usage of this process, and tunes its allocator."""
 
 import mmap
 import os
+import sys
 from collections.abc import Iterator
 from pathlib import Path, PurePosixPath
 from typing import Final
 
 # cgroup v1 shows "no limit" as a number just below 2^63.
 _NO_LIMIT: Final = 1 << 62
+# The parameters of glibc's mallopt
+_M_TRIM_THRESHOLD: Final = -1
+_M_MMAP_THRESHOLD: Final = -3
 
 
 def container_limit(root: Path = Path("/")) -> int | None:
@@ -56,12 +60,23 @@ def anonymous_memory() -> int:
         return 0
 
 
+def keep_large_buffers() -> None:
+    """Let glibc reuse the buffers of large messages, instead of faulting in new pages for each."""
+    _call_glibc("mallopt", _M_MMAP_THRESHOLD, 8 << 20)
+    _call_glibc("mallopt", _M_TRIM_THRESHOLD, 64 << 20)
+
+
 def release_free_memory() -> None:
     """Return freed memory to the kernel, which glibc does not do for the middle of its heap."""
-    try:
-        # Imported here, because few members ever need it.
-        import ctypes
+    _call_glibc("malloc_trim", 0)
 
-        ctypes.CDLL(None).malloc_trim(0)
-    except (ImportError, OSError, AttributeError):
-        pass  # another C library
+
+def _call_glibc(function: str, *arguments: int) -> None:
+    if sys.platform == "linux":
+        try:
+            # Imported here, because Python can be built without it.
+            import ctypes
+
+            getattr(ctypes.CDLL(None), function)(*arguments)
+        except (ImportError, OSError, AttributeError):
+            pass  # another C library

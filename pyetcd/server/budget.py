@@ -111,10 +111,13 @@ class Budget:
         self.history_allowance = 0
         self.history_limit = 0
         self.slack = 0
-        # While the history exceeds its allowance: when the pacing began, and its size at that time
+        # While the history exceeds its allowance: since when, the slack that was left then, what
+        # this member has proposed since, and whether a write has found the slack used up
         self._is_pacing = False
         self._paced_since = 0.0
-        self._paced_from = 0
+        self._paced_slack = 0
+        self.paced_bytes = 0
+        self._is_slack_used = False
         self.limit_to(UNLIMITED, UNLIMITED)
 
     def limit_to(self, capacity: int, margin: int) -> None:
@@ -161,7 +164,8 @@ class Budget:
             self._is_pacing = False
         elif not self._is_pacing:
             self._is_pacing = True
-            self._paced_since, self._paced_from = self.clock(), history_size
+            self._paced_since, self.paced_bytes, self._is_slack_used = self.clock(), 0, False
+            self._paced_slack = self.slack + unused_history
 
     # --------------------------------------------------------------------------- waiting writes
 
@@ -169,11 +173,15 @@ class Budget:
         """Return whether a write of `size` bytes may be proposed now, or has to wait."""
         if not self._is_pacing:
             return self.in_flight <= self.in_flight_limit
-        # In floating point, because compiled code multiplies large integers slowly.
-        elapsed = min((self.clock() - self._paced_since) / PACING_SECONDS, 1.0)
-        granted = elapsed * (self.history_allowance + self.slack - self._paced_from)
-        unused = self._paced_from + granted - self.history_size
-        return self.in_flight <= self._share and self.in_flight * self.voter_count + size <= unused
+        unused = self.history_allowance + self.slack - self.history_size
+        if size > unused:
+            self._is_slack_used = True
+        granted = (self.clock() - self._paced_since) / PACING_SECONDS * self._paced_slack
+        return (
+            self.paced_bytes + size <= granted
+            and self.in_flight <= self._share
+            and self.in_flight * self.voter_count + size <= unused
+        )
 
     def restart_pacing(self) -> None:
         """Give the readers of the next compaction their own time, because this one is complete."""
@@ -183,12 +191,14 @@ class Budget:
     def pressure_seconds(self) -> float:
         """Return for how long the history has slowed writes down, if one is waiting now.
 
-        The result is negative if none is, and infinite if the slack is exceeded. Only writes
-        through other members can cause that, or a single write that is larger than the slack.
+        The result is negative if none is, and infinite if the slack is used up. Writes through
+        other members can do that early, because they do not wait for the readers of this one.
         """
         if self.history_size > self.history_allowance + self.slack:
             return math.inf
-        return self.clock() - self._paced_since if self._is_pacing and self.waiting else -1.0
+        if not self._is_pacing or not self.waiting:
+            return -1.0
+        return math.inf if self._is_slack_used else self.clock() - self._paced_since
 
     # --------------------------------------------------------------------------------- refusals
 

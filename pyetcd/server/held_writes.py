@@ -43,7 +43,7 @@ class HeldWrites:
         # The encoded copy is dropped, because it would double the memory of a waiting write.
         size = len(encode(0, proposal.command))
         if self._budget.can_start(size):
-            self._start(proposal)
+            self._begin(proposal)
         elif client.hold(size):
             self._keep(_Held(proposal, client, size))
         else:
@@ -97,4 +97,8 @@ class HeldWrites:
         if cause:
             self._refuse(held.proposal, OverBudget(cause))
         else:
-            self._start(held.proposal)
+            self._begin(held.proposal)
+
+    def _begin(self, proposal: Proposal) -> None:
+        self._start(proposal)
+        self._budget.paced_bytes += proposal.reserved

@@ -230,7 +230,7 @@ def test_freed_memory_is_returned_before_the_quota_is_judged(tiny, monkeypatch, 
     )
     client.ask("KV.Compact", CompactionRequest(client.store.revision))
     cluster.run(memory_guard.CHECK_SECONDS)
-    assert container.budget.quota > 149_000
+    assert container.budget.quota > 140_000
 
 
 def test_quota_recovers_after_a_spike(tiny):

@@ -322,6 +322,20 @@ def test_stalled_reader_gives_way_before_one_that_makes_progress():
     assert (stalled.ended, reading.ended) == ((UNAVAILABLE, "the client reads too slowly"), None)
 
 
+def test_writes_through_other_members_do_not_use_up_the_turns_of_this_one():
+    cluster = SimulatedCluster(3)
+    client = start(cluster, QUOTA)
+    other = Client(cluster, cluster.followers[0])
+    download = slow_download(client)
+    fill_history(client)
+    assert not rewrite(other, 3)
+    small = client.begin("KV.Put", PutRequest(b"b"))
+    cluster.run(0.5)
+    assert (small.ended, download.ended) == ("OK", None)
+    assert not rewrite(client, 3)
+    assert download.ended == (UNAVAILABLE, "the client reads too slowly")
+
+
 def test_reader_of_another_member_raises_no_alarm():
     cluster = SimulatedCluster(3)
     client = start(cluster, QUOTA)

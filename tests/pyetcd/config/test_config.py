@@ -188,6 +188,8 @@ def test_each_flag_reaches_its_field() -> None:
         "max_txn_operations": 9,
         "quota_bytes": 10,
         "connection_quota_bytes": 70_000_000,
+        "is_quota_given": True,
+        "is_connection_quota_given": True,
         "history_bytes": 0,
         "history_revisions": 0,
         "history_seconds": 0,

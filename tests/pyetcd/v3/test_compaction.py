@@ -136,6 +136,7 @@ def test_member_with_less_memory_than_the_leader_compacts():
     assert follower.v3_state.store.history_size < QUOTA * 3 // 2
 
 
+@pytest.mark.slow
 def test_writes_wait_for_a_snapshot_and_fail_only_at_their_deadline(caplog):
     cluster = SimulatedCluster(1)
     client = start(cluster, QUOTA)
@@ -148,7 +149,7 @@ def test_writes_wait_for_a_snapshot_and_fail_only_at_their_deadline(caplog):
         assert errors == {(RESOURCE_EXHAUSTED, budget.TOO_MANY_REQUESTS)}
         assert limits.history_size <= limits.history_allowance + limits.slack
         assert limits.refused_writes["history"] == sum(limits.refused_writes.values()) == cycle
-        waiting = client.begin("KV.Put", PutRequest(b"a", bytes(10_000)))
+        waiting = client.begin("KV.Put", PutRequest(b"a", bytes(40_000)))
         assert client.ask("KV.DeleteRange", DeleteRangeRequest(b"other")).header
         cluster.run(1)
         assert waiting.ended is None
@@ -322,6 +323,7 @@ def test_stalled_reader_gives_way_before_one_that_makes_progress():
     assert (stalled.ended, reading.ended) == ((UNAVAILABLE, "the client reads too slowly"), None)
 
 
+@pytest.mark.slow
 def test_writes_through_other_members_do_not_use_up_the_turns_of_this_one():
     cluster = SimulatedCluster(3)
     client = start(cluster, QUOTA)
@@ -336,6 +338,7 @@ def test_writes_through_other_members_do_not_use_up_the_turns_of_this_one():
     assert download.ended == (UNAVAILABLE, "the client reads too slowly")
 
 
+@pytest.mark.slow
 def test_reader_of_another_member_raises_no_alarm():
     cluster = SimulatedCluster(3)
     client = start(cluster, QUOTA)

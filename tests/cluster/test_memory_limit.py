@@ -1,0 +1,52 @@
+"""A member with default flags follows the memory limit of its container while it runs."""
+
+import re
+import sys
+from base64 import b64encode
+
+import pytest
+
+from tests.cluster.processes import IMPORT_PATH, OTHER_SERVER, Cluster, Member, wait_for
+
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(OTHER_SERVER or sys.platform != "linux", reason="needs pyetcd on Linux"),
+]
+
+VALUE = b64encode(bytes(500_000)).decode()
+
+
+def put(member: Member, name: str) -> str:
+    """Return the error of a write; "" if it succeeds."""
+    body = {"key": b64encode(name.encode()).decode(), "value": VALUE}
+    return str(
+        member.request("POST", "/v3/kv/put", body=body, seconds=60).json().get("message", "")
+    )
+
+
+def test_quota_follows_the_limit_and_refusals_name_it(tmp_path, monkeypatch):
+    for name, content in ("proc/self/cgroup", "0::/"), ("sys/fs/cgroup/memory.max", 256 << 20):
+        (tmp_path / name).parent.mkdir(parents=True)
+        (tmp_path / name).write_text(f"{content}\n")
+    monkeypatch.setenv("PYTHONPATH", IMPORT_PATH)
+    command = [sys.executable, "-m", "tests.cluster.capped_member", str(tmp_path)]
+    with Cluster(tmp_path, size=1, command=command) as cluster:
+        (member,) = cluster.members
+        assert "memory plan for a limit of 256 MiB: storage quota 168 MiB" in member.log
+
+        def resize(mebibytes: int) -> None:
+            (tmp_path / "sys/fs/cgroup/memory.high").write_text(f"{mebibytes << 20}\n")
+            line = f"memory plan for a limit of {mebibytes} MiB"
+            wait_for(lambda: line in member.log or None, 30, "the new plan")
+
+        resize(64)
+        errors = [put(member, f"key {number}") for number in range(20)]
+        assert (errors[0], errors[-1]) == ("", "etcdserver: mvcc: database space exceeded")
+        page = member.request("GET", "/metrics").body.decode()
+        counts = dict(re.findall(r'pyetcd_server_refusals_total{cause="(\w+)"} (\S+)', page))
+        assert float(counts["memory_limit"]) == sum(map(bool, errors))
+
+        resize(200)
+        for alarm in member.request("POST", "/v3/maintenance/alarm", body={}).json()["alarms"]:
+            member.request("POST", "/v3/maintenance/alarm", body={"action": "DEACTIVATE", **alarm})
+        assert [put(member, f"later {number}") for number in range(20)] == [""] * 20

@@ -162,10 +162,11 @@ def test_writes_wait_for_a_snapshot_and_fail_only_at_their_deadline(caplog):
 class StalledCall(RecordedCall):
     """A call whose client reads nothing of a large response."""
 
+    is_stalled = True
+
     def __init__(self, client: Client, name: str, request: Message) -> None:
         super().__init__(RESPONSES[name], {})
         self.buffered_bytes = 1 << 30
-        self.is_stalled = True
         self._scheduler = client.member.server.scheduler
         client.methods[name](request, self)
         client.cluster.run(0.1)

@@ -6,14 +6,12 @@
 import argparse
 import queue
 import statistics
-import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 from typing import Final
 
 from pyetcd.v3.messages.rpc import WatchCreateRequest, WatchRequest
-from scripts.bench.members import cpu_seconds, memory_bytes
+from scripts.bench.members import cpu_seconds, memory_bytes, running_cluster
 from scripts.bench.options import etcd_program, parse, positive
 from scripts.fairness import END, FIRST, LARGE, Target
 from tests.cluster.processes import COMMAND, Cluster
@@ -79,10 +77,7 @@ def added_memory(target: Target) -> float:
 
 def measure(command: list[str], megabytes: int) -> dict[str, float]:
     """Return the figures of one server by their names."""
-    with (
-        tempfile.TemporaryDirectory() as directory,
-        Cluster(Path(directory), size=1, command=command) as cluster,
-    ):
+    with running_cluster(command) as cluster:
         target = Target(cluster.members[0], 0)
         figures = {"CPU time of a list of 500 values of 8 kB, ms": list_cpu(cluster, target)}
         target.fill(value=LARGE, count=megabytes)

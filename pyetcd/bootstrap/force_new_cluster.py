@@ -13,6 +13,7 @@ from pyetcd.bootstrap.identity import BootstrapError
 from pyetcd.bootstrap.new_cluster import ASK_SECONDS
 from pyetcd.bootstrap.remote import Network, running_clusters
 from pyetcd.server import commands
+from pyetcd.server.ancestry import FORCED
 from pyetcd.server.membership import Membership
 
 log = logging.getLogger(__name__)
@@ -42,9 +43,9 @@ def stand_alone(recovered: raft.Recovered, member_id: int) -> raft.Write | None:
 
 
 def _context_of(change: raft.Change) -> bytes:
-    """Return the command that the members apply."""
+    """Return the command that the members apply. Its request ID makes them record a branch."""
     command = commands.RemoveMember if change.kind == raft.REMOVE else commands.PromoteMember
-    return commands.encode(0, command(change.server_id))
+    return commands.encode(FORCED, command(change.server_id))
 
 
 async def require_stopped(

@@ -17,6 +17,7 @@ from typing import Protocol
 import msgpack
 
 from pyetcd.scheduler import SLICE_SECONDS, Steps, finish
+from pyetcd.server.ancestry import FORCED, Ancestry, capture_ancestry, take_ancestry
 from pyetcd.server.chunks import join, split
 from pyetcd.server.commands import (
     USERS_VERSION,
@@ -163,6 +164,8 @@ class Applier:
     def __init__(self, states: Sequence[ApiState], cluster: Membership, observer: Observer) -> None:
         self.states = states
         self.cluster = cluster
+        # None if the cluster began without data
+        self.ancestry: Ancestry | None = None
         self.raft_index = 0
         self.time = 0
         self.consistency_check = ConsistencyCheck()
@@ -284,6 +287,10 @@ class Applier:
             self._observer.on_applied()
             return True
         request = _decode(entry.index, change.context)
+        if request.request_id == FORCED:
+            # The entries of one --force-new-cluster have a term of their own.
+            if self.ancestry is None or self.ancestry.term != entry.term:
+                self.ancestry = Ancestry(self.cluster.id, entry.index - 1, entry.term, 0)
         result: Result = None
         try:
             self._change_members(request.command)
@@ -402,8 +409,9 @@ class Applier:
     def capture(self) -> Iterator[bytes]:
         """Capture the state of this moment; encode it while the chunks are drawn."""
         head = encode_head(self.cluster)
-        chunks = chain.from_iterable([state.capture() for state in self.states])
-        return self._counted(chain([head], split(chunks)))
+        parts: list[Iterable[bytes]] = [state.capture() for state in self.states]
+        parts.insert(1, capture_ancestry(self.ancestry))
+        return self._counted(chain([head], split(chain.from_iterable(parts))))
 
     def restore(self, meta: SnapshotMeta, chunks: Iterable[bytes]) -> None:
         """Replace the state by that of a snapshot.
@@ -420,15 +428,18 @@ class Applier:
         cluster = decode_head(next(counted, b""), name)
         self.before_restore()
         iterator = join(counted)
+        ancestry: Ancestry | None = None
         try:
             installs = []
             for state in self.states:
                 installs.append((yield from state.restore_in_steps(iterator)))
+                if len(installs) == 1:
+                    ancestry, iterator = take_ancestry(iterator)
             if next(iterator, None) is not None:
                 raise ValueError("something follows its end")
         except ValueError as error:
             raise CorruptRecord(name, 0, str(error)) from error
-        self.cluster = cluster
+        self.cluster, self.ancestry = cluster, ancestry
         self.raft_index, self.time = meta.index, meta.time
         self.consistency_check.restored(meta.index)
         for install in installs:

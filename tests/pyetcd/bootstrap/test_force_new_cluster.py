@@ -3,6 +3,7 @@
 import pytest
 
 from pyetcd.bootstrap import BootstrapError, require_stopped, stand_alone
+from pyetcd.server.ancestry import FORCED
 from pyetcd.server.commands import (
     AddLearner,
     AddMember,
@@ -44,7 +45,7 @@ def removed_by(recovered: Recovered, member: int) -> list[int]:
     assert write is not None
     changes = [decode_change(entry.data) for entry in write.entries]
     removed = [change.changes[0].server_id for change in changes]
-    assert changes == [config_change(0, RemoveMember(gone)) for gone in removed]
+    assert changes == [config_change(FORCED, RemoveMember(gone)) for gone in removed]
     return removed
 
 
@@ -76,7 +77,10 @@ def test_learner_is_promoted_before_the_voters_are_removed() -> None:
     write = stand_alone(Recovered(b"", HardState(1, 0, 2), None, entries), 2)
     assert write is not None
     changes = [decode_change(entry.data) for entry in write.entries]
-    assert changes == [config_change(0, PromoteMember(2)), config_change(0, RemoveMember(1))]
+    assert changes == [
+        config_change(FORCED, PromoteMember(2)),
+        config_change(FORCED, RemoveMember(1)),
+    ]
 
 
 def test_unfinished_replacement_is_finished_first() -> None:
@@ -88,7 +92,7 @@ def test_unfinished_replacement_is_finished_first() -> None:
     assert write is not None
     first, *others = [decode_change(entry.data) for entry in write.entries]
     assert first == ConfigChange(())
-    assert others == [config_change(0, RemoveMember(gone)) for gone in (2, 9)]
+    assert others == [config_change(FORCED, RemoveMember(gone)) for gone in (2, 9)]
 
 
 def test_single_member_writes_nothing() -> None:

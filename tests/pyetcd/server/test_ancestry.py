@@ -1,0 +1,45 @@
+"""The record of a cluster's predecessor is part of the replicated state."""
+
+import pytest
+
+import raft
+from pyetcd.maintenance.reading import NoObserver
+from pyetcd.server.ancestry import FORCED, Ancestry, capture_ancestry, take_ancestry
+from pyetcd.server.apply import Applier
+from pyetcd.server.commands import RemoveMember, config_change
+from pyetcd.server.membership import Membership
+from pyetcd.v2.state import V2State
+from pyetcd.v3.machine.state import V3State
+
+RESTORED = Ancestry(2**64 - 1, 7, 2, 5)
+
+
+def new_applier(ancestry: Ancestry | None) -> Applier:
+    cluster = Membership.initial({name: (f"http://{name}:1",) for name in "abcde"}, "token")
+    applier = Applier([V2State(), V3State()], cluster, NoObserver())
+    applier.ancestry = ancestry
+    return applier
+
+
+@pytest.mark.parametrize("ancestry", [None, RESTORED])
+def test_snapshot_replaces_the_record(ancestry: Ancestry | None) -> None:
+    applier = new_applier(Ancestry(1, 1, 1, 1))
+    meta = raft.SnapshotMeta(7, 2, raft.Configuration(), 0)
+    applier.restore(meta, new_applier(ancestry).capture())
+    assert applier.ancestry == ancestry
+
+
+def test_each_forced_cluster_records_the_last_entry_before_it() -> None:
+    applier, records = new_applier(RESTORED), []
+    for index, (request_id, term) in enumerate([(9, 3), (FORCED, 4), (FORCED, 4), (FORCED, 6)], 10):
+        change = config_change(request_id, RemoveMember(min(applier.cluster.members)))
+        applier.apply_config(raft.Entry(index, term, raft.CONFIG, b"", 0), change)
+        records.append(applier.ancestry)
+    first, second = Ancestry(applier.cluster.id, 10, 4, 0), Ancestry(applier.cluster.id, 12, 6, 0)
+    assert records == [RESTORED, first, first, second]
+
+
+def test_truncated_record_is_an_error() -> None:
+    (chunk,) = capture_ancestry(RESTORED)
+    with pytest.raises(ValueError, match="incomplete"):
+        take_ancestry(iter([chunk[:-1]]))

@@ -19,6 +19,7 @@ from pyetcd.parsers.moment import parse_moment, show_moment, show_with_offset
 
 if TYPE_CHECKING:
     from pyetcd.maintenance.archive.replay import Restored
+    from pyetcd.maintenance.etcd import Data
 
 
 def parse_source(text: str) -> Path | S3Url:
@@ -54,13 +55,62 @@ def local_path(source: Path | S3Url, name: str = "") -> Iterator[Path]:
         yield source / name
         return
     if not name:
-        prefix, _, name = source.prefix.rpartition("/")
-        source = S3Url(source.bucket, prefix)
+        source, name = _split(source)
     with open_location(source).local_copy(name) as path:
         try:
             yield path
         except BackupError as error:
             raise BackupError(str(error).replace(str(path), f"{source}/{name}")) from None
+
+
+def place_of_file(source: Path | S3Url, data: "Data") -> tuple[int, int]:
+    """Return the cluster ID of a single full backup, and how far its location's revisions go on.
+
+    Both are 0 for other files. Raises BackupError or OSError.
+    """
+    from pyetcd.maintenance.archive.branches import Branches
+    from pyetcd.maintenance.archive.catalog import Catalog, Name
+    from pyetcd.maintenance.archive.location import open_location
+
+    parent, file = _split(source)
+    if (name := Name.of_file(file)) is None:
+        return 0, 0
+    location, (last, _, v3) = open_location(parent), data
+    try:
+        branches = Branches(location, Catalog(location).read())
+        later = branches.revisions_after(name.cluster_id, last.index, v3.store.revision)
+    except PermissionError:
+        later = 0  # Access to the file alone is enough for a restore.
+    return name.cluster_id, later
+
+
+def _split(file: Path | S3Url) -> tuple[Path | S3Url, str]:
+    """Return the location of a file, and its name."""
+    if isinstance(file, Path):
+        return file.parent, file.name
+    prefix, _, name = file.prefix.rpartition("/")
+    return S3Url(file.bucket, prefix), name
+
+
+def check_location(source: Path | S3Url, damaged: set[str]) -> tuple[list[str], list[str]]:
+    """Verify the changes; return notes and problems. Raises BackupError or OSError.
+
+    `damaged` names the full backups that could not be read.
+    """
+    from pyetcd.maintenance.archive.location import open_location
+    from pyetcd.maintenance.archive.overview import describe_branches
+    from pyetcd.maintenance.archive.verification import rehearse_restore, verify_changes
+
+    location = open_location(source)
+    verified, problems = verify_changes(location, damaged)
+    notes = list(describe_branches(verified))
+    if verified.change_files:
+        notes.append(
+            "the revisions and key counts describe only the full backups; a restore also replays"
+            f" later writes (change files: {verified.change_files})"
+        )
+    problems += [f"a restore would fail: {it}" for it in rehearse_restore(location)]
+    return notes, problems
 
 
 def read_location(

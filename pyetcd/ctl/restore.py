@@ -9,11 +9,18 @@ import socket
 from collections.abc import Sequence
 from itertools import chain, count
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import click
 
-from pyetcd.ctl.archive import full_backups, is_file, local_path, parse_source, read_location
+from pyetcd.ctl.archive import (
+    full_backups,
+    is_file,
+    local_path,
+    parse_source,
+    place_of_file,
+    read_location,
+)
 from pyetcd.ctl.grammar import GoCommand, arguments, past_time, string, switch
 from pyetcd.ctl.long_work import Notes, progress, text_of
 from pyetcd.ctl.v3.connection import bad_arguments, failure
@@ -37,6 +44,17 @@ if TYPE_CHECKING:
 DEFAULT_NAME: Final = "default"
 DEFAULT_URLS: Final = "http://localhost:2380,http://localhost:7001"
 CLIENT_PORT: Final = 2379
+
+
+class _Found(NamedTuple):
+    """What a source contains."""
+
+    data: "Data"
+    # Identifies the data
+    salt: str
+    # Both are 0 for a source that is not in a backup location.
+    cluster_id: int
+    later_revisions: int
 
 
 @click.command("restore", cls=GoCommand)
@@ -79,11 +97,17 @@ def restore(
     be a --backup-dir (a directory or s3://bucket/prefix), which is restored up to its last change.
     The new cluster has the same keys, TTLs and users, but new IDs and higher revisions.
     """
-    from pyetcd.maintenance.backup import BackupError, check_targets, create_members, new_identities
+    from pyetcd.maintenance.backup import (
+        BackupError,
+        check_targets,
+        create_members,
+        new_identities,
+        skip_past,
+    )
 
     if len(args) != 1:
         raise bad_arguments("snapshot restore requires exactly one argument")
-    skipped_revisions = _skipped_revisions(bump_revision, mark_compacted)
+    step = _skipped_revisions(bump_revision, mark_compacted)
     source = parse_source(args[0])
     urls_map = _new_cluster(name, initial_cluster, initial_advertise_peer_urls)
     if initial_advertise_peer_urls or len(urls_map) == 1:
@@ -94,11 +118,12 @@ def restore(
             source.stat()  # A missing backup is reported first.
         check_targets(targets, urls_map)
         with Notes() as seen:
-            data, salt = _read(source, at, start, skip_hash_check=skip_hash_check)
+            found = _read(source, at, start, skip_hash_check=skip_hash_check)
+            skipped, salt = skip_past(found.later_revisions, found.salt, step)
             identities = new_identities(urls_map, initial_cluster_token, salt)
             members = [(target, identities[target.name]) for target in targets]
             with progress("restoring") as writing:
-                summary = create_members(data, members, skipped_revisions, writing)
+                summary = create_members(found.data, members, skipped, writing, found.cluster_id)
     except (BackupError, OSError) as error:
         raise failure(text_of(error)) from error
     for target, identity in members:
@@ -112,10 +137,8 @@ def restore(
     seen.check()
 
 
-def _read(
-    source: Path | S3Url, at: str, start: str, *, skip_hash_check: bool
-) -> tuple["Data", str]:
-    """Return the data, and a string that identifies it. Raises Failed, BackupError or OSError."""
+def _read(source: Path | S3Url, at: str, start: str, *, skip_hash_check: bool) -> _Found:
+    """Read the data. Raises Failed, BackupError or OSError."""
     from pyetcd.maintenance.backup import digest_of, read
 
     if is_file(source):
@@ -130,9 +153,11 @@ def _read(
             restored = read_location(
                 source, at, start, skip_hash_check=skip_hash_check, progress=reading
             )
-        return restored.data, restored.salt
+        cluster_id = restored.backup.name.cluster_id
+        return _Found(restored.data, restored.salt, cluster_id, restored.later_revisions)
     with local_path(source) as path, progress("reading", path) as reading:
-        return read(path, skip_hash_check=skip_hash_check, progress=reading), digest_of(path)
+        data = read(path, skip_hash_check=skip_hash_check, progress=reading)
+        return _Found(data, digest_of(path), *place_of_file(source, data))
 
 
 def _skipped_revisions(bump: str, mark_compacted: bool) -> int:

@@ -12,14 +12,15 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from pyetcd.client import ClientError
-from pyetcd.ctl.archive import full_backups, is_file, local_path, parse_source
+from pyetcd.ctl.archive import check_location, full_backups, is_file, local_path, parse_source
 from pyetcd.ctl.grammar import GoGroup, arguments
-from pyetcd.ctl.long_work import progress, text_of
+from pyetcd.ctl.long_work import Notes, progress, text_of
 from pyetcd.ctl.restore import restore
 from pyetcd.ctl.settings import Settings, pass_settings
 from pyetcd.ctl.v3.connection import Exit as Exit3
 from pyetcd.ctl.v3.connection import bad_arguments, connect, failure, find, receive
 from pyetcd.ctl.v3.output import Plain, show_report
+from pyetcd.parsers.backup_location import S3Url
 from pyetcd.parsers.sizes import size_text
 from pyetcd.system.process import interrupted_by_signals
 from pyetcd.v3.messages.maintenance import (
@@ -72,41 +73,50 @@ def status(settings: Settings, args: tuple[str, ...]) -> None:
     """Verify a pyetcd or etcd backup, or all backups and changes in a --backup-dir.
 
     Prints each backup's hash, revision, key count, size and format version. For a directory, each
-    line starts with the file name.
+    line starts with the file name, and stderr shows the clusters and the periods that can be
+    restored. Exits with status 1 if a file is damaged or missing, or if a restore would fail.
     """
-    from pyetcd.maintenance.archive.location import open_location
-    from pyetcd.maintenance.archive.verification import check_changes, count_changes
     from pyetcd.maintenance.backup import BackupError
-    from pyetcd.maintenance.status import read_status
 
     if len(args) != 1:
         raise bad_arguments("snapshot status requires exactly one argument")
     source = parse_source(args[0])
     try:
         names = full_backups(source)
-        problems = list(check_changes(open_location(source))) if names else []
-        change_files = count_changes(open_location(source)) if names else 0
+        if not names and not isinstance(source, Path) and not is_file(source):
+            raise failure(f"{source} has no backups that a member has saved (--backup-dir)")
+        found, damaged = _read_statuses(source, names or [""])
+        if found:
+            _show_status(settings, found)
+        problems = list(damaged.values())
+        if names:
+            with Notes():
+                notes, more_problems = check_location(source, set(damaged))
+            # Retention may have deleted a backup after it was listed.
+            problems = [damaged[it] for it in full_backups(source) if it in damaged] + more_problems
+            for note in notes:
+                click.echo(note, err=True)
     except (BackupError, OSError) as error:
         raise failure(text_of(error)) from error
-    if not names and not isinstance(source, Path) and not is_file(source):
-        raise failure(f"{source} has no backups that a member has saved (--backup-dir)")
-    found: list[tuple[str, Status]] = []
-    for name in names or [""]:
+    if problems:
+        raise failure("\n".join(problems))
+
+
+def _read_statuses(
+    source: Path | S3Url, names: list[str]
+) -> "tuple[list[tuple[str, Status]], dict[str, str]]":
+    """Return the states of the intact backups, and what is wrong with the others, by name."""
+    from pyetcd.maintenance.backup import BackupError
+    from pyetcd.maintenance.status import read_status
+
+    found, damaged = [], {}
+    for name in names:
         try:
             with local_path(source, name) as file, progress("reading", file) as reading:
                 found.append((name, read_status(file, reading)))
         except (BackupError, OSError) as error:
-            problems.append(text_of(error))
-    if found:
-        _show_status(settings, found)
-    if found and change_files:
-        click.echo(
-            "the revisions and key counts describe only the full backups; a restore also replays"
-            f" later writes (change files: {change_files})",
-            err=True,
-        )
-    if problems:
-        raise failure("\n".join(problems))
+            damaged[name] = text_of(error)
+    return found, damaged
 
 
 def _show_status(settings: Settings, found: "list[tuple[str, Status]]") -> None:

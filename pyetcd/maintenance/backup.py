@@ -39,6 +39,7 @@ from pyetcd.maintenance.reading import (
     with_progress,
 )
 from pyetcd.parsers.urls import UrlsMap
+from pyetcd.server.ancestry import Ancestry
 from pyetcd.server.apply import Applier, decode_head
 from pyetcd.server.membership import IdExists, Membership
 from pyetcd.v2.state import V2State
@@ -222,6 +223,9 @@ def backup(
         old.name
     ]
     applier.cluster = identity.cluster()
+    v3 = applier.states[1]
+    assert isinstance(v3, V3State), "the second state is not that of the v3 API"
+    applier.ancestry = Ancestry(old.cluster_id, last.index, last.term, v3.store.revision)
     chunks = with_progress(applier.capture(), progress)
     _create(Target(old.name, backup_dir, backup_wal_dir), identity, last, chunks)
     return identity
@@ -267,19 +271,35 @@ def check_targets(targets: Iterable[Target], initial_cluster: UrlsMap) -> None:
         require_empty(target)
 
 
+def skip_past(later_revisions: int, salt: str, step: int = SKIPPED_REVISIONS) -> tuple[int, str]:
+    """Return how many revisions a restore skips, and the salt for the IDs of its cluster.
+
+    It skips at least half a step more than `later_revisions`, for writes that no backup has. Whole
+    steps give each machine the same result, even if the old cluster is still saving changes.
+    """
+    steps = (later_revisions + step // 2) // step + 1 if step else 1
+    return steps * step, salt if steps == 1 else f"{salt}+{steps}"
+
+
 def create_members(
     data: Data,
     members: Iterable[tuple[Target, Identity]],
     skipped_revisions: int = SKIPPED_REVISIONS,
     progress: Progress = ignore,
+    predecessor: int = 0,
 ) -> Summary:
-    """Create data directories of a new cluster with this data. Raises BackupError or OSError."""
+    """Create data directories of a new cluster with this data. Raises BackupError or OSError.
+
+    `predecessor` is the ID of the cluster that had the data, if it is known.
+    """
     last, v2, v3 = data
+    ancestry = Ancestry(predecessor, last.index, last.term, v3.store.revision)
     # Clients may have seen later revisions than those of the backup, and wait for the next one.
     v2.store.skip_to(v2.store.index + skipped_revisions)
     v3.store.skip_to(v3.store.revision + skipped_revisions)
     for target, identity in members:
         applier = Applier([v2, v3], identity.cluster(), NoObserver())
+        applier.ancestry = ancestry
         _create(target, identity, last, with_progress(applier.capture(), progress))
     return summarize(v2, v3)
 

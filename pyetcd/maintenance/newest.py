@@ -7,10 +7,12 @@ import logging
 from pathlib import Path
 
 from pyetcd.bootstrap import Identity, NewestBackup
+from pyetcd.maintenance.archive.branches import Branches
 from pyetcd.maintenance.archive.catalog import Catalog, last_index, newest_chain
+from pyetcd.maintenance.archive.choice import current_histories
 from pyetcd.maintenance.archive.location import open_location
 from pyetcd.maintenance.archive.replay import read_archive
-from pyetcd.maintenance.backup import create_members, new_identities
+from pyetcd.maintenance.backup import create_members, new_identities, skip_past
 from pyetcd.maintenance.creating import Target, require_empty
 from pyetcd.maintenance.errors import BackupError
 from pyetcd.parsers.backup_location import S3Url
@@ -22,11 +24,12 @@ log = logging.getLogger(__name__)
 
 
 def find_newest(catalog: Catalog) -> NewestBackup:
-    """Return the newest full backup, and how far it reaches. Raises OSError."""
+    """Return the current cluster's newest full backup, and how far it reaches. Raises OSError."""
     location, listing = catalog.location, catalog.read()
     if not listing.names:
         return NewestBackup()
-    name = max(listing.names)
+    current = current_histories(Branches(location, listing), lambda _: False)
+    name = max([*listing.unreadable, *(it.name for history in current for it in history)])
     path = f"{location}/{name.file}"
     for history in listing.histories:
         if any(it.name == name for it in history):
@@ -55,9 +58,11 @@ def restore_newest(
         raise BackupError(
             f"{'; '.join(restored.problems)}; to accept this, run pyetcdctl snapshot restore"
         )
-    identity = identity or new_identities(initial_cluster, token, restored.salt)[target.name]
+    skipped, salt = skip_past(restored.later_revisions, restored.salt)
+    identity = identity or new_identities(initial_cluster, token, salt)[target.name]
     revision = restored.data[2].store.revision  # Creating the member raises it.
-    create_members(restored.data, [(target, identity)])
+    predecessor = restored.backup.name.cluster_id
+    create_members(restored.data, [(target, identity)], skipped, predecessor=predecessor)
     text = "restored the data as of %s, revision %d; any later writes are lost"
     log.log(NOTICE, text, show_with_offset(restored.time), revision)
     return identity

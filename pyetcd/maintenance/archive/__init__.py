@@ -12,11 +12,14 @@ locks. They are ordered by their position in the log, because wall clocks can be
     full_backup.py   what a full backup holds in addition to etcd's data
     changes.py       the format of a change file
     catalog.py       the full backups in a location, grouped by history
-    retention.py     which of them to keep
+    branches.py      which history has replaced which
+    retention.py     which backups to keep
     schedule.py      saves full backups in a member
     shipper.py       ships changes in a member, from the buffer in `recent_entries.py`
     worker.py        runs their blocking calls
     choice.py        chooses the full backup for a restore
     replay.py        restores it, and applies the changes after it
-    verification.py  checks the change files
+    ambiguity.py     warns in a member if a restore would not choose its backups
+    verification.py  checks the change files, and finds the restorable periods
+    overview.py      describes the branches and their periods
 """

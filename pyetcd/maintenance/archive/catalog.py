@@ -1,8 +1,8 @@
 """The full backups in a location.
 
 A *history* is one unbroken sequence of log entries. A cluster ID is not enough to identify it,
-because members that lose their disks and bootstrap again get the same ID, so backups also have a
-generation number. Backups of different histories never replace each other.
+because a cluster keeps its ID if it is forced or bootstrapped again, so backups also have a
+generation number. A cluster never deletes the backups of another history.
 """
 
 import re
@@ -10,7 +10,7 @@ import time
 from calendar import timegm
 from collections.abc import Iterable, Sequence
 from functools import cache, partial
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeAlias
 
 from pyetcd.maintenance.archive.changes import CHANGES, ChangeFile, list_changes
 from pyetcd.maintenance.archive.full_backup import Summary, read_summary
@@ -39,6 +39,11 @@ class Name(NamedTuple):
         member = _NOT_IN_NAME.sub("_", member)[:_MEMBER_CHARACTERS]
         return Name(moment, cluster_id, f"{stamp}-{cluster_id:x}-{member}")
 
+    @staticmethod
+    def of_file(file: str) -> "Name | None":
+        """Return the name of a full backup; None for any other file."""
+        return next((it for it in _parse([file.removesuffix(_SUFFIX)]) if it.file == file), None)
+
     @property
     def file(self) -> str:
         """The file of the full backup, relative to the location."""
@@ -57,12 +62,21 @@ class Backup(NamedTuple):
     size: int
     summary: Summary
 
+    @property
+    def history_id(self) -> tuple[int, int]:
+        """The cluster ID and the generation."""
+        return self.name.cluster_id, self.summary.generation
+
+
+# The backups of one history, in the order of the log
+History: TypeAlias = list[Backup]
+
 
 class Listing(NamedTuple):
     """The full backups in a location."""
 
-    # The backups of each history in the order of the log; histories by cluster ID and generation
-    histories: list[list[Backup]]
+    # Ordered by cluster ID and generation
+    histories: list[History]
     # With the reason
     unreadable: dict[Name, str]
 

@@ -13,8 +13,10 @@ indexes and terms.
 """
 
 import re
-from collections.abc import Iterator, Sequence
-from itertools import starmap
+from collections import deque
+from collections.abc import Generator, Iterator, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
+from itertools import islice, starmap
 from typing import Any, Final, NamedTuple
 
 import msgpack
@@ -32,6 +34,8 @@ _CHECKSUM_BYTES: Final = 4
 _NAME: Final = re.compile(r"(\d{16,20})-(\d{16,20})-(\d{1,20})\.changes", re.ASCII)
 # Encoding holds the interpreter lock, so the event loop waits for each batch.
 _BATCH_ENTRIES: Final[StepSize] = 500
+# Files that are downloaded ahead, because each request to an object store takes long
+_READ_AHEAD: Final = 4
 
 
 class Position(NamedTuple):
@@ -139,3 +143,17 @@ def read_changes(location: Location, file: ChangeFile) -> Changes:
     if changes.previous.index + 1 != file.first_index or changes.after(file.last) != []:
         raise ValueError(f"{location}/{file.name} is damaged: its content does not match its name")
     return changes
+
+
+def read_ahead(
+    location: Location, files: Sequence[ChangeFile]
+) -> Generator[tuple[ChangeFile, Future[Changes]], None, None]:
+    """Yield each file with the result of `read_changes`, which runs in threads."""
+    with ThreadPoolExecutor(_READ_AHEAD) as threads:
+        started: Iterator[tuple[ChangeFile, Future[Changes]]] = (
+            (file, threads.submit(read_changes, location, file)) for file in files
+        )
+        window = deque(islice(started, _READ_AHEAD))
+        while window:
+            window.extend(islice(started, 1))
+            yield window.popleft()

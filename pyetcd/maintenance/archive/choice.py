@@ -1,96 +1,78 @@
 """Chooses the history from which to restore, among the backups in a location."""
 
-import logging
+import math
 from collections.abc import Callable
-from contextlib import suppress
-from typing import Final
 
-from pyetcd.maintenance.archive.catalog import Backup, Listing, newest_chain
-from pyetcd.maintenance.archive.changes import read_changes
-from pyetcd.maintenance.archive.location import Location
-from pyetcd.maintenance.backup import SKIPPED_REVISIONS
+from pyetcd.maintenance.archive.branches import Branches, began_at
+from pyetcd.maintenance.archive.catalog import Backup, History
 from pyetcd.maintenance.errors import BackupError
 from pyetcd.parsers.moment import show_moment
 
-log = logging.getLogger(__name__)
-
-# Only a restore makes the revision jump this far.
-_RESTORED_REVISIONS: Final = SKIPPED_REVISIONS // 2
-
 # Tells whether a history has no keys, neither in its full backups nor after its changes.
-IsEmpty = Callable[[list[Backup]], bool]
+IsEmpty = Callable[[History], bool]
+
+
+class Ambiguous(BackupError):
+    """Several histories could be the current one, so an operator has to choose."""
+
+    def __init__(self, message: str, histories: list[History]) -> None:
+        super().__init__(message)
+        self.histories = histories
 
 
 def choose(
-    location: Location, listing: Listing, moment: float, start: str, is_empty: IsEmpty
-) -> tuple[list[Backup], list[Backup]]:
+    branches: Branches, moment: float, start: str, is_empty: IsEmpty
+) -> tuple[History, list[Backup]]:
     """Return a history, and its backups without writes after `moment`, the newest first.
 
     `start` is the file name of the newest backup to consider, or "". Raises BackupError if there
-    is no such backup, or if the choice is ambiguous.
+    is no such backup, and Ambiguous.
     """
+    location, listing = branches.location, branches.listing
     if not listing.histories:
         for name, reason in listing.unreadable.items():
             raise BackupError(f"no backup is readable: {location}/{name.file} is damaged: {reason}")
         raise BackupError(f"{location} has no backups that a member has saved (--backup-dir)")
-    choices = [(history, _until(history, start)) for history in listing.histories]
-    eligible = [backup for _, backups in choices for backup in backups]
-    if not eligible:
-        raise BackupError(f"{location} has no readable backup named {start}")
-    choices = [(it, [b for b in backups if b.name.time <= moment]) for it, backups in choices]
-    choices = [(history, backups) for history, backups in choices if backups]
-    if not choices:
-        oldest = show_moment(min(it.name.time for it in eligible))
-        raise BackupError(f"the oldest backup in {location} is from {oldest}, which is later")
-    histories = [history for history, _ in choices]
-    choices = [it for it in choices if not _is_obsolete(location, it[0], histories, is_empty)]
-    if len(choices) > 1:
-        flags = " or ".join(
-            f"--from {backups[-1].name.file} (revision {backups[-1].summary.revision})"
-            for _, backups in choices
-        )
-        raise BackupError(f"{location} has backups of several clusters; choose one with {flags}")
-    history, backups = choices[0]
-    return history, backups[::-1]
+    if start:
+        histories = [it for it in listing.histories if _until(it, start)]
+        if not histories:
+            raise BackupError(f"{location} has no readable backup named {start}")
+    else:
+        histories = current_histories(branches, is_empty, moment)
+    if len(histories) > 1:
+        raise Ambiguous(f"{location} has backups of several clusters", histories)
+    history = histories[0] if histories else min(listing.histories, key=began_at)
+    eligible = _until(history, start)
+    if backups := [it for it in eligible if it.name.time <= moment]:
+        return history, backups[::-1]
+    oldest = show_moment(min(it.name.time for it in eligible))
+    is_one_of_several = histories and len(listing.histories) > 1
+    owner = f" of cluster {history[0].name.cluster_id:x}" if is_one_of_several else ""
+    raise BackupError(f"the oldest backup{owner} in {location} is from {oldest}, which is later")
 
 
-def _until(history: list[Backup], start: str) -> list[Backup]:
+def current_histories(
+    branches: Branches, is_empty: IsEmpty, moment: float = math.inf
+) -> list[History]:
+    """Return the histories that had begun at a moment, and that none had replaced yet."""
+    begun = [it for it in branches.listing.histories if began_at(it) <= moment]
+    left = [it for it in begun if not any(branches.replaces(other, it) for other in begun)]
+    # Only guesses about earlier releases can contradict each other.
+    left = left or begun
+
+    def is_false_start(history: History, other: History) -> bool:
+        """Tell whether members were started without their data, and nobody has used them."""
+        is_same_cluster = other[0].name.cluster_id == history[0].name.cluster_id
+        is_in_its_place = is_same_cluster or branches.follows(history, other)
+        return is_in_its_place and is_empty(history) and not is_empty(other)
+
+    return [
+        it for it in left if not any(is_false_start(it, other) for other in left if other is not it)
+    ]
+
+
+def _until(history: History, start: str) -> History:
     if not start:
         return history
     files = [it.name.file for it in history]
     return history[: files.index(start) + 1] if start in files else []
-
-
-def _is_obsolete(
-    location: Location, history: list[Backup], others: list[list[Backup]], is_empty: IsEmpty
-) -> bool:
-    """Tell whether a history was replaced by a restore, or is an accidental empty restart."""
-    last = history[-1]
-    for other in others:
-        if _was_restored_from(other[0], last) and _ended_at(location, history) < other[0].name.time:
-            return True
-        is_same_cluster = other[0].name.cluster_id == last.name.cluster_id
-        if is_same_cluster and other is not history and is_empty(history) and not is_empty(other):
-            log.warning(
-                "ignoring %s/%s, which the cluster saved after it was bootstrapped without data",
-                location,
-                last.name.file,
-            )
-            return True
-    return False
-
-
-def _was_restored_from(later: Backup, earlier: Backup) -> bool:
-    """Tell whether a restored cluster has taken the place of another, unlike a trial restore."""
-    return later.summary.revision >= earlier.summary.revision + _RESTORED_REVISIONS and not set(
-        later.summary.peer_urls
-    ).isdisjoint(earlier.summary.peer_urls)
-
-
-def _ended_at(location: Location, history: list[Backup]) -> float:
-    """Return when the last file of a history was saved."""
-    saved_at = history[-1].name.time
-    for file in reversed(newest_chain(location, history)):
-        with suppress(ValueError):
-            return max(saved_at, read_changes(location, file).shipped_at)
-    return saved_at

@@ -7,10 +7,11 @@ Two more buckets, which etcd and earlier releases of pyetcd ignore:
                     and the times and users of revisions. Replaying log entries requires it.
 """
 
+import operator
 from collections.abc import Callable
 from itertools import chain
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import msgpack
 
@@ -20,6 +21,7 @@ from pyetcd.maintenance.archive.changes import Position
 from pyetcd.maintenance.etcd import open_snapshot_file
 from pyetcd.maintenance.reading import NoObserver, Progress, read, unreadable
 from pyetcd.scheduler import finish
+from pyetcd.server.ancestry import Ancestry
 from pyetcd.server.apply import Applier, decode_head, encode_head
 from pyetcd.server.membership import Membership
 from pyetcd.server.server import MemberServer
@@ -43,6 +45,29 @@ _STATE: Final = b"pyetcdState"
 _UNICODE: Final = "surrogateescape"
 
 
+class End(NamedTuple):
+    """How far a history reaches in a location."""
+
+    cluster_id: int
+    generation: int
+    # Of its last change
+    raft_index: int
+    # In the name of its latest full backup, which an idle cluster saves too
+    time: int
+
+    def includes(self, other: "End") -> bool:
+        """Tell whether both belong to the same history, and the other one has nothing newer."""
+        is_same = (self.cluster_id, self.generation) == (other.cluster_id, other.generation)
+        return is_same and other.raft_index <= self.raft_index and other.time <= self.time
+
+
+class Beginning(NamedTuple):
+    """When the first backup of a history was saved, and what the location held then."""
+
+    time: int
+    others: tuple[End, ...]
+
+
 class Summary(NamedTuple):
     """What retention and restores need to know about a full backup."""
 
@@ -51,13 +76,20 @@ class Summary(NamedTuple):
     revision: int
     # Of both APIs. For a file without a summary, 1 stands for any number.
     keys: int
-    # Increases whenever a cluster starts from scratch under the same cluster ID.
+    # Increases whenever a cluster branches or starts from scratch under the same cluster ID.
     generation: int = 0
     # Whether it was saved with continuous backup enabled
     has_changes: bool = False
     peer_urls: tuple[str, ...] = ()
     # The offset of the clock that dates its revision, which no other history has; 0 if none does
     clock: int = 0
+    # Release 1.2 neither saves nor reads the following fields.
+    ancestry: Ancestry | None = None
+    beginning: Beginning | None = None
+    # The changes up to this backup that retention keeps, as in `retention.Span`
+    kept_changes: tuple[tuple[int, int], ...] = ()
+    # Of the clock that dates the next changes; 0 without one
+    offset: int = 0
 
 
 class State(NamedTuple):
@@ -69,21 +101,27 @@ class State(NamedTuple):
     applier: Applier
 
 
-def capture_backup(
-    server: MemberServer, v3: V3State, frozen: FrozenStore, generation: int, *, has_changes: bool
-) -> tuple[Summary, DatabaseFile]:
-    """Capture the current state of a member. The caller releases `frozen`."""
+def summarize(server: MemberServer, v3: V3State, generation: int, *, has_changes: bool) -> Summary:
+    """Return the summary of a member's current state, without what depends on earlier backups."""
     v2 = server.applier.states[0]
     assert isinstance(v2, V2State), "the first state is not that of the v2 API"
-    summary = Summary(
+    return Summary(
         Position(server.raft_index, server.applier.time),
-        frozen.revision,
+        v3.store.revision,
         count_keys(v2, v3),
         generation,
         has_changes,
         tuple(url for member in server.cluster.in_order() for url in member.peer_urls),
-        v3.revision_times.offset_of(frozen.revision),
+        v3.revision_times.offset_of(v3.store.revision),
+        server.applier.ancestry,
+        offset=v3.revision_times.offset or 0,
     )
+
+
+def capture_backup(
+    server: MemberServer, v3: V3State, frozen: FrozenStore, summary: Summary
+) -> DatabaseFile:
+    """Capture the current state of a member. The caller releases `frozen`."""
     encoded = msgpack.packb(summary, unicode_errors=_UNICODE)
     head = [encode_head(server.cluster), encode_alarms(v3.alarms)]
     # One capture for each pass of the writer
@@ -91,7 +129,7 @@ def capture_backup(
     file = capture(server, frozen, v3.auth)
     file.add_bucket(_SUMMARY, lambda: numbered_rows([encoded]))
     file.add_bucket(_STATE, lambda: numbered_rows(next(captures)))
-    return summary, file
+    return file
 
 
 def count_keys(v2: V2State, v3: V3State) -> int:
@@ -112,10 +150,13 @@ def read_summary(read_part: Callable[[int, int], bytes], size: int) -> Summary:
                 bool(has_changes),
                 [*urls],
                 int(clock),
-                *_,
+                *records,
             ]:
                 position, peer_urls = Position(index, time), tuple(map(str, urls))
-                return Summary(position, revision, keys, generation, has_changes, peer_urls, clock)
+                summary = Summary(
+                    position, revision, keys, generation, has_changes, peer_urls, clock
+                )
+                return _with_records(summary, records) if records else summary
             case _:
                 raise ValueError("it has an invalid summary")
     try:
@@ -125,6 +166,26 @@ def read_summary(read_part: Callable[[int, int], bytes], size: int) -> Summary:
     position = Position(read_applied(database)[0], extra[0].time if extra else 0)
     revision = read_revision(database)
     return Summary(position, revision, keys=int(revision > 1))
+
+
+def _with_records(summary: Summary, records: list[Any]) -> Summary:
+    try:
+        ancestry, beginning, spans, offset = records[:4]
+        if beginning is not None:
+            time, others = beginning
+            beginning = Beginning(
+                operator.index(time), tuple(End(*map(operator.index, it)) for it in others)
+            )
+        return summary._replace(
+            ancestry=Ancestry.decode(ancestry),
+            beginning=beginning,
+            kept_changes=tuple(
+                (operator.index(after), operator.index(last)) for after, last in spans
+            ),
+            offset=operator.index(offset),
+        )
+    except (TypeError, ValueError):
+        raise ValueError("it has an invalid summary") from None
 
 
 def read_state(path: Path, progress: Progress, *, skip_hash_check: bool = False) -> State:

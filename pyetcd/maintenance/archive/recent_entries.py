@@ -7,6 +7,7 @@ so failing storage cannot make it grow: entries drop out, and a new full backup 
 from collections.abc import Callable
 from typing import Final
 
+from pyetcd.maintenance.archive.branches import ancestry_of
 from pyetcd.maintenance.archive.catalog import Backup, Listing
 from pyetcd.maintenance.archive.changes import Position
 from pyetcd.server.server import MemberServer
@@ -84,18 +85,23 @@ class RecentEntries:
         The member must have applied all entries that were committed before the listing.
         """
         plausible: list[Backup] = []
+        own = self._server.applier.ancestry
         for history in reversed(listing.histories):
             newest = history[-1].summary
-            if newest.revision > state.store.revision:
-                continue
             position = newest.position
+            # Both the state and the backups lack the record if release 1.2 has written them.
+            is_same_branch = own is None or own == ancestry_of(history)
+            is_before_branch = own is not None and position.index <= own.raft_index
+            if newest.revision > state.store.revision or (is_before_branch and not is_same_branch):
+                continue
             if self.contains(position):
                 return history
             if position.index < self.start.index and position.time <= self.start.time:
                 # Any short history is earlier, such as one that began while the disks were away.
                 if newest.clock and newest.clock == state.revision_times.offset_of(newest.revision):
                     return history
-                plausible = plausible or history
+                if is_same_branch:
+                    plausible = plausible or history
         return plausible
 
     def _drop_oldest(self) -> None:

@@ -7,17 +7,16 @@ cluster had. A damaged or missing file ends the replay before the gap, with an e
 import logging
 import math
 from collections import deque
-from collections.abc import Generator, Iterator, Sequence
-from concurrent.futures import Future, ThreadPoolExecutor
+from collections.abc import Sequence
 from contextlib import closing, suppress
-from functools import partial
-from itertools import islice
 from typing import Final, NamedTuple
 
 import raft
+from pyetcd.maintenance.archive.branches import Branches
 from pyetcd.maintenance.archive.catalog import (
     Backup,
     Catalog,
+    History,
     Listing,
     Name,
     last_index,
@@ -26,12 +25,12 @@ from pyetcd.maintenance.archive.catalog import (
 )
 from pyetcd.maintenance.archive.changes import (
     ChangeFile,
-    Changes,
     Position,
     list_changes,
+    read_ahead,
     read_changes,
 )
-from pyetcd.maintenance.archive.choice import choose
+from pyetcd.maintenance.archive.choice import Ambiguous, choose
 from pyetcd.maintenance.archive.full_backup import State, count_keys, read_state
 from pyetcd.maintenance.archive.location import Location
 from pyetcd.maintenance.errors import BackupError
@@ -41,11 +40,11 @@ from pyetcd.parsers.moment import show_moment
 
 log = logging.getLogger(__name__)
 
-# Files that are downloaded ahead, because each request to an object store takes long
-_READ_AHEAD: Final = 4
 # How far the clocks of two members may differ without a warning
 _SKEW_SECONDS: Final = 5
 _SECOND: Final = 1_000_000_000
+# More than a leader commits between a step of its clock and the entry that publishes the step
+_RECENT_WRITES: Final = 10_000
 
 
 class Restored(NamedTuple):
@@ -61,6 +60,8 @@ class Restored(NamedTuple):
     time: int
     # What is missing or doubtful because of damage, gaps or clocks; empty if nothing is
     problems: list[str]
+    # By how much the highest revision in the location exceeds the restored one
+    later_revisions: int
 
     @property
     def salt(self) -> str:
@@ -82,8 +83,8 @@ def read_archive(
     `start` names the full backup to begin with. Raises BackupError or OSError.
     """
     listing = Catalog(location).read()
-    is_empty = partial(_is_empty, location, listing)
-    history, candidates = choose(location, listing, moment, start, is_empty)
+    branches = Branches(location, listing)
+    history, candidates = _choose(branches, moment, start)
     candidates = _prefer_continuous(location, candidates)
     unusable = {} if start else _find_unusable(location, listing, candidates[0].name.cluster_id)
     damaged = {name: reason for name, reason in unusable.items() if name.time <= moment}
@@ -124,7 +125,8 @@ def read_archive(
     meta = raft.SnapshotMeta(last.index, last.term, raft.Configuration(), last.time + 1)
     following = next((it for it in history if it.name.time > moment), None)
     count = last.index - backup.summary.position.index
-    return Restored((meta, v2, v3), backup, following, count, replay.time, problems)
+    later = branches.revisions_after(backup.name.cluster_id, last.index, v3.store.revision)
+    return Restored((meta, v2, v3), backup, following, count, replay.time, problems, later)
 
 
 def _find_unusable(location: Location, listing: Listing, cluster_id: int) -> dict[Name, str]:
@@ -140,16 +142,56 @@ def _find_unusable(location: Location, listing: Listing, cluster_id: int) -> dic
     }
 
 
-def _is_empty(location: Location, listing: Listing, history: list[Backup]) -> bool:
+def has_no_keys(branches: Branches, history: History) -> bool:
     """Implements `IsEmpty`. Damage counts as data, so that an operator decides."""
     if any(it.summary.keys for it in history):
         return False
     try:
-        replay = _Replay(location, history[-1], math.inf, ignore, skip_hash_check=False)
-        replay.run(*_change_files(location, listing, history, history[-1]))
-    except BackupError:
+        replay = _replay_newest(branches, history)
+    except (BackupError, PermissionError):
         return False
     return not (replay.problems or count_keys(replay.state.v2, replay.state.v3))
+
+
+def _choose(branches: Branches, moment: float, start: str) -> tuple[History, list[Backup]]:
+    """Call `choose`, and tell the operator about the histories that it has not chosen."""
+    empty: list[History] = []
+
+    def is_empty(history: History) -> bool:
+        if history not in empty and has_no_keys(branches, history):
+            empty.append(history)
+        return history in empty
+
+    try:
+        chosen = choose(branches, moment, start, is_empty)
+    except Ambiguous as error:
+        flags = " or ".join(_describe_choice(branches, it) for it in error.histories)
+        raise BackupError(f"{error}; choose one with {flags}") from None
+    for history in empty:
+        log.warning(
+            "ignoring %s/%s, which the cluster saved after it was bootstrapped without data",
+            branches.location,
+            history[-1].name.file,
+        )
+    return chosen
+
+
+def _describe_choice(branches: Branches, history: History) -> str:
+    """Return the flag that selects a history, with its latest state."""
+    flag = f"--from {history[-1].name.file}"
+    try:
+        _, v2, v3, _ = _replay_newest(branches, history).state
+    except (BackupError, PermissionError):
+        return f"{flag} (unreadable)"
+    written = v3.revision_times.time_of(v3.store.revision)
+    last_write = f", last write: {show_moment(written)}" if written else ""
+    return f"{flag} (keys: {count_keys(v2, v3)}, revision: {v3.store.revision}{last_write})"
+
+
+def _replay_newest(branches: Branches, history: History) -> "_Replay":
+    replay = _Replay(branches.location, history[-1], math.inf, ignore, skip_hash_check=False)
+    replay.run(*_change_files(branches.location, branches.listing, history, history[-1]))
+    return replay
 
 
 def _prefer_continuous(location: Location, candidates: list[Backup]) -> list[Backup]:
@@ -209,8 +251,8 @@ class _Replay:
         self._moment = moment
         self._progress = progress
         self._skip_hash_check = skip_hash_check
-        # No entry after this one is applied.
-        self._last_index = math.inf
+        # No entry after this one is applied, because a later clock gives the next one this date.
+        self._last_index, self._late_second = math.inf, 0
         self._load()
 
     @property
@@ -232,8 +274,7 @@ class _Replay:
             damage = self._apply_files(files)
         if self._next is not None and not self.problems:
             self._check_next(files[-1], *self._next)
-        is_covered = self._next is not None or math.floor(self.shipped_at) > self._moment
-        if not is_covered and self.position.index < known_index:
+        if self._next is None and self.position.index < known_index:
             reason = damage or f"the changes after entry {self.position.index} are missing"
             self.problems.append(
                 f"{reason}; stopped before this gap, so the changes after"
@@ -256,11 +297,13 @@ class _Replay:
         self._next: tuple[raft.Entry, int] | None = None
         # The first entries of a term, before its leader has published its clock
         self._undated: list[raft.Entry] | None = None
+        # The index of each entry that has raised the revision, and that revision
+        self._writes: deque[tuple[int, int]] = deque(maxlen=_RECENT_WRITES)
 
     def _apply_files(self, files: Sequence[ChangeFile]) -> str:
         """Apply what continues the state. Return why a needed file was unusable, or ""."""
         damage = ""
-        with closing(_read_ahead(self._location, files)) as contents:
+        with closing(read_ahead(self._location, files)) as contents:
             for file, content in contents:
                 if self._next is not None or file.first_index > self.position.index + 1:
                     break
@@ -282,11 +325,13 @@ class _Replay:
 
     def _apply(self, entries: list[raft.Entry], shipped_at: float) -> None:
         applier, times = self.state.applier, self.state.v3.revision_times
-        last = self.state.last
+        last, store = self.state.last, self.state.v3.store
         for entry in entries:
-            offset = times.offset
+            offset, revision = times.offset, store.revision
             second = int(shipped_at) if offset is None else (entry.time + offset) // _SECOND
-            if second > self._moment or entry.index > self._last_index:
+            if entry.index > self._last_index:
+                second = self._late_second
+            if second > self._moment:
                 self._stop(entry, second, shipped_at)
                 break
             if entry.term != last.term:
@@ -296,8 +341,13 @@ class _Replay:
             except ValueError as error:
                 raise BackupError(f"{error}; restore with the release that saved it") from None
             last, self.time = entry, second
+            if store.revision != revision:
+                self._writes.append((entry.index, store.revision))
             if self._undated is not None:
                 self._date_again(entry, offset, times.offset)
+            elif times.offset != offset:
+                # The leader's clock has stepped, which it may have noticed only after some writes.
+                self._stop_before([(index, times.time_of(it)) for index, it in self._writes])
         else:
             self.shipped_at = shipped_at
         self.state = self.state._replace(last=last)
@@ -314,11 +364,15 @@ class _Replay:
             return
         self._undated.append(entry)
         if offset != before:
-            late = [it for it in self._undated if (it.time + offset) // _SECOND > self._moment]
-            if late:
-                self._last_index = late[0].index - 1
+            self._stop_before([(it.index, (it.time + offset) // _SECOND) for it in self._undated])
             self.time = (entry.time + offset) // _SECOND
             self._undated = None
+
+    def _stop_before(self, dates: list[tuple[int, int]]) -> None:
+        """Exclude the first of these applied entries that is late, given as index and second."""
+        for index, second in dates:
+            if second > self._moment and index <= self._last_index:
+                self._last_index, self._late_second = index - 1, second
 
     def _check_next(self, newest: ChangeFile, entry: raft.Entry, second: int) -> None:
         """Compare the date of the first omitted entry with the clock that shipped the newest file.
@@ -341,16 +395,3 @@ class _Replay:
                 f"the next change is dated {show_moment(second)}, but was shipped at"
                 f" {show_moment(shipped_at)}; a clock was wrong, so earlier changes may be missing"
             )
-
-
-def _read_ahead(
-    location: Location, files: Sequence[ChangeFile]
-) -> Generator[tuple[ChangeFile, Future[Changes]], None, None]:
-    with ThreadPoolExecutor(_READ_AHEAD) as threads:
-        started: Iterator[tuple[ChangeFile, Future[Changes]]] = (
-            (file, threads.submit(read_changes, location, file)) for file in files
-        )
-        window = deque(islice(started, _READ_AHEAD))
-        while window:
-            window.extend(islice(started, 1))
-            yield window.popleft()

@@ -1,8 +1,8 @@
 """Decides which backups of one history to keep, and deletes the others."""
 
 from collections.abc import Iterator, Sequence
-from itertools import groupby
-from typing import Final
+from itertools import groupby, pairwise
+from typing import Final, TypeAlias
 
 from pyetcd.config.backups import BackupConfig
 from pyetcd.maintenance.archive.catalog import Backup, Listing, Name, list_folders
@@ -14,6 +14,9 @@ _WEEK: Final = 7 * _DAY
 _WEEK_OFFSET: Final = 3 * _DAY
 # No upload takes this long.
 _ABANDONED_SECONDS: Final = _DAY
+
+# The log entries after the first index, up to and including the second one
+Span: TypeAlias = tuple[int, int]
 
 
 def retained(
@@ -31,10 +34,27 @@ def retained(
     names = [it.name for it in history if it.name not in future]
     # Extra backups can follow each other quickly, and must not displace the scheduled ones.
     recent = {*names[-config.max_files :], *_scheduled(names, config)}
-    with_changes = {*recent, *future, *_before_mass_deletion(history)}
+    with_changes = {*recent, *future, *_before_mass_deletions(history)}
     daily = _last_of_periods(names, config.max_daily, _DAY, 0)
     weekly = _last_of_periods(names, config.max_weekly, _WEEK, _WEEK_OFFSET)
     return with_changes | daily | weekly, with_changes
+
+
+def kept_changes(
+    history: Sequence[Backup], shipped: Sequence[Span], config: BackupConfig, now: float
+) -> tuple[Span, ...]:
+    """Return the parts of `shipped` that pruning leaves, so that a loss can be told from expiry."""
+    with_changes = retained(history, config, now)[1]
+    kept: list[Span] = []
+    for backup, following in pairwise(history):
+        for span in sorted(shipped) if backup.name in with_changes else ():
+            after = max(span[0], backup.summary.position.index)
+            last = min(span[1], following.summary.position.index)
+            if after < last and kept and after <= kept[-1][1]:
+                kept[-1] = kept[-1][0], max(last, kept[-1][1])
+            elif after < last:
+                kept.append((after, last))
+    return tuple(kept)
 
 
 def prune(
@@ -80,11 +100,14 @@ def _last_of_periods(names: Sequence[Name], count: int, seconds: int, offset: in
     return set(last.values())
 
 
-def _before_mass_deletion(history: Sequence[Backup]) -> list[Name]:
-    """Return the last backup with more than half as many keys as the largest one.
+def _before_mass_deletions(history: Sequence[Backup]) -> Iterator[Name]:
+    """Yield each backup that has at least twice as many keys as every later one.
 
-    Normally, that is the newest backup. After most keys were deleted, it is the last good one,
-    which stays until the data is back or an operator removes it.
+    It is the last good one before a mass deletion, and stays until the data is back or an operator
+    removes it. Together, these backups have fewer than twice the keys of the largest one.
     """
-    most = max((it.summary.keys for it in history), default=0)
-    return [it.name for it in history if 2 * it.summary.keys > most][-1:]
+    most = 0
+    for backup in reversed(history):
+        if backup.summary.keys >= max(2 * most, 1):
+            yield backup.name
+        most = max(most, backup.summary.keys)

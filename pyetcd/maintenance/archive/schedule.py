@@ -17,10 +17,19 @@ from typing import Final
 
 from pyetcd.config.backups import BackupConfig
 from pyetcd.maintenance.archive import recent_entries
-from pyetcd.maintenance.archive.catalog import Backup, Catalog, Listing, Name
-from pyetcd.maintenance.archive.full_backup import capture_backup
+from pyetcd.maintenance.archive.ambiguity import AmbiguityCheck
+from pyetcd.maintenance.archive.branches import Branches, ancestry_of, beginning_of
+from pyetcd.maintenance.archive.catalog import Backup, Catalog, History, Listing, Name, newest_chain
+from pyetcd.maintenance.archive.changes import ChangeFile
+from pyetcd.maintenance.archive.full_backup import (
+    Beginning,
+    End,
+    Summary,
+    capture_backup,
+    summarize,
+)
 from pyetcd.maintenance.archive.location import Location, open_location
-from pyetcd.maintenance.archive.retention import prune
+from pyetcd.maintenance.archive.retention import Span, kept_changes, prune
 from pyetcd.maintenance.archive.shipper import Shipper
 from pyetcd.maintenance.archive.worker import Failures, ThreadWorker, Worker, catch_up
 from pyetcd.maintenance.errors import BackupError
@@ -46,6 +55,8 @@ _FOLLOWER_SECONDS: Final = 60.0
 _FOLLOWERS_PER_SLOT: Final = 20
 # The wall clock is polled, because a timer would not notice that it jumps.
 _POLL_SECONDS: Final = 1.0
+# How often a member checks which cluster a restore would choose
+_AMBIGUITY_SECONDS: Final = 60.0
 # How much is handed to the worker at once
 _BLOCK_BYTES: Final = 1 << 20
 _DELETED_AT_ONCE: Final[StepSize] = 50
@@ -70,6 +81,11 @@ class ScheduledBackups:
         writer = f"{server.cluster_id:x}-{server.member_id:x}"
         self._location = location or open_location(config.directory, writer)
         self._catalog = Catalog(self._location)
+        # Unlike `_catalog`, it includes the backups of other clusters.
+        self._whole_catalog = Catalog(self._location)
+        self._ambiguity = AmbiguityCheck(self._whole_catalog)
+        # Of this member's backups, once it has some
+        self._history_id: tuple[int, int] | None = None
         self._worker = new_worker()
         buffer_bytes = recent_entries.MAX_BYTES if config.changes_seconds else 0
         self._recent = recent_entries.RecentEntries(server, buffer_bytes)
@@ -86,7 +102,7 @@ class ScheduledBackups:
         # In seconds since 1970; 0 if none is known
         self._last_success = 0
         # By the clock of the event loop
-        self._saved_at = -math.inf
+        self._saved_at = self._checked_at = -math.inf
         # Whether the backup in progress has released the history that it needs
         self._is_abandoned = False
         self._failures = Failures(f"could not save a backup in {self._location}")
@@ -124,6 +140,11 @@ class ScheduledBackups:
             "Time between two full backups, as set by --backup-interval.",
             self._config.interval_seconds,
         )
+        yield gauge(
+            "pyetcd_backup_restore_ambiguous",
+            "1 if a restore from --backup-dir would not choose this cluster without --from.",
+            int(self._ambiguity.is_ambiguous),
+        )
         if self._config.changes_seconds:
             yield gauge(
                 "pyetcd_backup_changes_last_success_timestamp_seconds",
@@ -157,7 +178,19 @@ class ScheduledBackups:
                 except Exception as error:
                     self._failures.add(error)
                     pause, retry = min(retry, interval), min(2 * retry, _LAST_RETRY_SECONDS)
+            await self._check_ambiguity()
             await asyncio.sleep(pause)
+
+    async def _check_ambiguity(self) -> None:
+        now = asyncio.get_running_loop().time()
+        if self._history_id is not None and now - self._checked_at >= _AMBIGUITY_SECONDS:
+            self._checked_at = now
+            try:
+                await self._worker.run(partial(self._ambiguity.run, self._history_id))
+            except (BackupError, OSError):
+                pass  # The backups report failing storage.
+            except Exception:
+                log.exception("could not check the backups of other clusters")
 
     def _delay(self) -> float:
         """Return how long this member leaves a due backup to the others."""
@@ -177,20 +210,24 @@ class ScheduledBackups:
         listing, history = await self._list()
         slot_start, now = slot * self._config.interval_seconds, self._now()
         in_slot = [it.name.time for it in history if slot_start <= it.name.time <= now + 1]
-        if in_slot and not is_needed:
-            self._last_success = max(in_slot)
+        if in_slot and not (is_needed and self._shipper.has_tried(history)):
+            self._last_success, self._history_id = max(in_slot), history[-1].history_id
             return
-        if history:
-            generation = history[-1].summary.generation
-        else:
-            generation = self._begin_history(listing)
+        others: tuple[End, ...] = ()
+        if not history:
+            others = await self._worker.run(self._find_ends)
+        chain = await self._worker.run(partial(newest_chain, self._location, history))
+        backup = self._next_backup(listing, history, others)
+        # Retention must come to the result that the backup announces, so both use the same time.
+        now, shipped = self._now(), self._shipped(history, chain, backup.summary)
+        kept = kept_changes([*history, backup], shipped, self._config, now)
         try:
-            await self._save(generation, listing.names)
+            await self._save(backup._replace(summary=backup.summary._replace(kept_changes=kept)))
         except BackupError:
             # A lower --max-backups can make room on a full disk.
-            await self._prune(listing, history)
+            await self._prune(listing, history, now)
             raise
-        await self._prune(*await self._list())
+        await self._prune(*await self._list(), now)
 
     async def _list(self) -> tuple[Listing, list[Backup]]:
         """Return the backups with this cluster ID, and those of this member's history."""
@@ -199,39 +236,62 @@ class ScheduledBackups:
         self._recent.collect()
         return listing, self._recent.own_history(listing, self._state)
 
-    def _begin_history(self, listing: Listing) -> int:
-        """Return the generation for a history that has no backup yet."""
-        if not listing.histories:
-            return 0
-        other = listing.histories[-1][-1]
-        log.error(
-            "this cluster, at revision %d, does not continue its backup %s/%s, at revision %d: it"
-            " has lost data or was bootstrapped again; the earlier backups are kept until you"
-            " restore or delete them",
-            self._state.store.revision,
-            self._location,
-            other.name.file,
-            other.summary.revision,
-        )
-        return other.summary.generation + 1
+    def _find_ends(self) -> tuple[End, ...]:
+        branches = Branches(self._location, self._whole_catalog.read())
+        return tuple(map(branches.end_of, branches.listing.histories))
 
-    async def _save(self, generation: int, taken: set[Name]) -> None:
-        """Save the current state, which the caller has just confirmed with a quorum."""
-        server = self._server
+    def _next_backup(self, listing: Listing, history: History, others: tuple[End, ...]) -> Backup:
+        """Describe a backup of the current state. Without `history`, it begins one."""
+        server, taken = self._server, listing.names
         # Rounded up, so that the backup has no later writes. No backup is ever overwritten.
         moments = count(math.ceil(self._now()))
         names = (Name.create(it, server.cluster_id, server.name) for it in moments)
         name = next(it for it in names if it not in taken)
+        generation = history[-1].summary.generation if history else self._begin_history(listing)
+        has_changes = bool(self._config.changes_seconds)
+        summary = summarize(server, self._state, generation, has_changes=has_changes)
+        summary = summary._replace(
+            ancestry=summary.ancestry or ancestry_of(history),
+            beginning=beginning_of(history) if history else Beginning(name.time, others),
+        )
+        # The exact size is not known before the file is prepared, which can take long.
+        return Backup(name, self._state.store.size, summary)
+
+    def _begin_history(self, listing: Listing) -> int:
+        """Return the generation for a history that has no backup yet."""
+        if not listing.histories:
+            return 0
+        other, ancestry = listing.histories[-1][-1], self._server.applier.ancestry
+        if ancestry is None or ancestry == ancestry_of(listing.histories[-1]):
+            log.error(
+                "this cluster, at revision %d, does not continue its backup %s/%s, at revision %d:"
+                " it has lost data or was bootstrapped again; the earlier backups are kept until"
+                " you restore or delete them",
+                self._state.store.revision,
+                self._location,
+                other.name.file,
+                other.summary.revision,
+            )
+        return other.summary.generation + 1
+
+    def _shipped(self, history: History, chain: list[ChangeFile], summary: Summary) -> list[Span]:
+        """Return the changes before a new backup that are in the location, or about to be."""
+        spans = list(history[-1].summary.kept_changes) if history else []
+        if continuous := [it.summary.position for it in history if it.summary.has_changes]:
+            end = max([continuous[-1], *(it.last for it in chain)])
+            is_intact = summary.has_changes and self._recent.contains(end)
+            spans.append((continuous[-1].index, (summary.position if is_intact else end).index))
+        return spans
+
+    async def _save(self, backup: Backup) -> None:
+        """Save the current state, which the caller has just confirmed with a quorum."""
+        name = backup.name
         frozen = self._state.store.freeze()
         is_saved = self._is_abandoned = False
         frozen.on_interrupt(partial(self._give_way, frozen))
         try:
-            has_changes = bool(self._config.changes_seconds)
-            summary, file = capture_backup(
-                server, self._state, frozen, generation, has_changes=has_changes
-            )
-            # The exact size is not known before the next step, which can take long.
-            self._shipper.begin_full_backup(Backup(name, self._state.store.size, summary))
+            file = capture_backup(self._server, self._state, frozen, backup.summary)
+            self._shipper.begin_full_backup(backup)
             await self._in_steps(file.prepare())
             size = file.size + _DIGEST_BYTES
             await self._upload(name, size, file)
@@ -240,6 +300,7 @@ class ScheduledBackups:
             frozen.release()
             self._shipper.end_full_backup(is_saved=is_saved)
         self._last_success, self._saved_at = name.time, asyncio.get_running_loop().time()
+        self._history_id = backup.history_id
         log.info("saved the backup %s/%s with %d bytes", self._location, name.file, size)
 
     def _give_way(self, frozen: FrozenStore, reason: str, seconds: float) -> None:
@@ -274,8 +335,8 @@ class ScheduledBackups:
         await self._in_steps(steps())
         return b"".join(block)
 
-    async def _prune(self, listing: Listing, history: list[Backup]) -> None:
-        deletions = prune(self._location, listing, history, self._config, self._now())
+    async def _prune(self, listing: Listing, history: History, now: float) -> None:
+        deletions = prune(self._location, listing, history, self._config, now)
         try:
             # In batches, because a folder in an object store can take minutes to delete.
             while await self._worker.run(lambda: list(islice(deletions, _DELETED_AT_ONCE))):

@@ -116,6 +116,11 @@ class Shipper:
         except (BackupError, OSError) as error:
             self.failures.add(error)
 
+    def has_tried(self, history: list[Backup]) -> bool:
+        """Tell whether `needs_full_backup` takes the newest of these backups into account."""
+        usable = [it for it in history if it.summary.has_changes]
+        return not usable or (self._chain is not None and self._chain.backup == usable[-1])
+
     def begin_full_backup(self, backup: Backup) -> None:
         """Ship to this backup's folder too, because the buffer may not outlast its upload."""
         self._next_chain = _Chain(backup, backup.summary.position)
@@ -161,13 +166,15 @@ class Shipper:
         newest, upcoming = usable[-1], self._next_chain
         if upcoming is not None and upcoming.backup.name in listing.names:
             self._next_chain = None
-        if self._chain is not None:
-            if self._chain.backup == newest:
-                return
-            # Without a hole between two chains, a restore survives a damaged full backup.
-            if self._chain.backup in usable:
-                await self._find_end(self._chain)
-                await self._extend(self._chain, newest.summary.position.index)
+        if self._chain is not None and self._chain.backup == newest:
+            return
+        # Without a hole between two chains, a restore survives a damaged full backup.
+        previous = self._chain
+        if previous is None and len(usable) > 1:
+            previous = _Chain(usable[-2], usable[-2].summary.position)
+        if previous is not None and previous.backup in usable:
+            await self._find_end(previous)
+            await self._extend(previous, newest.summary.position.index)
         if upcoming is not None and upcoming.backup.name == newest.name:
             self._chain = _Chain(newest, upcoming.end, upcoming.last_file)
         else:

@@ -1,30 +1,170 @@
-"""Verifies the change files of a location, for `snapshot status`."""
+"""Verifies the change files of a location and finds the periods that they can restore."""
 
-from collections.abc import Iterator
+import math
+from collections.abc import Callable, Container, Iterator
+from itertools import pairwise
+from typing import Final, NamedTuple, TypeVar
 
-from pyetcd.maintenance.archive.catalog import Catalog, list_files
-from pyetcd.maintenance.archive.changes import list_changes, read_changes
+from pyetcd.maintenance.archive.branches import Branches
+from pyetcd.maintenance.archive.catalog import Backup, Catalog, History, list_folders
+from pyetcd.maintenance.archive.changes import ChangeFile, list_changes, read_ahead
 from pyetcd.maintenance.archive.location import Location
+from pyetcd.maintenance.archive.replay import read_archive
+from pyetcd.maintenance.errors import BackupError
+
+T = TypeVar("T")
+
+_SECOND: Final = 1_000_000_000
+# Members delete and add files during a verification, so a problem counts only if it persists.
+_MAX_ATTEMPTS: Final = 4
 
 
-def check_changes(location: Location) -> Iterator[str]:
-    """Yield a message for each damaged change file and each gap. Raises OSError."""
-    for history in Catalog(location).read().histories:
-        for backup in history:
-            reached = backup.summary.position.index
-            for file in list_changes(location, backup.name.folder):
-                if file.first_index > reached + 1:
-                    yield (
-                        f"entries {reached + 1} to {file.first_index - 1} are missing in"
-                        f" {location}/{backup.name.folder}"
-                    )
-                reached = max(reached, file.last.index)
-                try:
-                    read_changes(location, file)
-                except ValueError as error:
-                    yield str(error)
+class Period(NamedTuple):
+    """Every second from `first` to `last` can be restored exactly. In seconds since 1970."""
+
+    first: int
+    last: int
 
 
-def count_changes(location: Location) -> int:
-    """Return how many change files follow the full backups. Raises OSError."""
-    return sum(len(list_changes(location, name.folder)) for name in list_files(location))
+class Verified(NamedTuple):
+    """What the change files of a location hold."""
+
+    branches: Branches
+    # By the ID of the history
+    periods: dict[tuple[int, int], list[Period]]
+    change_files: int
+
+
+def verify_changes(location: Location, damaged: Container[str] = ()) -> tuple[Verified, list[str]]:
+    """Read all change files; also return a message for each damaged one and for each gap.
+
+    `damaged` names the full backups that cannot be restored. Raises OSError.
+    """
+    return _until_stable(_Verification(location, damaged).run)
+
+
+def rehearse_restore(location: Location) -> list[str]:
+    """Restore the newest state in memory, and return what would make a real restore fail."""
+
+    def restore() -> tuple[None, list[str]]:
+        try:
+            return None, read_archive(location).problems
+        except (BackupError, FileNotFoundError) as error:
+            return None, [str(error)]
+
+    return _until_stable(restore)[1]
+
+
+def _until_stable(check: Callable[[], tuple[T, list[str]]]) -> tuple[T, list[str]]:
+    """Repeat a check until it finds no problems, or the same ones again."""
+    result, problems = check()
+    for _ in range(_MAX_ATTEMPTS - 1):
+        if not problems:
+            break
+        earlier, (result, problems) = problems, check()
+        if problems == earlier:
+            break
+    return result, problems
+
+
+class _Verification:
+    """Reads each change file once, however often the location is listed."""
+
+    def __init__(self, location: Location, damaged: Container[str]) -> None:
+        self._location = location
+        self._catalog = Catalog(location)
+        self._damaged = damaged
+        self._shipped_at: dict[ChangeFile, float] = {}
+        self._errors: dict[ChangeFile, str] = {}
+
+    def run(self) -> tuple[Verified, list[str]]:
+        location, listing = self._location, self._catalog.read()
+        folders = {it: list_changes(location, it.folder) for it in list_folders(location)}
+        readable = {it.name for history in listing.histories for it in history}
+        periods, problems = {}, []
+        for history in listing.histories:
+            # A restore also uses the changes of full backups that are damaged or missing.
+            names = [it.name for it in history] + [
+                it
+                for it in folders.keys() - readable
+                if it.cluster_id == history[0].name.cluster_id
+            ]
+            own = [file for it in history for file in folders.get(it.name, [])]
+            files = sorted(file for name in names for file in folders.get(name, []))
+            self._read(files)
+            problems += [self._errors[it] for it in own if it in self._errors]
+            for first, last in _gaps(history, files, [folders.get(it.name, []) for it in history]):
+                owner = next(it for it in reversed(history) if it.summary.position.index < first)
+                folder = f"{location}/{owner.name.folder}"
+                problems.append(f"entries {first} to {last} are missing in {folder}")
+            periods[history[0].history_id] = list(self._periods(history, files))
+        count = sum(len(folders.get(name, [])) for name in listing.names)
+        return Verified(Branches(location, listing), periods, count), problems
+
+    def _read(self, files: list[ChangeFile]) -> None:
+        unread = [it for it in files if it not in self._shipped_at]
+        for file, content in read_ahead(self._location, unread):
+            try:
+                self._shipped_at[file] = content.result().shipped_at
+                self._errors.pop(file, None)
+            except ValueError as error:
+                self._errors[file] = str(error)
+            except PermissionError as error:
+                self._errors[file] = f"{self._location}/{file.name}: {error.strerror}"
+
+    def _periods(self, history: History, files: list[ChangeFile]) -> Iterator[Period]:
+        """Yield a period for each unbroken run of changes that begins at a full backup."""
+        known_index = max([_index(history[-1]), *(it.last.index for it in files)])
+        intact = [it for it in files if it in self._shipped_at]
+        backups = [it for it in history if it.summary.has_changes]
+        backups = [it for it in backups if it.name.file not in self._damaged]
+        while backups:
+            first, reached, last_file = backups[0], _index(backups[0]), None
+            for file in intact:
+                if file.first_index <= reached + 1 <= file.last.index:
+                    reached, last_file = file.last.index, file
+            newest = [it for it in backups if _index(it) <= reached][-1]
+            backups = [it for it in backups if _index(it) > reached]
+            last = math.floor(self._shipped_at[last_file]) if last_file else 0
+            if reached >= known_index:
+                last = max(last, newest.name.time)
+            elif last_file is not None:
+                # The gap may begin in the second of the last entry, long before that was shipped.
+                offset = newest.summary.offset or newest.summary.clock
+                last = min(last, (last_file.last.time + offset) // _SECOND) - 1
+            if first.name.time < last:
+                yield Period(first.name.time, last)
+
+
+def _gaps(
+    history: History, files: list[ChangeFile], folders: list[list[ChangeFile]]
+) -> Iterator[tuple[int, int]]:
+    """Yield the first and last index of each run of entries that should exist, but does not.
+
+    Those are the entries before the end of each folder, and those that retention has kept.
+    """
+    expected = [
+        (_index(backup), max(it.last.index for it in folder))
+        for backup, folder in zip(history, folders, strict=True)
+        if folder
+    ]
+    expected += [
+        (max(after, _index(backup)), min(last, _index(following)))
+        for backup, following in pairwise(history)
+        for after, last in history[-1].summary.kept_changes
+    ]
+    reached, remaining = 0, iter(files)
+    file = next(remaining, None)
+    for after, last in sorted(it for it in expected if it[0] < it[1]):
+        reached = max(reached, after)
+        while reached < last:
+            if file is not None and file.first_index <= reached + 1:
+                reached, file = max(reached, file.last.index), next(remaining, None)
+            else:
+                gap_end = last if file is None else min(last, file.first_index - 1)
+                yield reached + 1, gap_end
+                reached = gap_end
+
+
+def _index(backup: Backup) -> int:
+    return backup.summary.position.index

@@ -8,8 +8,8 @@ import pytest
 
 from pyetcd.maintenance.archive import schedule
 from pyetcd.maintenance.archive.catalog import Name
-from pyetcd.maintenance.archive.full_backup import capture_backup
-from pyetcd.maintenance.archive.verification import check_changes
+from pyetcd.maintenance.archive.full_backup import summarize
+from pyetcd.maintenance.archive.verification import verify_changes
 from pyetcd.maintenance.errors import BackupError
 from pyetcd.server.commands import Command
 from pyetcd.v3.machine import commands
@@ -81,6 +81,18 @@ def test_writes_right_after_an_outage_are_not_dated_into_it() -> None:
         assert restored_content(cluster.storage.restore(during)) == before
 
 
+def test_write_right_after_a_clock_step_is_not_dated_before_it() -> None:
+    with BackedUpCluster(1, interval=10**9) as cluster:
+        cluster.write(2)
+        before, skipped = cluster.content(), cluster.now + 60
+        cluster.leader.clock.jump(3600 * 10**9)
+        # It precedes the new clock in the log.
+        cluster.write(1)
+        cluster.run(2)
+        restored = cluster.storage.restore(skipped)
+        assert (restored_content(restored), restored.problems) == (before, [])
+
+
 @pytest.mark.parametrize("seconds", [0.4, 6], ids=["shipped later", "shipped by the wrong clock"])
 def test_restore_says_when_a_wrong_clock_may_have_cut_it_short(seconds: float) -> None:
     with BackedUpCluster(1, interval=10**9, changes=5) as cluster:
@@ -97,9 +109,10 @@ def test_backup_that_a_follower_has_dated_too_early_is_skipped() -> None:
         moment = finish_second(cluster)
         expected = cluster.content()
         cluster.run(0.1)
-        cluster.write(1)
+        cluster.write(0.2)
+        cluster.run(1.1)  # The leader ships this change.
         cluster.followers[0].clock.jump(-3600 * 10**9)
-        cluster.run(3)
+        cluster.run(2.5)
         assert cluster.storage.backups[-1].name.time < moment - 3000
         restored = cluster.storage.restore(moment)
         assert (restored_content(restored), restored.problems) == (expected, [])
@@ -122,7 +135,7 @@ def test_full_backup_without_changes_does_not_hide_later_changes(
     with BackedUpCluster(1, interval=10) as cluster:
         cluster.write(2)
         monkeypatch.setattr(
-            schedule, "capture_backup", lambda *it, **_: capture_backup(*it, has_changes=False)
+            schedule, "summarize", lambda *it, **_: summarize(*it, has_changes=False)
         )
         cluster.write(8)
         cluster.run(2)
@@ -159,7 +172,7 @@ def truncate(storage: Storage, name: str) -> None:
 @pytest.mark.parametrize("spoil", [flip, truncate, Storage.delete])
 def test_restore_stops_before_a_gap_and_says_so(cluster: BackedUpCluster, spoil) -> None:
     storage = cluster.storage
-    assert list(check_changes(storage)) == []
+    assert verify_changes(storage)[1] == []
     spoiled = storage.changes[-2]
     spoil(storage, spoiled)
     restored = storage.restore()
@@ -168,7 +181,7 @@ def test_restore_stops_before_a_gap_and_says_so(cluster: BackedUpCluster, spoil)
     (problem,) = restored.problems
     assert "stopped before this gap" in problem
     assert spoiled in problem or "are missing" in problem
-    assert len(list(check_changes(storage))) == 1
+    assert len(verify_changes(storage)[1]) == 1
     assert storage.restore(restored.time - 1).problems == []
 
 

@@ -6,12 +6,12 @@ from pathlib import Path
 import pytest
 
 from pyetcd.config.backups import BackupConfig
+from pyetcd.maintenance.archive.branches import Branches
 from pyetcd.maintenance.archive.catalog import Backup, Listing, Name
 from pyetcd.maintenance.archive.changes import Changes, Position, encode, file_name
-from pyetcd.maintenance.archive.choice import choose
+from pyetcd.maintenance.archive.choice import Ambiguous, choose
 from pyetcd.maintenance.archive.full_backup import Summary
 from pyetcd.maintenance.archive.retention import prune, retained
-from pyetcd.maintenance.errors import BackupError
 from raft import NORMAL, Entry
 from tests.pyetcd.maintenance.archive.simulated import Storage
 
@@ -65,6 +65,19 @@ def test_last_backup_before_a_mass_deletion_is_kept_with_its_changes(keys_left: 
     assert good[-1].name.time not in survivors(good + emptied + refilled)
 
 
+@pytest.mark.parametrize(
+    ("levels", "protected"),
+    [([100, 40, 0], [100, 40]), ([100, 0, 100, 0], [100]), ([100, 60, 0], [60]), ([9, 5, 3], [])],
+)
+def test_each_mass_deletion_protects_the_backup_before_it(
+    levels: list[int], protected: list[int]
+) -> None:
+    counts = [keys for keys in levels for _ in range(5)]
+    backups = [backup(MONDAY + hour * HOUR, keys) for hour, keys in enumerate(counts)]
+    left = survivors(backups, BackupConfig(Path(), HOUR, 2))
+    assert [counts[(it - MONDAY) // HOUR] for it in left[:-2]] == protected
+
+
 def test_clock_that_jumps_ahead_expires_at_most_one_backup_of_each_kind() -> None:
     before = set(survivors(hourly(38)))
     after = set(survivors([*hourly(38), backup(MONDAY + 999 * DAY)]))
@@ -93,7 +106,7 @@ def test_prune_deletes_only_files_of_its_own_history() -> None:
 def chosen(
     listing: Listing, moment: float = math.inf, start: str = "", storage: Storage | None = None
 ) -> list[Backup]:
-    return choose(storage or Storage(), listing, moment, start, lambda _: False)[1]
+    return choose(Branches(storage or Storage(), listing), moment, start, lambda _: False)[1]
 
 
 def test_restored_cluster_takes_the_place_of_the_old_one() -> None:
@@ -112,7 +125,7 @@ def test_old_cluster_that_has_returned_after_a_restore_is_not_obsolete() -> None
     storage.content[name] = b"".join(encode(Changes(Position(1, 1), HOUR + 30.0, entries)))
     assert chosen(Listing([[old], [new]], {}), storage=storage) == [new]
     storage.content[name] = b"".join(encode(Changes(Position(1, 1), HOUR + 90.0, entries)))
-    with pytest.raises(BackupError, match="choose one with --from"):
+    with pytest.raises(Ambiguous):
         chosen(Listing([[old], [new]], {}), storage=storage)
 
 
@@ -128,5 +141,6 @@ def test_old_cluster_that_has_returned_after_a_restore_is_not_obsolete() -> None
 )
 def test_unrelated_clusters_must_be_chosen_by_name(other: Backup) -> None:
     own = backup(HOUR)
-    with pytest.raises(BackupError, match=f"--from {own.name.file} .* --from {other.name.file}"):
+    with pytest.raises(Ambiguous) as raised:
         chosen(Listing([[own], [other]], {}))
+    assert raised.value.histories == [[own], [other]]

@@ -1,0 +1,45 @@
+"""Lets a member find out, before a disaster, that a restore would not choose its backups."""
+
+import logging
+
+from pyetcd.maintenance.archive.branches import Branches
+from pyetcd.maintenance.archive.catalog import Catalog, History
+from pyetcd.maintenance.archive.choice import current_histories
+from pyetcd.maintenance.archive.full_backup import End
+from pyetcd.maintenance.archive.replay import has_no_keys
+
+log = logging.getLogger(__name__)
+
+
+class AmbiguityCheck:
+    """Makes the choice that a restore would make."""
+
+    def __init__(self, catalog: Catalog) -> None:
+        self._catalog = catalog
+        # Finding this out can require a replay, so it is repeated only if the history grows.
+        self._is_empty: dict[End, bool] = {}
+        self.is_ambiguous = False
+
+    def run(self, history_id: tuple[int, int]) -> None:
+        """Update `is_ambiguous` for the member's own history. Blocks, and raises OSError."""
+        branches = Branches(self._catalog.location, self._catalog.read())
+        known, self._is_empty = self._is_empty, {}
+
+        def is_empty(history: History) -> bool:
+            if history[0].history_id == history_id:
+                return False  # The next write would change that.
+            end = branches.end_of(history)
+            if end not in known:
+                known[end] = has_no_keys(branches, history)
+            return self._is_empty.setdefault(end, known[end])
+
+        current = current_histories(branches, is_empty)
+        others = [it[-1].name.file for it in current if it[0].history_id != history_id]
+        if others and not self.is_ambiguous:
+            log.warning(
+                "a restore from %s would not choose this cluster, because it also holds the backups"
+                " of another one: %s; pyetcdctl snapshot status lists them",
+                branches.location,
+                " ".join(others),
+            )
+        self.is_ambiguous = bool(others)

@@ -1,0 +1,127 @@
+"""Which histories in a location have replaced which.
+
+Every full backup repeats two records: where its cluster has branched from a predecessor
+(`Ancestry`), and how far the other histories reached when this one began (`Beginning`). A restored
+or forced cluster replaces the histories that had ended by then. No clock is involved, except for
+histories that release 1.2 or earlier has begun, which have no records.
+"""
+
+from contextlib import suppress
+from typing import Final
+
+from pyetcd.maintenance.archive.catalog import History, Listing, list_folders, newest_chain
+from pyetcd.maintenance.archive.changes import ChangeFile, read_changes
+from pyetcd.maintenance.archive.full_backup import Beginning, End
+from pyetcd.maintenance.archive.location import Location
+from pyetcd.maintenance.backup import SKIPPED_REVISIONS
+from pyetcd.server.ancestry import Ancestry
+
+# Only a restore makes the revision jump this far.
+_RESTORED_REVISIONS: Final = SKIPPED_REVISIONS // 2
+
+
+def ancestry_of(history: History) -> Ancestry | None:
+    """Return where a history has branched; None if it began without data, or has no record."""
+    return next(filter(None, (it.summary.ancestry for it in reversed(history))), None)
+
+
+def beginning_of(history: History) -> Beginning | None:
+    """Return what the location held when a history began; None if it has no record."""
+    return next(filter(None, (it.summary.beginning for it in reversed(history))), None)
+
+
+def began_at(history: History) -> int:
+    """Return when the first backup of a history was saved, even if that has expired."""
+    oldest, beginning = min(it.name.time for it in history), beginning_of(history)
+    return oldest if beginning is None else min(oldest, beginning.time)
+
+
+class Branches:
+    """The histories in one listing of a location. Its methods block, and raise OSError."""
+
+    def __init__(self, location: Location, listing: Listing) -> None:
+        self.location = location
+        self.listing = listing
+        self._chains: dict[tuple[int, int], list[ChangeFile]] = {}
+
+    def end_of(self, history: History) -> End:
+        """Return how far a history reaches."""
+        newest = history[-1]
+        indexes = [newest.summary.position.index, *(it.last.index for it in self._chain(history))]
+        return End(*newest.history_id, max(indexes), max(it.name.time for it in history))
+
+    def follows(self, later: History, earlier: History) -> bool:
+        """Tell whether a history began after the last file of another one was saved."""
+        if later is earlier:
+            return False
+        if (beginning := beginning_of(later)) is None:
+            return self._ended_at(earlier) < later[0].name.time
+        end = self.end_of(earlier)
+        return any(seen.includes(end) for seen in beginning.others)
+
+    def replaces(self, later: History, earlier: History) -> bool:
+        """Tell whether a history has taken the place of another one."""
+        ancestry = ancestry_of(later)
+        if ancestry is None:
+            is_successor = _looks_restored(later, earlier)
+        elif self._ancestors(later) & self._ancestors(earlier):
+            # A cluster that went back to an old copy of its disk still has its earlier record.
+            is_same_cluster = later[0].name.cluster_id == earlier[0].name.cluster_id
+            is_successor = not is_same_cluster or ancestry != ancestry_of(earlier)
+        else:
+            # An unrelated cluster that ran beside the predecessor only shares the location.
+            parents = self._of_cluster(ancestry.cluster_id)
+            is_successor = not parents or any(
+                self.follows(it, earlier) or self.follows(earlier, it) for it in parents
+            )
+        return is_successor and self.follows(later, earlier)
+
+    def revisions_after(self, cluster_id: int, raft_index: int, revision: int) -> int:
+        """Estimate by how much the highest revision in the location exceeds that of a state."""
+        highest = revision
+        for history in self.listing.histories:
+            newest = history[-1].summary
+            index, reached = newest.position.index, newest.revision
+            is_own = history[-1].name.cluster_id == cluster_id
+            if is_own and index <= raft_index and reached <= revision:
+                index, reached = raft_index, revision
+            highest = max(highest, reached + self.end_of(history).raft_index - index)
+        # A cluster whose full backups are all unreadable may be yet another restore.
+        names = (*self.listing.unreadable, *list_folders(self.location))
+        unknown = {it.cluster_id for it in names if not self._of_cluster(it.cluster_id)}
+        return highest - revision + 2 * SKIPPED_REVISIONS * len(unknown - {cluster_id})
+
+    def _of_cluster(self, cluster_id: int) -> list[History]:
+        return [it for it in self.listing.histories if it[0].name.cluster_id == cluster_id]
+
+    def _ancestors(self, history: History) -> set[int]:
+        """Return the IDs of a history's cluster and of its known ancestors."""
+        found: set[int] = set()
+        pending = [history[0].name.cluster_id]
+        while pending:
+            if (cluster_id := pending.pop()) and cluster_id not in found:
+                found.add(cluster_id)
+                records = map(ancestry_of, self._of_cluster(cluster_id))
+                pending += [it.cluster_id for it in records if it is not None]
+        return found
+
+    def _chain(self, history: History) -> list[ChangeFile]:
+        history_id = history[0].history_id
+        if history_id not in self._chains:
+            self._chains[history_id] = newest_chain(self.location, history)
+        return self._chains[history_id]
+
+    def _ended_at(self, history: History) -> float:
+        """Return when the last file of a history was saved."""
+        saved_at = history[-1].name.time
+        for file in reversed(self._chain(history)):
+            with suppress(ValueError, PermissionError):
+                return max(saved_at, read_changes(self.location, file).shipped_at)
+        return saved_at
+
+
+def _looks_restored(later: History, earlier: History) -> bool:
+    """Guess whether an earlier release has restored a cluster in the place of another one."""
+    first, last = later[0].summary, earlier[-1].summary
+    has_jumped = first.revision >= last.revision + _RESTORED_REVISIONS
+    return has_jumped and not set(first.peer_urls).isdisjoint(last.peer_urls)

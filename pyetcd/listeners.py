@@ -11,6 +11,7 @@ from typing import Final, NamedTuple, cast
 from pyetcd import pages, ui
 from pyetcd.authentication.passwords import Bcrypt
 from pyetcd.bootstrap.remote import Get
+from pyetcd.bootstrap.restored_peers import RestoredPeers
 from pyetcd.certificates.tls import Certificates
 from pyetcd.config import Config
 from pyetcd.http import Handler, Limits, Listener, Router, cors, not_found
@@ -91,6 +92,7 @@ class Listeners:
         health = HealthChecks(server, v3.alarm_names)
         reporter = Reporter(server, v3.owned_alarms, member_metrics)
         self._cluster_health = ClusterHealth(server, reporter, get_from_peer)
+        self._restored_peers = RestoredPeers(server, get_from_peer)
         tolerance = partial(tolerance_metrics, server)
         collectors = health.metrics, tolerance, v2_api.metrics, v3_api.metrics, member_metrics
         metrics_page = MetricsPage(server.call_later, partial(server_metrics, server), *collectors)
@@ -99,6 +101,7 @@ class Listeners:
             "health": health,
             "cluster_health": self._cluster_health,
             "metrics": metrics_page,
+            "restored_peers": self._restored_peers,
         }
         routes = [*v3_api.routes]
         routes += v2_api.routes if config.enable_v2 else v2_api.administration
@@ -157,6 +160,7 @@ class Listeners:
         for url in config.listen_metrics_urls:
             log.info("serving metrics and health checks on %s", url)
         self._v3_api.start()
+        self._restored_peers.start()
         self._announcing = asyncio.create_task(self._announce())
 
     async def _announce(self) -> None:
@@ -180,6 +184,7 @@ class Listeners:
         if self._announcing is not None:
             self._announcing.cancel()
         self._cluster_health.stop()
+        self._restored_peers.stop()
         for listener in (self._clients, self._metrics, self._peers):
             await listener.close(grace_seconds=0)
         self._passwords.close()

@@ -38,6 +38,7 @@ PAGES: Final = (
     Page("/health", "GET", "health.health", _MONITORING),
     Page("/health/cluster", "GET", "cluster_health.verdict", _MONITORING),
     Page("/report", "GET", "cluster_health.report", Ports.PEER),
+    Page("/ancestry", "GET", "restored_peers.page", Ports.PEER),
     *(Page(path, "GET", "health.check", _MONITORING) for path in CHECKS),
     Page("/version", "GET", "info.version", Ports.CLIENT | Ports.PEER),
     Page("/members", "GET", "info.members", Ports.CLIENT | Ports.PEER),

@@ -1,0 +1,96 @@
+"""Explains why a restored cluster does not start if its members were restored from different data.
+
+Separate backup locations end at different log entries. Members that are restored from them get
+different cluster IDs, so that their states never mix, and none of them can tell this alone.
+"""
+
+import asyncio
+import json
+import logging
+from typing import Final
+
+from pyetcd.bootstrap.remote import Get, Unreachable
+from pyetcd.http import Request
+from pyetcd.http.json_body import JSON_HEAD
+from pyetcd.server.ancestry import Ancestry
+from pyetcd.server.membership import Member
+from pyetcd.server.readiness import COMPLAINT_SECONDS
+from pyetcd.server.server import MemberServer
+
+log = logging.getLogger(__name__)
+
+_PAUSE_SECONDS: Final = 2.0
+_ASK_SECONDS: Final = 4.0
+
+
+class RestoredPeers:
+    """Compares this member's ancestry with that of its peers, until the cluster has started."""
+
+    def __init__(self, server: MemberServer, get: Get) -> None:
+        self._server = server
+        self._get = get
+        self._task: asyncio.Task[None] | None = None
+
+    def page(self, request: Request) -> None:
+        """Respond to `/ancestry` on the peer port."""
+        content = {"cluster": self._server.cluster_id, "ancestry": self._server.applier.ancestry}
+        request.respond(200, JSON_HEAD, json.dumps(content).encode())
+
+    def start(self) -> None:
+        """Begin to ask the peers, if this member was restored."""
+        if (own := self._server.applier.ancestry) is not None:
+            self._task = asyncio.create_task(self._run(own))
+
+    def stop(self) -> None:
+        """Stop asking."""
+        if self._task is not None:
+            self._task.cancel()
+
+    async def _run(self, own: Ancestry) -> None:
+        server, clock = self._server, asyncio.get_running_loop().time
+        reported, repeat_at = "", 0.0
+        # Members publish their client URLs as soon as the cluster has a quorum.
+        while not server.cluster.client_urls():
+            peers = [it for it in server.cluster.in_order() if it.id != server.member_id]
+            records = await asyncio.gather(*map(self._ask, peers))
+            foreign = {peer.name: it for peer, it in zip(peers, records, strict=True) if it}
+            problem = _explain({server.name: own, **foreign}) if foreign else ""
+            if problem and (problem != reported or clock() >= repeat_at):
+                log.error("%s", problem)
+                reported, repeat_at = problem, clock() + COMPLAINT_SECONDS
+            await asyncio.sleep(_PAUSE_SECONDS)
+
+    async def _ask(self, peer: Member) -> Ancestry | None:
+        """Return the ancestry of a peer that belongs to another cluster."""
+        for url in peer.peer_urls:
+            try:
+                async with asyncio.timeout(_ASK_SECONDS):
+                    answer = await self._get(f"{url}/ancestry")
+                match json.loads(answer.body):
+                    case {"cluster": int(cluster_id), "ancestry": record}:
+                        is_foreign = cluster_id != self._server.cluster_id
+                        return Ancestry.decode(record) if is_foreign else None
+                    case _:
+                        pass
+            except (Unreachable, TimeoutError, ValueError, RecursionError):
+                continue  # It is not running yet, or its release lacks the page.
+        return None
+
+
+def _explain(records: dict[str, Ancestry]) -> str:
+    names = sorted(records)
+    if len(set(records.values())) == 1:
+        return (
+            f"{', '.join(names)} were restored from the same data, but as different clusters; stop"
+            " all members, and restore each with the same flags before you start any"
+        )
+    newest = max(names, key=lambda it: (records[it].revision, records[it].raft_index))
+    listed = "; ".join(
+        f"{it} at revision {records[it].revision}, log entry {records[it].raft_index}"
+        for it in names
+    )
+    return (
+        f"the members were restored from different backups ({listed}), so they cannot form one"
+        f" cluster; the backup location of {newest} is the newest: stop all members, and restore"
+        " each from that location"
+    )

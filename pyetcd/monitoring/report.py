@@ -62,6 +62,7 @@ class Report:
     changes_interval: float = 0.0
     changes_time: float = 0.0
     backup_failures: int = 0
+    is_restore_ambiguous: bool = False
 
     @property
     def is_too_slow_to_vote(self) -> bool:
@@ -161,4 +162,5 @@ class Reporter:
             changes_interval=backup("changes_interval_seconds"),
             changes_time=backup("changes_last_success_timestamp_seconds"),
             backup_failures=math.floor(backup("failures_total")),
+            is_restore_ambiguous=bool(backup("restore_ambiguous")),
         )

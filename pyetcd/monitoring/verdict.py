@@ -78,6 +78,7 @@ def judge(own: Report, members: Sequence[Observed]) -> Verdict:
             found += [*_resource_issues(name, member.report), *_backup_issues(name, member.report)]
         issues += [it._replace(member=name) for it in found]
     issues += _quota_issues(reports, newest)
+    issues += _restore_issues(members)
     issues += _clock_issues(members)
     issues.sort(key=lambda it: it.severity != CRITICAL)
 
@@ -272,6 +273,18 @@ def _backup_issues(name: str, report: Report) -> Iterator[Issue]:
         if is_overdue(report.changes_time, 60 + 2 * report.changes_interval):
             text = f"{name} has backed up no changes {since(report.changes_time)}."
             yield Issue(WARNING, "backup", text, remedy)
+
+
+def _restore_issues(members: Sequence[Observed]) -> Iterator[Issue]:
+    if names := [it.label for it in members if it.report and it.report.is_restore_ambiguous]:
+        yield Issue(
+            WARNING,
+            "ambiguous_restore",
+            f"The --backup-dir of {', '.join(names)} also holds backups of another cluster, so a"
+            " restore would not choose this one.",
+            "List them with `pyetcdctl snapshot status`. Restore them if this cluster has lost"
+            " its data; otherwise, move them away.",
+        )
 
 
 def _clock_issues(members: Sequence[Observed]) -> Iterator[Issue]:

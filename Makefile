@@ -139,7 +139,9 @@ sim-ci: $(RUNTIME)
 # Runs until a simulation fails; each day has its own seeds.
 soak: $(TOOLS)
 	first=$$(date -u +%Y%m%d0000); while $(BIN)/python -m raft.sim --first $$first --seeds 100 \
-		&& $(BIN)/python -m pyetcd.sim --first $$first --seeds 25; do first=$$((first + 100)); done | tee -a soak.log
+		&& $(BIN)/python -m pyetcd.sim --first $$first --seeds 25 \
+		&& $(BIN)/python -m tests.pyetcd.maintenance.archive.life --first $$first --seeds 3; \
+		do first=$$((first + 100)); done | tee -a soak.log
 
 # Real members and real faults on the installed wheel; needs root. See tests/faults.md.
 # SMALL_STEPS=1 runs the sources with tiny steps, as some simulations do.

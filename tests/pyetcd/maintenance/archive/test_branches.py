@@ -1,0 +1,249 @@
+"""Which cluster a restore chooses if several have saved backups. `life.py` has the usual cases."""
+
+import asyncio
+import math
+import re
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from pyetcd.maintenance.backup import SKIPPED_REVISIONS, read, skip_past
+from pyetcd.sim.bootstrap.machine import Machine
+from pyetcd.v3.messages.rpc import PutRequest
+from tests.pyetcd.maintenance.archive.machines import (
+    HOUR,
+    BackedUpSite,
+    content_of,
+    ctl,
+    without_threads,
+)
+from tests.virtual_time import virtual
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture(autouse=True)
+def _virtual_backups() -> Iterator[None]:
+    with without_threads():
+        yield
+
+
+async def write(site: BackedUpSite, key: bytes) -> None:
+    await site.propose(PutRequest(key))
+    await site.back_up()
+
+
+async def restore(site: BackedUpSite, *flags: object) -> None:
+    await site.lose_all_disks()
+    assert {it.status for it in site.restore(*flags)} == {0}
+    await asyncio.sleep(2)
+    await site.start()
+
+
+def restored_keys(location: Path, *flags: object) -> set[bytes] | str:
+    """Return the keys that a restore finds, or its error."""
+    scratch = location.with_name("scratch")
+    shutil.rmtree(scratch, ignore_errors=True)
+    outcome = ctl("snapshot", "restore", location, "--data-dir", scratch, *flags)
+    return outcome.err if outcome.status else set(content_of(read(scratch)[2]))
+
+
+def files_of(site: BackedUpSite) -> list[Path]:
+    """Return the full backups of the running cluster."""
+    return sorted(site.location.glob(f"*-{site.leader.server.cluster_id:x}-*.db"))
+
+
+async def run_beside_a_copy(site: BackedUpSite) -> list[Path]:
+    """Start a trial restore that saves to the same location, and return its full backups."""
+    await site.start()
+    await write(site, b"common")
+    site.move()
+    await restore(site)
+    await asyncio.sleep(3)
+    await write(site, b"trial")
+    files = files_of(site)
+    await site.lose_all_disks()
+    site.move()
+    return files
+
+
+@pytest.mark.parametrize("is_idle", [False, True])
+@virtual
+async def test_copy_does_not_replace_a_cluster_that_keeps_running(
+    tmp_path: Path, is_idle: bool
+) -> None:
+    async with BackedUpSite(tmp_path, 1, *["--backup-interval=20s"] * is_idle) as site:
+        trial = await run_beside_a_copy(site)
+        if is_idle:
+            await asyncio.sleep(20)
+        else:
+            await write(site, b"later")
+        keys = {b"common"} if is_idle else {b"common", b"later"}
+        error = restored_keys(site.location)
+        assert f"--from {trial[-1].name} (keys: 2, revision: 1000000003, last write: 20" in error
+        assert f"--from {files_of(site)[-1].name} (keys: {len(keys)}, " in error
+        status = ctl("snapshot", "status", site.location)
+        assert (status.status, status.err.count("(possibly current)")) == (1, 2)
+        assert f", with --from {trial[-1].name}" in status.err
+        await site.until(lambda: site.metric("restore_ambiguous"))
+
+        for file in trial:
+            file.unlink()
+            shutil.rmtree(site.location / "changes" / file.stem)
+        await site.until(lambda: not site.metric("restore_ambiguous"))
+        assert restored_keys(site.location) == keys
+
+
+@virtual
+async def test_operator_chooses_between_branches_only_once(tmp_path: Path) -> None:
+    async with BackedUpSite(tmp_path, 1) as site:
+        await run_beside_a_copy(site)
+        await write(site, b"later")
+        first = site.leader.server.cluster_id
+        await restore(site, "--from", files_of(site)[-1])
+        await write(site, b"last")
+        assert site.leader.state.store.revision > 2 * SKIPPED_REVISIONS
+        assert restored_keys(site.location) == {b"common", b"later", b"last"}
+        status = ctl("snapshot", "status", site.location)
+        assert status.status == 0
+        assert re.findall(r"^cluster \w+ (.*)", status.err, re.MULTILINE) == [
+            "(replaced)",
+            f"(replaced), restored from cluster {first:x} at revision 2",
+            f"(current), restored from cluster {first:x} at revision 3",
+        ]
+
+
+@virtual
+async def test_restore_does_not_replace_an_unrelated_cluster(tmp_path: Path) -> None:
+    async with BackedUpSite(tmp_path, 1, "--if-backups-exist=ignore") as site:
+        for key in (b"one", b"other", b"one", b"other"):
+            site.move()
+            await site.start()
+            await write(site, key)
+        await site.spares[0].wipe()
+        await restore(site, "--from", files_of(site)[-1])
+        await write(site, b"restored")
+        assert restored_keys(site.location).count("--from") == 2
+
+
+@virtual
+async def test_old_copy_of_a_restored_disk_replaces_nothing(tmp_path: Path) -> None:
+    async with BackedUpSite(tmp_path, 1) as site:
+        await site.start()
+        await write(site, b"first")
+        await restore(site)
+        (site.machines[0].directory / "m0.etcd").unlink()  # a link to its own directory
+        copy = await site.machines[0].save_disk()
+        site.step_clocks(HOUR)
+        await site.start()
+        for key in (b"lost", b"by", b"the copy"):
+            await write(site, key)
+        site.step_clocks(HOUR)
+        await site.back_up()
+        await site.machines[0].mount(copy)
+        await site.start()
+        await write(site, b"stale")
+        assert "has backups of several clusters" in restored_keys(site.location)
+
+
+@virtual
+async def test_time_whose_backups_have_expired_is_not_taken_from_the_predecessor(
+    tmp_path: Path,
+) -> None:
+    limits = "--max-backups=1", "--max-daily-backups=0", "--max-weekly-backups=0"
+    async with BackedUpSite(tmp_path, 1, *limits) as site:
+        await site.start()
+        await write(site, b"first")
+        await restore(site)
+        await write(site, b"second")
+        moment = math.ceil(site.now)
+        site.step_clocks(HOUR)
+        await write(site, b"third")
+        await asyncio.sleep(1)
+        error = restored_keys(site.location, "--at", f"@{moment}")
+        assert f"the oldest backup of cluster {site.leader.server.cluster_id:x} in" in error
+
+
+@virtual
+async def test_revisions_exceed_those_of_a_cluster_whose_backup_is_damaged(tmp_path: Path) -> None:
+    async with BackedUpSite(tmp_path, 1) as site:
+        await site.start()
+        await write(site, b"first")
+        (first,) = files_of(site)
+        await restore(site)
+        await write(site, b"second")
+        seen = site.leader.state.store.revision
+        files_of(site)[0].write_bytes(b"damaged")
+        await restore(site, "--from", first)
+        assert site.leader.state.store.revision > seen
+
+
+async def start_with_separate_locations(site: BackedUpSite, *flags: str) -> dict[Machine, Path]:
+    locations = {it: site.location.with_name(f"backups-{it.name}") for it in site.machines}
+    for machine, location in locations.items():
+        location.mkdir(exist_ok=True)
+        machine.flags = [*site.flags, f"--backup-dir={location}", "--backup-interval=20s", *flags]
+        machine.start()
+    await site.until(lambda: all(it.is_voter for it in site.machines))
+    await asyncio.sleep(5)
+    return locations
+
+
+@virtual
+async def test_members_that_received_the_restored_state_record_its_ancestry(tmp_path: Path) -> None:
+    async with BackedUpSite(tmp_path, 3) as site:
+        await start_with_separate_locations(site)
+        await site.propose(PutRequest(b"key"))
+        await asyncio.sleep(3)
+        predecessor = site.leader.server.cluster_id
+        await site.lose_all_disks()
+        locations = await start_with_separate_locations(site, "--if-backups-exist=restore")
+        for location in locations.values():
+            shown = ctl("snapshot", "status", location).err
+            assert f"(current), restored from cluster {predecessor:x} at revision 2" in shown
+
+
+@virtual
+async def test_members_that_were_restored_from_different_locations_name_the_newest(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    async with BackedUpSite(tmp_path, 3) as site:
+        locations = await start_with_separate_locations(site)
+        first, newest, last = site.machines
+        # Each location misses other writes.
+        for machine in (first, last, newest):
+            await site.propose(PutRequest(machine.name.encode()))
+            await asyncio.sleep(3)
+            locations[machine] = shutil.copytree(
+                locations[machine], tmp_path / f"of-{machine.name}"
+            )
+        await site.lose_all_disks()
+        for machine in site.machines:
+            target = "--name", machine.name, "--data-dir", machine.directory
+            ctl("snapshot", "restore", locations[machine], site.initial_cluster, *target)
+            machine.start()
+        await asyncio.sleep(10)
+        assert caplog.text.count(f"the backup location of {newest.name} is the newest") >= 3
+
+        await site.lose_all_disks()
+        caplog.clear()
+        site.restore(source=locations[newest])
+        await site.start()
+        assert len(content_of(site.leader.state)) == 3
+        assert "were restored from" not in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("later", "step", "expected"),
+    [
+        (0, 1000, (1000, "salt")),
+        (499, 1000, (1000, "salt")),
+        (990, 1000, (2000, "salt+2")),
+        (1499, 1000, (2000, "salt+2")),
+        (5000, 0, (0, "salt")),
+    ],
+)
+def test_restore_skips_whole_steps_with_a_margin(later: int, step: int, expected: object) -> None:
+    assert skip_past(later, "salt", step) == expected

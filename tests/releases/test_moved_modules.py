@@ -49,7 +49,7 @@ CONTENTS = {
     "v3.runs": "Runs",
     "v3.services.candidate": "oldest_key",
     "v3.services.candidates": "CandidatesService",
-    "v3.services.division": "divided_range",
+    "v3.services.division": "divided_listing",
     "v3.signatures": "Signatures",
     "v3.state": "V3State",
     "v3.tokens": "Identity",

@@ -180,6 +180,9 @@ def test_waiting_reservation_displaces_a_stalled_holder() -> None:
     assert (stalled.is_closed, wanted.has_room) == (False, False)
     budget.tick()
     assert stalled.is_closed
+    later = stream_with(budget, 1)
+    later.pass_seconds(2 * STALLED_SECONDS)
+    assert not later.is_closed
 
 
 @pytest.mark.parametrize("missing", [0, 1])

@@ -170,6 +170,18 @@ def test_messages_wait_behind_a_large_one_up_to_the_limit() -> None:
     assert (outbox.endings, outbox.account.used) == (["reset"], CONNECTION_BYTES)
 
 
+def test_messages_are_charged_only_while_they_wait_behind_each_large_response() -> None:
+    outbox = Recorded()
+    outbox.is_writable = True
+    for _ in range(2):
+        outbox.begin_large()
+        outbox.write_data(b"data")
+        assert outbox.account.used == CONNECTION_BYTES + 4
+        outbox.end_large()
+        assert outbox.account.used == CONNECTION_BYTES
+    assert outbox.received == b"datadata"
+
+
 def test_stalled_client_gets_an_error_and_later_a_reset(caplog) -> None:
     outbox = Recorded()
     outbox.write_data(bytes(WINDOW_BYTES + 1))

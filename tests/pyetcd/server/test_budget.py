@@ -1,8 +1,10 @@
 """Everything that clients can create counts towards the quota."""
 
+import math
 import re
 from collections.abc import Iterable
 from functools import partial
+from types import SimpleNamespace
 
 import msgpack
 import pytest
@@ -224,6 +226,17 @@ def test_concurrent_writes_do_not_overshoot_the_history_budget():
     limits.update()
     flood(client, [b"a"] * 4)
     assert limits.waiting == 2
+
+
+def test_readers_get_their_time_again_after_the_slack_was_used_up():
+    state = SimpleNamespace(size=0, history_size=0)
+    limits = budget.Budget(1 << 30, [state], clock=lambda: 0.0)
+    state.history_size = limits.history_allowance + 1
+    limits.waiting = 1
+    for _ in range(2):
+        limits.restart_pacing()
+        assert (limits.can_start(limits.slack - 1), limits.pressure_seconds()) == (False, 0)
+        assert (limits.can_start(limits.slack), limits.pressure_seconds()) == (False, math.inf)
 
 
 def test_concurrent_overwrites_wait_for_each_other_in_order():

@@ -131,6 +131,19 @@ def test_more_readers_than_the_budget_has_windows_take_turns(dialect):
     assert (counts, endings) == ([len(SIZES)] * 20, [None] * 20)
 
 
+def test_json_events_that_wait_before_a_large_one_are_sent_and_released():
+    cluster, messages = SimulatedCluster(1), []
+    request = WatchRequest(WatchCreateRequest(*ALL))
+    connect(cluster, Dialect.JSON).stream("Watch.Watch", request, messages.append, print)
+    cluster.run(1)
+    budget, sizes = cluster.leader._listener.budget, [1, 2, 3, 300_000]
+    used = budget.used
+    for size in sizes:
+        cluster.leader.v3_state.store.put(PutRequest(b"k", bytes(size)))
+    cluster.run(3)
+    assert (sizes_in(messages), budget.used) == (sizes, used)
+
+
 def test_watch_responses_follow_a_large_event_in_order():
     """A new watch with the ID of a cancelled one must not receive the events of the old one."""
     cluster, responses = start(), []

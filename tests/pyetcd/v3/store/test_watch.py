@@ -61,6 +61,16 @@ def test_watcher_that_was_removed_resumes_where_it_ended() -> None:
     assert client.received == [(2, [b"a"]), (3, [b"b"])]
 
 
+def test_watcher_that_is_removed_while_overdue_resumes_with_what_it_missed() -> None:
+    store = Store()
+    late, other = Client(store, 2), Client(store, 2)
+    late.watcher.is_ready = lambda: False
+    other.watcher.on_changes = lambda revision, changes: store.unwatch(late.watcher)
+    put(store, b"a")
+    assert store.watch(late.watcher, 100)
+    assert late.received == [(2, [b"a"])]
+
+
 def test_watcher_removed_by_another_one_receives_nothing() -> None:
     store = Store()
     first, second = Client(store, 2), Client(store, 2)

@@ -50,6 +50,14 @@ def test_replication_pauses_at_the_limit_of_bytes() -> None:
     assert not progress.paused
 
 
+def test_rejection_voids_what_a_follower_had_only_in_memory() -> None:
+    progress = replicating()
+    progress.received(13)
+    assert progress.rejected(13, 11)
+    progress.become_probe()
+    assert progress.next_index == 11
+
+
 def test_heartbeat_answer_allows_one_message_beyond_the_limit() -> None:
     """If all messages in flight are lost, the rejection of this one shows it."""
     progress = replicating()

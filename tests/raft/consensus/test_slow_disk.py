@@ -7,6 +7,7 @@ from raft.messages import (
     Append,
     AppendReject,
     AppendResponse,
+    Envelope,
     Heartbeat,
     HeartbeatResponse,
     Received,
@@ -97,6 +98,24 @@ def test_follower_learns_from_the_leader_whether_writes_work() -> None:
     for can_commit in (True, False, True):
         server.receive(2, Heartbeat(1, 0, can_commit))
         assert server.core.can_commit == can_commit
+
+
+def test_follower_forgets_what_the_previous_leader_reported() -> None:
+    server = make_server()
+    server.receive(2, Heartbeat(1, 0, False))
+    server.step(Envelope(3, 1, 2, Append(1, 1, 1, [])))
+    assert server.core.can_commit
+
+
+def test_entries_that_a_new_leader_has_removed_are_not_overdue() -> None:
+    server = make_server()
+    server.receive(2, Append(1, 1, 1, [SECOND, THIRD]))
+    server.tick(1)
+    server.step(Envelope(3, 1, 2, Append(1, 1, 2, [Entry(2, 2, NORMAL, b"new")])))
+    for _ in range(OVERDUE_TICKS):
+        server.tick(1)
+        server.receive(3, Heartbeat(2, 0))
+    assert server.core.can_commit
 
 
 def test_follower_of_an_earlier_release_notices_entries_that_stay_uncommitted() -> None:

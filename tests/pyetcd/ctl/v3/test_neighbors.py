@@ -57,6 +57,12 @@ def test_mirror_names_the_neighbors_that_it_replaces(ctl) -> None:
     assert NAMED in ctl("mirror URL --once --prefix other --dest-prefix /app --overwrite")[2]
 
 
+def test_keys_that_sort_next_to_the_folder_are_neighbors(etcd: Server, ctl) -> None:
+    for key in ("/app.", "/app/", "/app0"):
+        etcd.client.put(key, "")
+    assert ': "/app-v2/a", "/app.", "/app0", "/apple/a"' in ctl("del --prefix /app")[2]
+
+
 def test_deleting_by_the_start_of_a_name_is_silent(ctl) -> None:
     assert ctl("del --prefix /ap") == (0, "4\n", "")
 

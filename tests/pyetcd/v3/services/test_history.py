@@ -463,6 +463,16 @@ def test_revert_keeps_the_new_name_if_a_program_has_leased_the_old_one():
     assert contents(client) == {"a": "busy", "b": "2", "x": "1"}
 
 
+def test_revert_finds_the_rename_of_a_key_that_was_deleted_again_later():
+    client = start(a="1")
+    before = client.store.revision
+    rename(client, a="x")
+    put(client, "a", "2")
+    rename(client, a="y")
+    put(client, "a", "busy", client.ask("Lease.LeaseGrant", LeaseGrantRequest(60)).ID)
+    assert kept(ask(client, RevertRequest(*FOLDER, before))) == {"x": "a"}
+
+
 def test_old_name_that_is_written_during_an_undo_keeps_the_new_one(monkeypatch):
     client = start(a="1", b="2")
     moved = rename(client, a="x", b="y")

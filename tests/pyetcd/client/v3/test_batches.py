@@ -47,6 +47,17 @@ def test_progress_reports_the_revision_of_an_idle_watch(any_client: Client) -> N
     assert [it[0] for it in seen] == sorted(it[0] for it in seen)
 
 
+def test_progress_from_before_an_event_does_not_follow_it(any_client: Client) -> None:
+    with (
+        any_client.watch("k", wait_seconds=20) as events,
+        any_client.watch("other", wait_seconds=20) as other,
+    ):
+        next(other.batches(progress=True))
+        written = any_client.put("k", "")
+        assert next(events).kv.mod_revision == written
+        assert next(events.batches(progress=True)).revision >= written
+
+
 def test_batches_skip_progress_by_default_and_survive_a_timeout(any_client: Client) -> None:
     with any_client.watch("k", wait_seconds=0.25) as events:
         batches = events.batches()

@@ -2,8 +2,9 @@
 
 import pytest
 
-from pyetcd.client import Client, LeaseLost, LeaseStatus, Unavailable
+from pyetcd.client import AsyncClient, Client, LeaseLost, LeaseStatus, Unavailable
 from pyetcd.testing import Server
+from tests.pyetcd.client.v2.fake_member import FakeMember
 from tests.pyetcd.client.v3.relay import Relay
 
 
@@ -35,6 +36,14 @@ def test_lease_expires_unless_it_is_renewed(etcd: Server) -> None:
     etcd.advance(60)
     assert etcd.client.lease_list() == (renewed,)
     assert etcd.client.lease_time_to_live(neglected) is None
+
+
+@pytest.mark.asyncio
+async def test_lease_exists_during_its_last_second() -> None:
+    async with FakeMember() as member, AsyncClient(member.url) as client:
+        # The gateway omits a TTL of 0.
+        member.tell(b'{"ID": "7", "grantedTTL": "100"}')
+        assert await client.lease_time_to_live(7) == LeaseStatus(7, 100, 0)
 
 
 @pytest.mark.asyncio

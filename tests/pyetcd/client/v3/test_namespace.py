@@ -7,7 +7,9 @@ import pytest
 
 from pyetcd.client import Client, Compare, Delete, Get, Permission, Put, Refused, Txn
 from pyetcd.client.errors import Closed
+from pyetcd.client.v3.wire import encoded
 from pyetcd.testing import Server
+from pyetcd.testing.gateway import call
 from tests.pyetcd.client.v3.servers import SERVERS, command_of
 
 pytestmark = pytest.mark.slow
@@ -95,13 +97,15 @@ def test_lease_lists_only_the_keys_inside(any_client: Client) -> None:
     assert status.keys == ("k",)
 
 
-def test_permissions_are_relative_and_clipped(any_client: Client) -> None:
+def test_permissions_are_relative_and_clipped(any_client: Client, any_server: Server) -> None:
     app = any_client.namespace("app/")
     any_client.role_add("r")
     try:
         for key in ("a", "app/x", "b", "ab"):
             any_client.role_grant_permission("r", "read", key, prefix=True)
         any_client.role_grant_permission("r", "read", "app")
+        border = {"key": encoded("ap"), "range_end": encoded("app/\0")}
+        call(any_server.url, "auth/role/grant", name="r", perm=border)
         app.role_grant_permission("r", "write", "k")
         assert Permission("write", "app/k") in any_client.role_get("r")
         assert app.role_get("r") == (

@@ -11,7 +11,7 @@ from random import Random
 import pytest
 import pytest_asyncio
 
-from pyetcd.client import AsyncClient, AsyncStm, Client, KeyValue, Put, Stm, Unavailable
+from pyetcd.client import AsyncClient, AsyncStm, Client, KeyValue, Put, Refused, Stm, Unavailable
 from pyetcd.testing import Cluster, Server
 from tests.pyetcd.client.v3.relay import Relay
 from tests.pyetcd.client.v3.servers import SERVERS, command_of
@@ -96,6 +96,8 @@ def test_compaction_between_reads_repeats_the_function(client: Client, handling:
         try:
             return stm.get_value("b")
         except Exception as error:
+            with suppress(Refused):
+                stm.get("")  # Another refusal must not hide the compaction.
             if handling == "swallowed":
                 return None
             raise LookupError if handling == "wrapped" else error from None

@@ -85,11 +85,14 @@ class HeldWrites:
             self._admit(self._queue.popleft())
 
     def _admit(self, held: _Held) -> None:
-        # The writes before it may have filled the quota.
-        client = held.client
-        self._end(
-            held, TOO_MANY_REQUESTS if client.has_left else self._budget.refusal(held.size, client)
-        )
+        budget, cause = self._budget, ""
+        if held.client.has_left:
+            cause = TOO_MANY_REQUESTS
+        elif budget.room <= 0 or budget.has_alarm:
+            # The writes before it have filled the quota. Its own size cannot decide that, because
+            # it includes what is not stored, such as comparisons.
+            cause = budget.refusal(held.size, held.client)
+        self._end(held, cause)
 
     def _end(self, held: _Held, cause: str) -> None:
         """Start a write, or refuse it if there is a cause."""

@@ -33,7 +33,14 @@ from pyetcd.v3.messages.auth_service import (
 )
 from pyetcd.v3.messages.lease import LeaseGrantRequest
 from pyetcd.v3.messages.maintenance import AlarmAction, AlarmRequest, AlarmType, StatusRequest
-from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest, RequestOp, TxnRequest
+from pyetcd.v3.messages.rpc import (
+    Compare,
+    CompareTarget,
+    DeleteRangeRequest,
+    PutRequest,
+    RequestOp,
+    TxnRequest,
+)
 from pyetcd.v3.services import maintenance
 from tests.pyetcd.server.cluster import SimulatedCluster, propose, put
 from tests.pyetcd.v2.api import direct
@@ -250,6 +257,18 @@ def test_concurrent_overwrites_wait_for_each_other_in_order():
         revisions = [call.messages[0].header.revision for call in calls]
         assert revisions == sorted(revisions)
         assert (limits.in_flight, limits.waiting, calls[-1].held_bytes) == (0, 0, 0)
+
+
+def test_comparisons_of_a_waiting_transaction_need_no_space():
+    cluster = SimulatedCluster(1)
+    client = Client(cluster, cluster.leader, quota_bytes=100_000)
+    client.ask("KV.Put", PutRequest(b"large", bytes(60_000)))
+    unchanged = Compare(target=CompareTarget.VALUE, key=b"large", value=bytes(60_000))
+    request = TxnRequest([unchanged], [RequestOp(request_put=PutRequest(b"small"))])
+    calls = [client.begin("KV.Txn", request) for _ in range(2)]
+    cluster.run(1)
+    assert [call.ended for call in calls] == ["OK", "OK"]
+    assert client.member.v3_state.alarm_names() == []
 
 
 def test_writes_of_the_v2_api_wait_too():

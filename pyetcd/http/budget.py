@@ -195,9 +195,13 @@ class Account:
         # Everything, and the part that consists of unread responses
         self.used = 0
         self.unsent = 0
-        # The parts of `unsent` that are in the write buffer of the socket, and that encoders need
+        # What `unsent` consists of: buffered bytes, or the buffer space that is reserved if that is
+        # more, and what encoders need
+        self._buffered_bytes = 0
+        self._reserved_bytes = 0
+        self._encoder_bytes = 0
+        # The part of the buffered bytes that is in the write buffer of the socket
         self.socket_bytes = 0
-        self.encoder_bytes = 0
         self.reservations = 0
         self.waiting: dict[Waiter, None] = {}
         # Whether the client has read anything since the last tick
@@ -223,7 +227,7 @@ class Account:
     def must_read_first(self) -> bool:
         """Whether the client gets no more responses until it has read some; see rule 3."""
         budget = self.budget
-        return self.unsent > self.encoder_bytes and budget.spare < 0 and budget.is_congested
+        return self._buffered_bytes > 0 and budget.spare < 0 and budget.is_congested
 
     def can_spare(self, size: int) -> bool:
         """Return whether a search or similar work may start; otherwise log the refusal.
@@ -281,14 +285,20 @@ class Account:
 
     def add_unsent(self, size: int) -> None:
         """Count response bytes that wait for the client; negative for fewer."""
-        self.unsent += size
-        self.budget.unsent += size
-        self.charge(size)
+        self._buffered_bytes += size
+        self._update_unsent()
 
-    def add_encoder(self, size: int) -> None:
-        """Count memory that a large response needs while it is sent; negative for less."""
-        self.encoder_bytes += size
-        self.add_unsent(size)
+    def add_encoder(self, size: int, buffer_bytes: int = 0) -> None:
+        """Count what a large response needs, and reserve buffer space for it; negative for less."""
+        self._encoder_bytes += size
+        self._reserved_bytes += buffer_bytes
+        self._update_unsent()
+
+    def _update_unsent(self) -> None:
+        unsent = self._encoder_bytes + max(self._buffered_bytes, self._reserved_bytes)
+        change, self.unsent = unsent - self.unsent, unsent
+        self.budget.unsent += change
+        self.charge(change)
 
     def count_socket(self, size: int) -> None:
         """Note the current size of the socket's write buffer."""
@@ -302,7 +312,7 @@ class Account:
         """Count one second."""
         for waiter in list(self.waiting):
             waiter.tick()
-        is_stalled = self.unsent > self.encoder_bytes and not self.has_progress
+        is_stalled = self._buffered_bytes > 0 and not self.has_progress
         self.stalled_seconds = self.stalled_seconds + 1 if is_stalled else 0
         self.has_progress = False
 

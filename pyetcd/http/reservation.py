@@ -5,12 +5,13 @@ This module is not compiled, because a reservation is released when it is garbag
 
 from typing import Final
 
-from pyetcd.http.budget import Account, Budget
+from pyetcd.http.budget import WINDOW_BYTES, Account, Budget
 from pyetcd.scheduler import Recipient
 
-# What a large response needs for a page of keys and the pieces that are being encoded
-_ENCODER_BYTES: Final = 48 << 10
-# What the first one of a connection can later add to the write buffer of the socket
+# What a large response needs for a page of keys and the piece that is being encoded
+_ENCODER_BYTES: Final = 32 << 10
+# What it buffers while the budget is congested, and what the socket of its connection does
+_BUFFER_BYTES: Final = 32 << 10
 _SOCKET_BYTES: Final = 80 << 10
 
 
@@ -21,35 +22,51 @@ class Reservation:
     It lasts until `release`, or until nothing refers to this object.
     """
 
-    def __init__(self, account: Account, collected_bytes: int, client: Recipient) -> None:
+    def __init__(
+        self, account: Account, collected_bytes: int, client: Recipient, *, is_short: bool = False
+    ) -> None:
+        """A response that `is_short` ends soon, and does not wait for long ones."""
         self._account = account
         self._collected_bytes = collected_bytes
         self._client = client
+        self._is_short = is_short
         self._granted_by: Budget | None = None
         self._size = 0
+        self._buffer_bytes = 0
 
     @property
     def has_room(self) -> bool:
         """Whether the memory has been granted, or the client has left."""
         if self._granted_by is not None or self._client.is_closed:
             return True
-        budget = self._account.budget
+        account, budget = self._account, self._account.budget
         # Half of the spare memory stays available for windows and requests.
         available = max(budget.spare // 2, 0)
-        # A connection's first response has priority, so that one greedy client delays nobody else.
-        is_busy = budget.is_congested if self._account.reservations else budget.is_crowded
-        if is_busy or (self._collected_bytes > available and budget.collectors):
+        if self._must_wait() or (self._collected_bytes > available and budget.collectors):
             budget.is_wanted = True
             return False
         # One at a time may collect more than the budget has. That is a fraction of what the keys
         # themselves count towards the storage quota.
         self._size = _ENCODER_BYTES + min(self._collected_bytes, available)
-        self._size += 0 if self._account.reservations else _SOCKET_BYTES
-        self._account.reservations += 1
+        self._buffer_bytes = _BUFFER_BYTES + (0 if account.reservations else _SOCKET_BYTES)
         self._granted_by = budget
         budget.collectors += self._collected_bytes > 0
-        self._account.add_encoder(self._size)
+        account.reservations += 1
+        account.add_encoder(self._size, self._buffer_bytes)
         return True
+
+    def _must_wait(self) -> bool:
+        """Return whether responses of this kind have used up their share of the budget.
+
+        Each kind leaves room for the next, so that neither a greedy connection nor slow lists can
+        hold up a watch event or a single value.
+        """
+        account, budget = self._account, self._account.budget
+        if account.reservations and account.unsent > WINDOW_BYTES:
+            return budget.is_congested
+        if not self._is_short and budget.is_crowded and account.host == budget.largest_host():
+            return True
+        return budget.spare < 0 and budget.is_congested and budget.unsent > 0
 
     def release(self) -> None:
         """Give the memory back. A second call does nothing."""
@@ -57,7 +74,7 @@ class Reservation:
             self._granted_by.collectors -= self._collected_bytes > 0
             self._granted_by = None
             self._account.reservations -= 1
-            self._account.add_encoder(-self._size)
+            self._account.add_encoder(-self._size, -self._buffer_bytes)
 
     def __del__(self) -> None:
         self.release()

@@ -170,7 +170,10 @@ class Budget:
     # --------------------------------------------------------------------------- waiting writes
 
     def can_start(self, size: int) -> bool:
-        """Return whether a write of `size` bytes may be proposed now, or has to wait."""
+        """Return whether a write of `size` bytes may be proposed now, or has to wait.
+
+        If it exceeds the remaining slack, this is noted, and `pressure_seconds` reports it.
+        """
         if not self._is_pacing:
             return self.in_flight <= self.in_flight_limit
         unused = self.history_allowance + self.slack - self.history_size

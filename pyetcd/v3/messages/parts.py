@@ -37,6 +37,8 @@ class Parts(Message):
         self.name = name
         self.draw = draw
         self.collected_bytes = collected_bytes
+        # Whether it is known to have only a few megabytes, such as one value or event
+        self.is_short = False
         # Whether the caller has already reserved memory for sending it
         self.is_reserved = False
         # Whatever has to stay alive for as long as the message does

@@ -59,7 +59,7 @@ class KeyFileService(WaitingService):
             name = excerpt(largest.key.decode(errors="backslashreplace"))
             raise V3Error(INVALID_ARGUMENT, f"{name} is larger than --max-request-bytes")
         first = ParseFileResponse(warnings=reader.warnings)
-        return listing("kvs", first, [reader.kvs], size_of, ParseFileResponse)
+        return listing("kvs", first, reader.kvs, size_of, ParseFileResponse)
 
 
 def _too_large(problem: str) -> V3Error:

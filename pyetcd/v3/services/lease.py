@@ -25,7 +25,7 @@ from pyetcd.v3.messages.rpc import (
 )
 from pyetcd.v3.services.guard import Guard
 from pyetcd.v3.services.keep_alive import KeepAliveService
-from pyetcd.v3.services.pagination import listing
+from pyetcd.v3.services.pagination import paged_listing
 from pyetcd.v3.services.quota import Quota
 from pyetcd.v3.services.waiting import WaitingService
 from pyetcd.v3.store import Store
@@ -98,7 +98,7 @@ class LeaseService(WaitingService):
             return response
         charge_work(call, REFERENCE_BYTES * len(keys))
         pages = sort_in_steps(keys, key=lambda key: key, size_of=len)
-        return listing("keys", response, Recorded(pages), len, _with_keys)
+        return paged_listing("keys", response, Recorded(pages), len, _with_keys)
 
     async def leases(self, request: LeaseLeasesRequest, call: Call) -> Message:
         """List all leases, the one that expires first at the beginning."""
@@ -108,7 +108,7 @@ class LeaseService(WaitingService):
         expirations = self.store.leases.expirations()
         pages = sort_in_steps(expirations.items(), key=itemgetter(1, 0), size_of=lambda _: 0)
         response = LeaseLeasesResponse(self.header())
-        return listing("leases", response, Recorded(pages), lambda _: 0, _with_leases)
+        return paged_listing("leases", response, Recorded(pages), lambda _: 0, _with_leases)
 
 
 def _with_keys(keys: list[bytes]) -> LeaseTimeToLiveResponse:

@@ -22,6 +22,9 @@ from pyetcd.v3.transport.call import Call
 
 T = TypeVar("T")
 
+# The most that gRPC clients accept by default, so ordinary responses are no larger
+SHORT_BYTES: Final = 4 << 20
+
 # The names and the numbers of the fields that lead to the response of an operation
 _OPERATION: Final = ("responses", 3)
 _RANGE: Final = (_OPERATION, ("response_range", 1))
@@ -50,31 +53,43 @@ def divided(response: Message, limit: int) -> Message:
     if isinstance(response, RangeResponse):
         if is_large(response.kvs, limit):
             first = RangeResponse(response.header, None, response.more, response.count)
-            return listing("kvs", first, [response.kvs], size_of, _range_with)
+            return listing("kvs", first, response.kvs, size_of, _range_with)
     elif isinstance(response, PutResponse):
         if response.prev_kv is not None and size_of(response.prev_kv) > limit:
-            return Parts("", lambda: [response])
+            parts = Parts("", lambda: [response])
+            parts.is_short = True
+            return parts
     elif isinstance(response, TxnResponse):
         if not _are_small(response.responses, limit):
             outcome = TxnResponse(response.header, response.succeeded)
             return txn_with(outcome, [*response.responses], limit)
     elif isinstance(response, DeleteRangeResponse) and is_large(response.prev_kvs, limit):
         deleted = DeleteRangeResponse(response.header, response.deleted)
-        return listing("prev_kvs", deleted, [response.prev_kvs], size_of, _deletion_with)
+        return listing("prev_kvs", deleted, response.prev_kvs, size_of, _deletion_with)
     return response
 
 
 def listing(
     name: str,
     first: Message,
+    items: list[T],
+    size: Callable[[T], int],
+    make: Callable[[list[T]], Message],
+) -> Parts:
+    """Return `first` with these items in its list `name`. `make` returns a message with some."""
+    parts = paged_listing(name, first, [items], size, make)
+    parts.is_short = len(items) <= PAGE_KEYS and sum(map(size, items)) <= SHORT_BYTES
+    return parts
+
+
+def paged_listing(
+    name: str,
+    first: Message,
     pages: Iterable[list[T] | None],
     size: Callable[[T], int],
     make: Callable[[list[T]], Message],
 ) -> Parts:
-    """Return `first` with the items of `pages` in its list `name`.
-
-    `pages` is iterated once for each pass. `make` returns a message with only some items.
-    """
+    """Like `listing`, for items that are found in steps. Each pass iterates over `pages`."""
 
     def draw() -> Iterator[Message | None]:
         yield first
@@ -129,7 +144,7 @@ def divided_listing(response: Message, name: str) -> Message:
     if sum(map(_key_size, items)) <= PAGE_BYTES:
         return response
     setattr(response, name, [])
-    return listing(name, response, [items], _key_size, lambda it: type(response)(**{name: it}))
+    return listing(name, response, items, _key_size, lambda it: type(response)(**{name: it}))
 
 
 def _key_size(item: Any) -> int:
@@ -143,15 +158,18 @@ def txn_with(response: TxnResponse, operations: list[ResponseOp | Outer], limit:
         response.responses = results
         return response
     parts: list[Message | None] = [response]
-    collected_bytes = 0
+    collected_bytes, is_short = 0, True
     for operation in operations:
         part = operation if isinstance(operation, Outer) else _divided_operation(operation)
         if isinstance(part, Outer):
             collected_bytes += part.content.collected_bytes
+            is_short = is_short and part.content.is_short
             parts += [part, None]
         else:
             parts += [TxnResponse(responses=[part]), None]
-    return Parts("responses", lambda: parts, collected_bytes)
+    large = Parts("responses", lambda: parts, collected_bytes)
+    large.is_short = is_short
+    return large
 
 
 def _are_small(results: list[ResponseOp], limit: int) -> bool:

@@ -151,7 +151,9 @@ class Delivery:
             count = self.service.store.count_changes(watch.next_revision)
             if count <= HISTORY_LIMIT:
                 return True
-            self._reservation = Reservation(self.call.account, _CHANGE_BYTES * count, self.call)
+            # It does not wait for lists, because the watch may need none of these changes.
+            size = _CHANGE_BYTES * count
+            self._reservation = Reservation(self.call.account, size, self.call, is_short=True)
         return self._reservation.has_room
 
     def _continue_some(self) -> None:

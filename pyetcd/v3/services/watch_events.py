@@ -89,12 +89,15 @@ class Events:
 
     def large_response(self, header: ResponseHeader, changes: list[Change]) -> Parts:
         """Return one response with the changes, or its fragments if the watch asks for them."""
-        if self._fragment_bytes:
-            return Parts("", partial(self._fragments, header, changes))
-        return self._in_parts(WatchResponse(header, self._id), changes)
+        whole = self._in_parts(WatchResponse(header, self._id), changes)
+        if not self._fragment_bytes:
+            return whole
+        fragments = Parts("", partial(self._fragments, header, changes))
+        fragments.is_short = whole.is_short
+        return fragments
 
     def _in_parts(self, first: WatchResponse, changes: list[Change]) -> Parts:
-        return listing("events", first, [changes], self._size_of, self._part_with)
+        return listing("events", first, changes, self._size_of, self._part_with)
 
     def _part_with(self, changes: list[Change]) -> Message:
         # Not `Change.encode`, which would keep a copy of each value until the response is sent.

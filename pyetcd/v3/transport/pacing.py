@@ -26,11 +26,13 @@ def send_paced(
     reservation = None
     if not outbox.has_room:
         yield outbox
-    if not (isinstance(response, Parts) and response.is_reserved):
-        collected_bytes = response.collected_bytes if isinstance(response, Parts) else 0
-        reservation = Reservation(outbox.account, collected_bytes, outbox)
-        if not reservation.has_room:
-            yield reservation
+    if not isinstance(response, Parts):
+        reservation = Reservation(outbox.account, 0, outbox, is_short=True)
+    elif not response.is_reserved:
+        size, is_short = response.collected_bytes, response.is_short
+        reservation = Reservation(outbox.account, size, outbox, is_short=is_short)
+    if reservation is not None and not reservation.has_room:
+        yield reservation
     if not outbox.is_closed:
         for reader in work:
             yield reader

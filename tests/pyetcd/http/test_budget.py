@@ -160,15 +160,36 @@ def test_reservations_take_turns_whatever_their_size() -> None:
     assert (budget.used, budget.collectors) == (4 * CONNECTION_BYTES, 0)
 
 
-def test_first_response_of_a_connection_has_priority_in_each_congestion() -> None:
+def test_each_kind_of_response_leaves_room_for_the_next_in_each_congestion() -> None:
     budget = Budget(10 * MB)
-    busy, fresh = stream_with(budget, 0), stream_with(budget, 0)
-    running = Reservation(busy.account, 0, busy)
-    assert running.has_room
-    for size, granted in [(3 * MB, [False, True]), (5 * MB, [False, False]), (0, [True, True])] * 2:
+    greedy, lister, getter = (
+        stream_with(budget, 600_000),
+        stream_with(budget, 0),
+        stream_with(budget, 0),
+    )
+    other_host = Recorded(Client(budget, "10.0.0.2:1").account)
+    running = [Reservation(it.account, 0, it) for it in (greedy, getter)]
+    assert all(it.has_room for it in running)
+    for size, waiting in [(3 * MB, 1), (5 * MB, 2), (8_200_000, 4), (0, 0)] * 2:
         crowd = stream_with(budget, size)
-        assert [Reservation(it.account, 0, it).has_room for it in (busy, fresh)] == granted
+        granted = [
+            Reservation(it.account, 0, it, is_short=it is getter).has_room
+            for it in (greedy, lister, getter, other_host)
+        ]
+        assert granted == [False] * waiting + [True] * (4 - waiting)
         crowd.reset()
+
+
+def test_buffers_that_a_reservation_covers_are_charged_once() -> None:
+    stream = stream_with(Budget(), 0)
+    reservation = Reservation(stream.account, 0, stream)
+    assert reservation.has_room
+    reserved = stream.account.used
+    stream.write_large(bytes(30_000))
+    stream.account.count_socket(80_000)
+    assert stream.account.used == reserved
+    reservation.release()
+    assert stream.account.used == CONNECTION_BYTES + 110_000
 
 
 def test_waiting_reservation_displaces_a_stalled_holder() -> None:

@@ -46,8 +46,8 @@ def start(budget_bytes: int = BUDGET_BYTES) -> SimulatedCluster:
     return cluster
 
 
-def connect(cluster: SimulatedCluster, dialect: Dialect) -> MemberChannel:
-    capacity = Capacity(segment_bytes=1 << 16, buffer_bytes=1 << 16)
+def connect(cluster: SimulatedCluster, dialect: Dialect, **link: int) -> MemberChannel:
+    capacity = Capacity(**link, segment_bytes=1 << 16, buffer_bytes=1 << 16)
     profile = Profile("", dialect, 100, capacity, 1 << 16, 60 * SECOND)
     return MemberChannel(cluster.world, cluster.world.clock, cluster.leader, profile)
 
@@ -142,6 +142,27 @@ def test_json_events_that_wait_before_a_large_one_are_sent_and_released():
         cluster.leader.v3_state.store.put(PutRequest(b"k", bytes(size)))
     cluster.run(3)
     assert (sizes_in(messages), budget.used) == (sizes, used)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("fragment", [False, True])
+def test_slow_lists_hold_up_no_value_or_event(fragment):
+    cluster, messages = start(4 << 20), []
+    store, budget = cluster.leader.v3_state.store, cluster.leader._listener.budget
+    for _ in range(30):
+        reader = connect(cluster, Dialect.GRPC, bytes_per_second=50_000)
+        reader.stream(*REQUESTS["range"], print, print)
+    cluster.run(5)
+    assert budget.is_crowded
+    bystander = connect(cluster, Dialect.GRPC)
+    watch = WatchRequest(WatchCreateRequest(b"medium", start_revision=1, fragment=fragment))
+    bystander.stream("Watch.Watch", watch, messages.append, print)
+    store.put(PutRequest(b"medium", bytes(300_000)))
+    read = RangeRequest(b"medium")
+    for name, request in ("KV.Range", read), ("KV.Txn", TxnRequest(success=[RequestOp(read)])):
+        bystander.stream(name, request, messages.append, lambda _: None)
+    cluster.run(1)
+    assert (sizes_in(messages), any(budget.refusals.values())) == ([300_000] * 3, False)
 
 
 def test_watch_responses_follow_a_large_event_in_order():

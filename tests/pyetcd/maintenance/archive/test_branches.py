@@ -9,7 +9,11 @@ from pathlib import Path
 
 import pytest
 
+from pyetcd.bootstrap.restored_peers import _explain
+from pyetcd.maintenance.archive.catalog import Catalog
+from pyetcd.maintenance.archive.directory import Directory
 from pyetcd.maintenance.backup import SKIPPED_REVISIONS, read, skip_past
+from pyetcd.server.ancestry import Ancestry
 from pyetcd.sim.bootstrap.machine import Machine
 from pyetcd.v3.messages.rpc import PutRequest
 from tests.pyetcd.maintenance.archive.machines import (
@@ -180,6 +184,49 @@ async def test_revisions_exceed_those_of_a_cluster_whose_backup_is_damaged(tmp_p
         assert site.leader.state.store.revision > seen
 
 
+@virtual
+async def test_automatic_restore_skips_as_many_revisions_as_the_command(tmp_path: Path) -> None:
+    async with BackedUpSite(tmp_path, 1) as site:
+        await site.start()
+        await write(site, b"first")
+        (first,) = files_of(site)
+        await restore(site)
+        await write(site, b"second")
+        seen = site.leader.state.store.revision
+        await site.lose_all_disks()
+        first.write_bytes(b"damaged")
+        assert restored_keys(site.location) == {b"first", b"second"}
+        expected = read(tmp_path / "scratch")[2].store.revision
+        await site.start("--if-backups-exist=restore")
+        assert site.leader.state.store.revision == expected > seen + SKIPPED_REVISIONS
+
+
+@virtual
+async def test_cluster_that_is_forced_at_the_entry_of_a_full_backup_begins_a_branch(
+    tmp_path: Path,
+) -> None:
+    async with BackedUpSite(tmp_path, 3) as site:
+        await site.start()
+        await write(site, b"common")
+        site.step_clocks(HOUR)
+        await asyncio.sleep(5)
+        site.step_clocks(HOUR)
+        await site.back_up()
+        newest = Catalog(Directory(site.location)).read().histories[0][-1]
+        survivor = next(it for it in site.machines if it is not site.leader)
+        assert newest.summary.position.index == survivor.server.raft_index
+        await survivor.kill()
+        await write(site, b"lost")
+        for machine in site.machines:
+            if machine is not survivor:
+                await machine.wipe()
+        await site.start("--force-new-cluster", only=[survivor])
+        await write(site, b"forced")
+        assert restored_keys(site.location) == {b"common", b"forced"}
+        assert restored_keys(site.location, "--from", newest.name.file) == {b"common", b"lost"}
+        assert len(Catalog(Directory(site.location)).read().histories) == 2
+
+
 async def start_with_separate_locations(site: BackedUpSite, *flags: str) -> dict[Machine, Path]:
     locations = {it: site.location.with_name(f"backups-{it.name}") for it in site.machines}
     for machine, location in locations.items():
@@ -233,6 +280,12 @@ async def test_members_that_were_restored_from_different_locations_name_the_newe
         await site.start()
         assert len(content_of(site.leader.state)) == 3
         assert "were restored from" not in caplog.text
+
+
+def test_log_entry_decides_between_locations_with_the_same_revision() -> None:
+    """Writes of the v2 API, leases and users leave the revision unchanged."""
+    records = {name: Ancestry(1, index, 1, 5) for name, index in {"a": 7, "b": 9, "c": 8}.items()}
+    assert "the backup location of b is the newest" in _explain(records)
 
 
 @pytest.mark.parametrize(

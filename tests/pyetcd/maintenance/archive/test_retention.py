@@ -9,9 +9,11 @@ from pyetcd.config.backups import BackupConfig
 from pyetcd.maintenance.archive.branches import Branches
 from pyetcd.maintenance.archive.catalog import Backup, Listing, Name
 from pyetcd.maintenance.archive.changes import Changes, Position, encode, file_name
-from pyetcd.maintenance.archive.choice import Ambiguous, choose
-from pyetcd.maintenance.archive.full_backup import Summary
+from pyetcd.maintenance.archive.choice import Ambiguous, choose, current_histories
+from pyetcd.maintenance.archive.full_backup import Beginning, End, Summary
 from pyetcd.maintenance.archive.retention import prune, retained
+from pyetcd.maintenance.backup import SKIPPED_REVISIONS
+from pyetcd.server.ancestry import Ancestry
 from raft import NORMAL, Entry
 from tests.pyetcd.maintenance.archive.simulated import Storage
 
@@ -67,7 +69,14 @@ def test_last_backup_before_a_mass_deletion_is_kept_with_its_changes(keys_left: 
 
 @pytest.mark.parametrize(
     ("levels", "protected"),
-    [([100, 40, 0], [100, 40]), ([100, 0, 100, 0], [100]), ([100, 60, 0], [60]), ([9, 5, 3], [])],
+    [
+        ([100, 40, 0], [100, 40]),
+        ([100, 50], [100]),
+        ([100, 51], []),
+        ([100, 0, 100, 0], [100]),
+        ([100, 60, 0], [60]),
+        ([9, 5, 3], []),
+    ],
 )
 def test_each_mass_deletion_protects_the_backup_before_it(
     levels: list[int], protected: list[int]
@@ -144,3 +153,52 @@ def test_unrelated_clusters_must_be_chosen_by_name(other: Backup) -> None:
     with pytest.raises(Ambiguous) as raised:
         chosen(Listing([[own], [other]], {}))
     assert raised.value.histories == [[own], [other]]
+
+
+def recorded(base: Backup, *seen: Backup, parent: int | None = None, generation: int = 0) -> Backup:
+    """Return the first backup of a history that began when the location held `seen`."""
+    ends = tuple(End(*it.history_id, it.summary.position.index, it.name.time) for it in seen)
+    summary = base.summary._replace(
+        generation=generation,
+        ancestry=None if parent is None else Ancestry(parent, 1, 1, 9),
+        beginning=Beginning(base.name.time, ends),
+    )
+    return base._replace(summary=summary)
+
+
+def test_branch_is_current_from_the_second_of_its_first_backup() -> None:
+    old = recorded(backup(HOUR))
+    new = recorded(backup(2 * HOUR, cluster=2), old, parent=1)
+    listing = Listing([[old], [new]], {})
+    assert [chosen(listing, 2 * HOUR + it) for it in (-1, 0)] == [[old], [new]]
+
+
+def test_branch_does_not_replace_a_generation_that_it_has_not_seen() -> None:
+    old = recorded(backup(2 * HOUR))
+    new = recorded(backup(3 * HOUR, cluster=2), old, parent=1)
+    behind = recorded(backup(HOUR), old, new, generation=1)
+    with pytest.raises(Ambiguous) as raised:
+        chosen(Listing([[old], [behind], [new]], {}))
+    assert raised.value.histories == [[behind], [new]]
+
+
+def test_branch_replaces_a_distant_relative_that_ran_beside_its_predecessor() -> None:
+    root = recorded(backup(HOUR))
+    relative = recorded(backup(2 * HOUR, cluster=2), root, parent=1)
+    parent = recorded(backup(2 * HOUR, cluster=3), root, parent=1)
+    new = recorded(backup(3 * HOUR, cluster=4), root, relative, parent, parent=3)
+    assert chosen(Listing([[root], [relative], [parent], [new]], {})) == [new]
+
+
+def test_empty_clusters_do_not_rule_each_other_out() -> None:
+    first = recorded(backup(HOUR, 0))
+    second = recorded(backup(2 * HOUR, 0), first, generation=1)
+    branches = Branches(Storage(), Listing([[first], [second]], {}))
+    assert current_histories(branches, lambda _: True) == [[first], [second]]
+
+
+@pytest.mark.parametrize("count", [1, 3])
+def test_each_unreadable_cluster_may_have_raised_the_revision(count: int) -> None:
+    damaged = {backup(2 * HOUR, cluster=2 + it).name: "damaged" for it in range(count)}
+    branches = Branches(Storage(), Listing([[backup(HOUR)]], damaged))
+    assert branches.revisions_after(1, 1, 9) > count * SKIPPED_REVISIONS

@@ -162,9 +162,11 @@ class MemoryGuard:
         budget, plan, quota = self._budget, self._plan, self._budget.quota
         # A process reuses what it has freed, so only further growth shows that even less fits.
         self._mark = own_memory + plan.margin
-        # The history pays for the excess, so that the existing keys can still be overwritten.
+        # The history pays for the excess.
         fitting = max(total - (own_memory - plan.ceiling), budget.size + plan.margin)
-        self._set_capacity(max(min(fitting, total, self._capacity), plan.margin))
+        # An overwrite needs free quota, so the data may grow a little if there is no history.
+        held = max(total, budget.size + plan.margin // 4)
+        self._set_capacity(max(min(fitting, held, self._capacity), plan.margin))
         if budget.quota < quota:
             budget.refusals.warning(
                 "this member uses %d MiB of its memory limit of %d MiB, so it lowers its storage"

@@ -65,7 +65,7 @@ class KVService(Service):
         """Read a key or a range."""
         check_range(request)
         if request.serializable:
-            self.answer(call, self._range(request))
+            self.answer(call, self._range(request), request)
         else:
             self.read(request, call, self._range)
 
@@ -93,7 +93,7 @@ class KVService(Service):
         """
         check_range(request)
         if request.serializable:
-            self.answer(call, self._range_stream(request))
+            self.answer(call, self._range_stream(request), request)
         else:
             self.read(request, call, self._range_stream)
 

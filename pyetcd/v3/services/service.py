@@ -23,11 +23,11 @@ from pyetcd.v3.errors import (
     unavailable,
 )
 from pyetcd.v3.messages import Message, Parts
-from pyetcd.v3.messages.rpc import ResponseHeader
+from pyetcd.v3.messages.rpc import RangeRequest, ResponseHeader
 from pyetcd.v3.messages.wire import varint
 from pyetcd.v3.services.guard import Guard
 from pyetcd.v3.services.pagination import divided, whole_bytes
-from pyetcd.v3.services.slow_readers import keep_history_for
+from pyetcd.v3.services.slow_readers import keep_history_since
 from pyetcd.v3.store import Store
 from pyetcd.v3.transport.call import Call
 from raft import NO_ROOM
@@ -69,11 +69,17 @@ class Service:
         header.ids = self._encoded_ids
         return header
 
-    def answer(self, call: Call, response: Message) -> None:
-        """End a call with a response that can refer to any number of versions."""
+    def answer(self, call: Call, response: Message, request: Message | None = None) -> None:
+        """End a call with a response that can refer to any number of versions.
+
+        If `request` is a range, the history before its revision need not be kept.
+        """
         response = divided(response, whole_bytes(call))
         if isinstance(response, Parts):
-            response.kept = keep_history_for(call, self.store)
+            revision = self.store.compact_revision
+            if isinstance(request, RangeRequest):
+                revision = request.revision if request.revision > 0 else self.store.revision
+            response.kept = keep_history_since(revision, call, self.store)
         call.answer(response)
 
     def crash_later(self, call: Call, error: Exception) -> None:
@@ -138,7 +144,7 @@ class Service:
         except V3Error as error:
             call.fail(error)
         else:
-            self.answer(call, response)
+            self.answer(call, response, request)
 
 
 class _Write:

@@ -4,17 +4,26 @@ A large response refers to versions until its client has read them, which can ta
 keeps the history, where the budget counts them, and fails if it holds up writes for too long.
 """
 
+from functools import partial
+
 from pyetcd.server.apply import ApiState
 from pyetcd.server.readers import PastReader, must_give_way
 from pyetcd.v3.store import Store
 from pyetcd.v3.transport.call import Call
 
 
-def keep_history_for(call: Call, store: Store | ApiState) -> PastReader:
+def keep_history_for(call: Call, store: ApiState) -> PastReader:
     """Keep old versions until the result is released, but fail the call if they take too much."""
+    return store.add_reader(partial(_interrupt, call))
 
-    def interrupt(reason: str, seconds: float) -> None:
-        if not call.is_closed and must_give_way(seconds, is_stalled=call.is_stalled):
-            call.give_up(reason)
 
-    return store.add_reader(interrupt)
+def keep_history_since(revision: int, call: Call, store: Store) -> PastReader:
+    """Like `keep_history_for`, for a response that shows nothing before a revision."""
+    reader = store.keep_history(revision)
+    reader.on_interrupt(partial(_interrupt, call))
+    return reader
+
+
+def _interrupt(call: Call, reason: str, seconds: float) -> None:
+    if not call.is_closed and must_give_way(seconds, is_stalled=call.is_stalled):
+        call.give_up(reason)

@@ -20,7 +20,7 @@ from pyetcd.v3.messages import Encoded, Parts
 from pyetcd.v3.messages.rpc import WatchCreateRequest
 from pyetcd.v3.services.pagination import whole_bytes
 from pyetcd.v3.services.service import Service
-from pyetcd.v3.services.slow_readers import keep_history_for
+from pyetcd.v3.services.slow_readers import keep_history_since
 from pyetcd.v3.services.watch_events import Events, SharedResponses
 from pyetcd.v3.store import Change, RangeWatcher
 from pyetcd.v3.store.readers import Reader
@@ -112,7 +112,8 @@ class Delivery:
         elif self.is_open:
             self._is_sending, self._sending_revision = True, changes[0].kv.mod_revision
             response.is_reserved = reservation is not None
-            response.kept = keep_history_for(self.call, self.service.store), reservation
+            reader = keep_history_since(self._sending_revision, self.call, self.service.store)
+            response.kept = reader, reservation
             self.call.send_large(response, partial(self._on_sent, size, done))
             if self._is_sending:
                 self._check_stall_later()

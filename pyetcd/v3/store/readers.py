@@ -14,7 +14,7 @@ class Readers:
 
     def __init__(self) -> None:
         self.count = 0
-        # The number of readers, by the compacted revision at which they began
+        # The number of readers, by the oldest revision that they need
         self._counts: dict[int, int] = {}
         # By the ID of a reader that can be interrupted: that revision, and how to interrupt it
         self.interruptible: dict[int, tuple[int, Interrupt]] = {}
@@ -36,7 +36,7 @@ class Readers:
             interrupt(KEEPS_REPLACED_KEYS, math.inf)
 
     def add(self, revision: int, change: int) -> None:
-        """Change the number of readers that began at a compacted revision."""
+        """Change the number of readers whose oldest revision is this one."""
         self.count += change
         if count := self._counts.pop(revision, 0) + change:
             self._counts[revision] = count
@@ -49,10 +49,10 @@ class Reader:
     overlap would prevent every compaction from freeing memory.
     """
 
-    def __init__(self, readers: Readers, compact_revision: int) -> None:
+    def __init__(self, readers: Readers, oldest_revision: int) -> None:
         self._readers: Readers | None = readers
-        self._revision = compact_revision
-        readers.add(compact_revision, 1)
+        self._revision = oldest_revision
+        readers.add(oldest_revision, 1)
 
     def on_interrupt(self, callback: Interrupt) -> None:
         """Let `callback` be called if memory is short; it decides whether to `release`."""

@@ -74,9 +74,9 @@ class ReadableStore:
         """The number of snapshots and scans that are being read."""
         return self._readers.count
 
-    def keep_history(self) -> Reader:
-        """Keep all revisions that are readable now until the result is released."""
-        return Reader(self._readers, self.compact_revision)
+    def keep_history(self, first: int = -1) -> Reader:
+        """Keep the readable revisions from `first` on until the result is released."""
+        return Reader(self._readers, max(first, self.compact_revision))
 
     def add_reader(self, interrupt: Interrupt) -> Reader:
         """Like `keep_history`, for a client that is interrupted if memory is short."""
@@ -190,7 +190,7 @@ class ReadableStore:
             return None
         revision = request.revision if request.revision > 0 else self.revision
         changes = self._history.between(revision + 1, self.revision)
-        return LargeRange(request, self._keys, revision, changes, self.keep_history())
+        return LargeRange(request, self._keys, revision, changes, self.keep_history(revision))
 
     def _range(self, request: RangeRequest) -> RangeResponse:
         revision = request.revision if 0 < request.revision < self.revision else None

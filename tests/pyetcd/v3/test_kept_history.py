@@ -1,0 +1,73 @@
+"""A large response keeps the history from its own revision on, and nothing before that."""
+
+import pytest
+
+from pyetcd.sim.link import Capacity
+from pyetcd.sim.v3_member_channel import Dialect, MemberChannel, Profile
+from pyetcd.v3.messages.rpc import (
+    DeleteRangeRequest,
+    PutRequest,
+    RangeRequest,
+    RequestOp,
+    TxnRequest,
+    WatchCreateRequest,
+    WatchRequest,
+)
+from pyetcd.v3.store import Store
+from raft.sim import SECOND
+from tests.pyetcd.server.cluster import SimulatedCluster
+
+ALL = (b"k", b"l")
+TOTAL_BYTES = 1_500_000
+# The revision of the values that all of these requests receive
+REVISION = 4
+REQUESTS = {
+    "range": ("KV.Range", RangeRequest(*ALL)),
+    "serializable": ("KV.Range", RangeRequest(*ALL, serializable=True)),
+    "past": ("KV.Range", RangeRequest(*ALL, revision=REVISION)),
+    "stream": ("KV.RangeStream", RangeRequest(*ALL)),
+    "watch": ("Watch.Watch", WatchRequest(WatchCreateRequest(*ALL, start_revision=REVISION))),
+}
+
+
+def write_all(store: Store, count: int, letter: bytes) -> None:
+    value = letter * (TOTAL_BYTES // count)
+    puts = [RequestOp(None, PutRequest(b"k%03d" % number, value)) for number in range(count)]
+    store.txn(TxnRequest(success=puts))
+
+
+def values_in(messages) -> list[bytes]:
+    kvs = []
+    for message in messages:
+        kvs += getattr(getattr(message, "range_response", message), "kvs", [])
+        kvs += [event.kv for event in getattr(message, "events", [])]
+    return [kv.value for kv in kvs]
+
+
+@pytest.mark.parametrize("count", [3, 300])
+@pytest.mark.parametrize("kind", REQUESTS)
+def test_older_history_is_freed_during_a_response(kind, count):
+    cluster, messages = SimulatedCluster(1), []
+    store = cluster.leader.v3_state.store
+    write_all(store, count, b"a")
+    store.delete_range(DeleteRangeRequest(*ALL))
+    write_all(store, count, b"b")
+    if kind == "past":
+        write_all(store, count, b"c")
+    capacity = Capacity(segment_bytes=1 << 16, buffer_bytes=1 << 16)
+    profile = Profile("", Dialect.GRPC, 100, capacity, 1 << 16, 60 * SECOND)
+    channel = MemberChannel(cluster.world, cluster.world.clock, cluster.leader, profile)
+    channel.stream(*REQUESTS[kind], messages.append, lambda _: None)
+    (link,) = channel.links()
+    link._has_hiccups = False
+    link.stall(is_stalled=True)
+    cluster.run(1)
+    write_all(store, count, b"d")
+    store.compact(store.revision)
+    write_all(store, count, b"e")
+    store.discard(10 * count)
+    assert store.reader_count > 0
+    assert store.history.discarded_revision == REVISION - 1
+    link.stall(is_stalled=False)
+    cluster.run(3)
+    assert values_in(messages)[:count] == [b"b" * (TOTAL_BYTES // count)] * count

@@ -33,7 +33,8 @@ BACKLOG = 4096
 HANDSHAKE_SECONDS = 10.0
 # The same for a client that does not answer the end of the TLS connection.
 SHUTDOWN_SECONDS = 2.0
-# The data of an HTTP/2 connection that the kernel takes before it can send it.
+# The data that the kernel takes before it can send it. If it took megabytes, small responses would
+# wait behind a large one, and a slow client would seem stalled for the seconds that they last.
 UNSENT_BYTES = 128 << 10
 # The kernel detects an unreachable client after about a minute. TCP_USER_TIMEOUT is not among these
 # options, because Linux also applies it to a client that is alive but reads nothing.
@@ -115,6 +116,8 @@ class Listener:
         self._shared.flushes = self._shared.flushes or Flushes(loop.call_soon, loop.time)
         connect = cast(Callable[[], asyncio.Protocol], self.connect)
         for bound in sockets:
+            # Connections inherit the option.
+            try_options(bound, {"TCP_NOTSENT_LOWAT": UNSENT_BYTES})
             _listen(bound)
             if ssl is None:
                 server = await loop.create_server(
@@ -144,10 +147,6 @@ class Listener:
     def _switch_to_http2(
         self, open_stream: OpenStream, transport: asyncio.Transport, data: bytes
     ) -> None:
-        bound = transport.get_extra_info("socket")
-        if bound is not None:
-            # Otherwise, the kernel takes megabytes of a large answer, and small ones wait behind.
-            try_options(bound, {"TCP_NOTSENT_LOWAT": UNSENT_BYTES})
         connection = Http2Connection(self._shared, self._connections, open_stream)
         transport.set_protocol(cast(asyncio.Protocol, connection))
         connection.connection_made(transport)

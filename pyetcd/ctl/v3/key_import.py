@@ -13,7 +13,7 @@ from pyetcd.ctl.v3.connection import ClusterClient, bad_arguments, with_cluster
 from pyetcd.ctl.v3.output import quoted
 from pyetcd.ctl.v3.transactions import counted, parts, read_each
 from pyetcd.v3.key_files.documents import InvalidFile
-from pyetcd.v3.key_files.reading import Reader
+from pyetcd.v3.key_files.reading import NO_VALUES, USE_EXPORT, Reader
 from pyetcd.v3.messages import rpc
 from pyetcd.v3.messages.kv import KeyValue
 
@@ -50,15 +50,20 @@ def import_(
         return
     if len(args) != 1:
         raise bad_arguments("import command needs one file, or - for the standard input")
-    found = _read(args[0], prefix=encoded(prefix), strip=encoded(strip_prefix))
+    reader = _read(args[0], prefix=encoded(prefix), strip=encoded(strip_prefix))
     # Without its lease, the key of a lock would block the lock for ever.
-    wanted = [kv for kv in found if not kv.lease]
+    wanted = [kv for kv in reader.kvs if not kv.lease]
 
     async def action(cluster: ClusterClient) -> None:
         current = await read_each(cluster, [kv.key for kv in wanted])
         changed = [
             kv for kv in wanted if kv.key not in current or current[kv.key].value != kv.value
         ]
+        if reader.lacks_values:
+            if emptied := [kv.key for kv in changed if kv.key in current]:
+                problem = f"{NO_VALUES}, so importing it would empty {quoted(emptied[0])}"
+                raise bad_arguments(problem, USE_EXPORT)
+            click.echo(f"Warning: {NO_VALUES}, so their values are empty", err=True)
         if dry_run or with_diff:
             plan = (Planned(kv.key, current.get(kv.key), kv) for kv in changed)
             preview(settings, plan, with_diff=with_diff)
@@ -69,7 +74,7 @@ def import_(
             await apply(cluster, batches, "imported", where)
         if same := len(wanted) - len(changed):
             click.echo(f"{counted(same)} had the same value")
-        if left := [kv.key for kv in found if kv.lease]:
+        if left := [kv.key for kv in reader.kvs if kv.lease]:
             names = ", ".join(map(quoted, left[:_SHOWN_KEYS]))
             more = ", ..." if len(left) > _SHOWN_KEYS else ""
             click.echo(f"left out {counted(len(left))} with a lease: {names}{more}", err=True)
@@ -77,21 +82,21 @@ def import_(
     with_cluster(settings, action, limited=False)
 
 
-def _read(name: str, *, prefix: bytes, strip: bytes) -> list[KeyValue]:
+def _read(name: str, *, prefix: bytes, strip: bytes) -> Reader:
     try:
         with click.open_file(name, "rb") as file:
             data = file.read(MAX_FILE_BYTES + 1)
         if len(data) > MAX_FILE_BYTES:
             raise InvalidFile(f"the file is larger than {MAX_FILE_BYTES >> 20} MiB; split it")
-        reader = Reader(data, prefix=prefix, strip=strip)
-        kvs = reader.read()
+        reader = Reader(data, prefix=prefix, strip=strip, needs_values=False)
+        reader.read()
     except (OSError, InvalidFile) as error:
         raise bad_arguments(f"cannot read {name}: {error}") from error
     except MemoryError:
         raise bad_arguments(f"cannot read {name}: out of memory; split the file") from None
     for warning in reader.warnings:
         click.echo(f"Warning: {warning}", err=True)
-    return kvs
+    return reader
 
 
 def _put(kv: KeyValue, current: dict[bytes, KeyValue]) -> rpc.PutRequest:

@@ -20,16 +20,25 @@ _RANGE_FIELDS: Final = {"header", "kvs", "more", "count"}
 _LEASE: Final = re.compile(r"-?[0-9]{1,19}")
 _UI_ESCAPES: Final = {it: f"\\x{it:02x}" for it in range(256) if not 0x20 <= it < 0x7F}
 
+NO_VALUES: Final = "the file lists keys without values, as get --keys-only does"
+USE_EXPORT: Final = "create the file with pyetcdctl export"
+
 
 class Reader:
     """Reads the keys of one file. `strip` is removed from each name, and then `prefix` is added."""
 
-    def __init__(self, data: bytes, *, prefix: bytes = b"", strip: bytes = b"") -> None:
+    def __init__(
+        self, data: bytes, *, prefix: bytes = b"", strip: bytes = b"", needs_values: bool = True
+    ) -> None:
+        """Without `needs_values`, the caller must check `lacks_values` itself."""
         self._data = data
         self._prefix = as_folder(prefix)
         self._strip = as_folder(strip)
         self._lines: dict[bytes, int] = {}
+        self._needs_values = needs_values
         self.kvs: list[KeyValue] = []
+        # Whether the file is the output of `get`, either with --keys-only or for empty values
+        self.lacks_values = False
         # What the file may have meant differently
         self.warnings: list[str] = []
 
@@ -57,11 +66,9 @@ class Reader:
         if (listed := _range_response(root.content)) is not None:
             for node in listed:
                 yield self._add(_listed_key(node), node.line)
-            if listed and not any("value" in _fields(it) for it in listed):
-                raise InvalidFile(
-                    "the file lists keys without values, as get --keys-only does, so importing it"
-                    " would empty them; create the file with pyetcdctl export"
-                )
+            self.lacks_values = bool(listed) and not any("value" in _fields(it) for it in listed)
+            if self.lacks_values and self._needs_values:
+                raise InvalidFile(f"{NO_VALUES}, so importing it would empty them; {USE_EXPORT}")
         else:
             for name, node in root.content.items():
                 if record := _record(name, node):

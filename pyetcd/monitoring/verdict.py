@@ -69,7 +69,7 @@ def judge(own: Report, members: Sequence[Observed]) -> Verdict:
     for member in members:
         name, found = member.label, []
         if member.id not in up:
-            found.append(_down_issue(member, reports, has_quorum=quorum.is_reachable))
+            found.append(_down_issue(member, members, quorum))
         else:
             found += _storage_issues(member, quorum)
             if quorum.leader:
@@ -150,18 +150,23 @@ def _alarm_issues(newest: Report, members: Sequence[Observed]) -> Iterator[Issue
         yield Issue(CRITICAL, "alarm", text, remedy, owners[0] if len(owners) == 1 else "")
 
 
-def _down_issue(member: Observed, reports: Sequence[Report], *, has_quorum: bool) -> Issue:
+def _down_issue(member: Observed, members: Sequence[Observed], quorum: Quorum) -> Issue:
+    has_quorum = quorum.is_reachable
+    peers = [it.label for it in members if it.report and member.id in it.report.responsive]
     who = f"The learner {member.label}" if member.is_learner else member.label
     remove = f"`pyetcdctl member remove {member.id:x}`"
     if member.is_frozen:
         text = f"{who} is down or unreachable: it accepts connections, but does not respond."
         remedy = "Its process is probably paused or starved of CPU. Resume or restart it."
     elif (member.report and member.report.one_way) or any(
-        member.id in it.one_way for it in reports
+        member.id in it.report.one_way for it in members if it.report
     ):
         text, remedy = f"{who} is running, but is cut off by a one-way partition.", _CHECK_NETWORK
     elif member.report or member.is_outdated:
         text, remedy = f"{who} is running, but does not respond to the leader.", _CHECK_NETWORK
+    elif peers and quorum.newest.id == quorum.leader:
+        text = f"{who} is connected to {', '.join(peers)}, but not to the leader."
+        remedy = _CHECK_NETWORK
     elif not member.name:
         text = f"{who[0].upper()}{who[1:]} was added, but has never started."
         remedy = f"Start it, or run {remove}." if has_quorum else "Start it."

@@ -138,6 +138,7 @@ class InProcess:
         return self.next_write.wrap(self.holders.wrap(self.name, self._watch_streams.wrap(methods)))
 
     def _add_resetting(self, v2: V2State, v3: V3State) -> list[ApiState]:
+        self._v3 = v3
         self._resetting = Resetting(v2, v3)
         return [v2, v3, self._resetting]
 
@@ -231,15 +232,18 @@ class InProcess:
         longest_step = config.election_ticks * config.heartbeat_milliseconds * 1_000_000
         steps, rest = divmod(nanoseconds, longest_step)
         sync = encode(0, Sync(SYNC_LIMIT))
-        # The shortest TTL is longer than a step, so one renewal per step keeps a lease alive.
-        renew = self._renew_connected if keep_alive else lambda: None
-        renew()
+        renew = self._renew_connected if keep_alive else lambda: math.inf
+        # The shortest TTL is longer than a step, so one renewal per step is always enough.
+        due_in = renew()
         for number in range(1, steps + 1):
             clock.ahead += longest_step
-            renew()
+            due_in -= longest_step
+            if due_in < longest_step:
+                due_in = renew()
             server.node.propose(sync)
             if number % _BATCH == 0:
                 await self._propose(Sync(SYNC_LIMIT))
+                due_in = 0  # Clients may have granted shorter leases in the meantime.
         clock.ahead += rest
         renew()
         await self._propose(Sync(SYNC_LIMIT))
@@ -247,7 +251,10 @@ class InProcess:
         while (applier.next_expiration() or math.inf) <= applier.time:
             await self._propose(Sync(SYNC_LIMIT))
 
-    def _renew_connected(self) -> None:
-        server = self._member.server
-        renewal = RenewLeases(self.holders.connected())
+    def _renew_connected(self) -> float:
+        """Renew the leases of connected links. Return half their shortest TTL in nanoseconds."""
+        server, connected = self._member.server, self.holders.connected()
+        renewal = RenewLeases(connected)
         server.node.propose(encode(0, renewal, server.applier.auth_revision(renewal)))
+        leases = filter(None, map(self._v3.store.leases.get, connected))
+        return min((it.ttl for it in leases), default=math.inf) * 1e9 / 2

@@ -142,12 +142,16 @@ def _cluster_issues(quorum: Quorum) -> Iterator[Issue]:
 
 def _alarm_issues(newest: Report, members: Sequence[Observed]) -> Iterator[Issue]:
     for alarm in newest.alarms:
-        owners = [it.label for it in members if f"{alarm} {it.id:x}" in newest.alarm_owners]
+        owners = [it for it in members if f"{alarm} {it.id:x}" in newest.alarm_owners]
         text = f"The alarm {alarm} is active."
         if owners:
-            text += f" It was raised for {', '.join(owners)}."
+            text += f" It was raised for {', '.join(it.label for it in owners)}."
+        for owner in owners:
+            if alarm == "NOSPACE" and (report := owner.report) and report.memory_limit:
+                quota, limit = size_text(report.quota_bytes), size_text(report.memory_limit)
+                text += f" {owner.label} has a quota of {quota} and a memory limit of {limit}."
         remedy = _ALARM_REMEDIES.get(alarm, "See `pyetcdctl alarm list`.")
-        yield Issue(CRITICAL, "alarm", text, remedy, owners[0] if len(owners) == 1 else "")
+        yield Issue(CRITICAL, "alarm", text, remedy, owners[0].label if len(owners) == 1 else "")
 
 
 def _down_issue(member: Observed, members: Sequence[Observed], quorum: Quorum) -> Issue:

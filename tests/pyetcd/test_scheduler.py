@@ -321,3 +321,20 @@ def test_fast_reader_is_polled_sooner_than_a_stalled_one() -> None:
     loop.look()
     loop.run()
     assert pauses == [*[0.001] * 8, *[0.01] * 100, *[0.2] * 3, 0.001]
+
+
+def test_call_does_not_overtake_waiting_calls_while_there_is_time() -> None:
+    """A call that fails leaves part of the slice unused, with calls still waiting."""
+    loop = Loop()
+
+    def fail(_: None) -> None:
+        raise ValueError("a bug")
+
+    loop.scheduler.call(loop.do, ("long", SLICE_SECONDS), None)
+    loop.scheduler.call(fail, None, None)
+    loop.scheduler.call(loop.do, ("first", 0), None)
+    with pytest.raises(ValueError, match="a bug"):
+        loop.run()
+    loop.scheduler.call(loop.do, ("second", 0), None)
+    loop.run()
+    assert [name for turn in loop.turns for name in turn] == ["long", "first", "second"]

@@ -496,3 +496,22 @@ async def test_tokens_grow_across_a_forced_new_cluster() -> None:
         raft.force_new_cluster(computer.directory, computer.start_process().files)
         tokens += await take_tokens(await cluster.start(1))
     assert tokens == sorted(set(tokens))
+
+
+@pytest.mark.parametrize("unknown_at", [0, 1, None])
+@virtual_time
+async def test_write_is_reported_as_dropped_only_if_every_attempt_was(
+    unknown_at: int | None, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    attempts: list[bytes] = []
+
+    async def fail(command: bytes, timeout: float) -> None:
+        kind = raft.OutcomeUnknown if len(attempts) == unknown_at else raft.ProposalDropped
+        attempts.append(command)
+        raise kind("the leader has changed")
+
+    async with Cluster(Objects, 1) as cluster:
+        monkeypatch.setattr(cluster.servers[1], "propose", fail)
+        with pytest.raises(raft.ProposalDropped if unknown_at is None else raft.OutcomeUnknown):
+            await Counter(cluster.servers[1], "visits").add(1, timeout=1)
+        assert len(attempts) > 2

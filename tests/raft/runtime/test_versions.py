@@ -210,3 +210,19 @@ async def test_new_server_never_receives_commands_of_a_removed_version() -> None
         new = await cluster.start(4, Cleaned, version=2)
         await cluster.servers[1].add_server(4, cluster.url(4), votes=False)
         assert await new.propose(b"1") == 102
+
+
+@virtual_time
+async def test_server_without_a_vote_holds_back_each_new_version() -> None:
+    async with Cluster(Factor, 1) as cluster:
+        await cluster.start(2)
+        await cluster.servers[1].add_server(2, cluster.url(2), votes=False)
+        for version in (2, 3):
+            await cluster.stop(1)
+            voter = await cluster.start(1, version=version)
+            await voter.propose(b"0")
+            await asyncio.sleep(1)
+            assert voter.version == version - 1
+            await cluster.stop(2)
+            await cluster.start(2, version=version)
+            await until_version(voter, version)

@@ -1,0 +1,22 @@
+"""A progress response promises that all watches of the stream have received all events."""
+
+from pyetcd.v3.messages.rpc import WatchProgressRequest, WatchRequest
+from tests.pyetcd.server.cluster import SimulatedCluster
+from tests.pyetcd.v3.services.clients import Client
+from tests.pyetcd.v3.services.test_watch import create, put, revisions
+
+PROGRESS = WatchRequest(progress_request=WatchProgressRequest())
+
+
+def test_new_watch_suspends_progress_until_it_has_caught_up():
+    cluster = SimulatedCluster(1)
+    put(cluster, 2)
+    call, requests = Client(cluster, cluster.leader).open("Watch.Watch")
+    for _ in range(2):
+        create(requests, start_revision=2)
+        requests.on_message(PROGRESS)
+        assert [it.created for it in call.take()] == [True]
+        cluster.run(0.1)
+        assert revisions(call) == [2, 3]
+        requests.on_message(PROGRESS)
+        assert [it.header.revision for it in call.take()] == [3]

@@ -84,6 +84,20 @@ def place_of_file(source: Path | S3Url, data: "Data") -> tuple[int, int]:
     return name.cluster_id, later
 
 
+def awaiting_revision(
+    source: Path | S3Url, name: str, id_at_revision: Callable[[int], int]
+) -> int | None:
+    """Call `find_awaiting` for a location or a file in one. Raises BackupError or OSError."""
+    from pyetcd.maintenance.archive.latecomer import find_awaiting
+    from pyetcd.maintenance.archive.location import open_location
+
+    location = open_location(_split(source)[0] if is_file(source) else source)
+    try:
+        return find_awaiting(location, name, id_at_revision)
+    except PermissionError:
+        return None
+
+
 def _split(file: Path | S3Url) -> tuple[Path | S3Url, str]:
     """Return the location of a file, and its name."""
     if isinstance(file, Path):

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 import click
 
 from pyetcd.ctl.archive import (
+    awaiting_revision,
     full_backups,
     is_file,
     local_path,
@@ -119,7 +120,8 @@ def restore(
         check_targets(targets, urls_map)
         with Notes() as seen:
             found = _read(source, at, start, skip_hash_check=skip_hash_check)
-            skipped, salt = skip_past(found.later_revisions, found.salt, step)
+            later = _later_revisions(source, found, name, urls_map, initial_cluster_token, step)
+            skipped, salt = skip_past(later, found.salt, step)
             identities = new_identities(urls_map, initial_cluster_token, salt)
             members = [(target, identities[target.name]) for target in targets]
             with progress("restoring") as writing:
@@ -158,6 +160,25 @@ def _read(source: Path | S3Url, at: str, start: str, *, skip_hash_check: bool) -
     with local_path(source) as path, progress("reading", path) as reading:
         data = read(path, skip_hash_check=skip_hash_check, progress=reading)
         return _Found(data, digest_of(path), *place_of_file(source, data))
+
+
+def _later_revisions(
+    source: Path | S3Url, found: _Found, name: str, urls_map: UrlsMap, token: str, step: int
+) -> int:
+    """Return how many revisions to skip past, apart from those of a cluster that awaits `name`."""
+    from pyetcd.maintenance.backup import new_identities, skip_past
+
+    def skipped_past(revision: int) -> int:
+        steps = (revision - found.data[2].store.revision) // step
+        return max(steps - 1, 0) * step
+
+    def id_at(revision: int) -> int:
+        _, salt = skip_past(skipped_past(revision), found.salt, step)
+        return new_identities(urls_map, token, salt)[name].cluster_id
+
+    may_be_late = name and found.later_revisions >= step
+    revision = awaiting_revision(source, name, id_at) if may_be_late else None
+    return found.later_revisions if revision is None else skipped_past(revision)
 
 
 def _skipped_revisions(bump: str, mark_compacted: bool) -> int:

@@ -19,6 +19,7 @@ locks. They are ordered by their position in the log, because wall clocks can be
     worker.py        runs their blocking calls
     choice.py        chooses the full backup for a restore
     replay.py        restores it, and applies the changes after it
+    latecomer.py     recognizes a member that is restored after the rest of its cluster
     ambiguity.py     warns in a member if a restore would not choose its backups
     verification.py  checks the change files, and finds the restorable periods
     overview.py      describes the branches and their periods

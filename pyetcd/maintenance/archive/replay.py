@@ -37,6 +37,7 @@ from pyetcd.maintenance.errors import BackupError
 from pyetcd.maintenance.etcd import Data, ignore
 from pyetcd.maintenance.reading import Progress, apply_entry
 from pyetcd.parsers.moment import show_moment
+from pyetcd.server.membership import Member
 
 log = logging.getLogger(__name__)
 
@@ -151,6 +152,11 @@ def has_no_keys(branches: Branches, history: History) -> bool:
     except (BackupError, PermissionError):
         return False
     return not (replay.problems or count_keys(replay.state.v2, replay.state.v3))
+
+
+def newest_members(branches: Branches, history: History) -> list[Member]:
+    """Return the members at the end of a history. Raises BackupError or OSError."""
+    return list(_replay_newest(branches, history).state.applier.cluster.in_order())
 
 
 def _choose(branches: Branches, moment: float, start: str) -> tuple[History, list[Backup]]:

@@ -1,0 +1,40 @@
+"""Recognizes a member that is restored after the rest of its new cluster has started.
+
+That cluster has saved backups by then, so skipping past all revisions in the location would put the
+member into a cluster of its own.
+"""
+
+from collections.abc import Callable
+
+from pyetcd.maintenance.archive.branches import Branches
+from pyetcd.maintenance.archive.catalog import Catalog, History
+from pyetcd.maintenance.archive.choice import current_histories
+from pyetcd.maintenance.archive.location import Location
+from pyetcd.maintenance.archive.replay import newest_members
+from pyetcd.maintenance.errors import BackupError
+
+
+def find_awaiting(
+    location: Location, name: str, id_at_revision: Callable[[int], int]
+) -> int | None:
+    """Return the first known revision of the cluster that awaits a member; None if none does.
+
+    `id_at_revision` returns the cluster ID that this restore gives to a cluster with that revision.
+    Raises OSError.
+    """
+    branches = Branches(location, Catalog(location).read())
+    for history in current_histories(branches, lambda _: False):
+        revision = history[0].summary.revision
+        if id_at_revision(revision) == history[0].name.cluster_id:
+            return revision if _awaits(branches, history, name) else None
+    return None
+
+
+def _awaits(branches: Branches, history: History, name: str) -> bool:
+    """Tell whether a majority of the members has started, but this one never has."""
+    try:
+        members = newest_members(branches, history)
+    except BackupError:
+        return False
+    absent = [it.name for it in members if not it.client_urls]
+    return name in absent and 2 * len(absent) < len(members)

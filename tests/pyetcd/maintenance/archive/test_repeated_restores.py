@@ -1,0 +1,62 @@
+"""Restores whose location changes between two commands, or differs between the machines."""
+
+import asyncio
+import math
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from pyetcd.maintenance.backup import SKIPPED_REVISIONS
+from pyetcd.sim.bootstrap.machine import Machine
+from pyetcd.v3.messages.rpc import PutRequest
+from tests.pyetcd.maintenance.archive.machines import (
+    BackedUpSite,
+    content_of,
+    ctl,
+    without_threads,
+)
+from tests.virtual_time import virtual
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture(autouse=True)
+def _virtual_backups() -> Iterator[None]:
+    with without_threads():
+        yield
+
+
+async def write(site: BackedUpSite, key: bytes) -> None:
+    await site.propose(PutRequest(key))
+    await site.back_up()
+
+
+async def restore_and_start(site: BackedUpSite, machines: list[Machine], *source: object) -> None:
+    for it in machines:
+        target = "--name", it.name, "--data-dir", it.directory
+        assert ctl("snapshot", "restore", *source, site.initial_cluster, *target).status == 0
+    await asyncio.sleep(2)
+    await site.start(only=machines)
+
+
+@pytest.mark.parametrize("is_file", [False, True])
+@virtual
+async def test_member_that_is_restored_late_joins_the_others(tmp_path: Path, is_file: bool) -> None:
+    async with BackedUpSite(tmp_path, 3) as site:
+        await site.start()
+        await write(site, b"old")
+        await asyncio.sleep(3)
+        at_time = site.location, f"--at=@{math.floor(site.now)}"
+        source = list(site.location.glob("*.db")) if is_file else at_time
+        await asyncio.sleep(3)
+        *early, late = site.machines
+        for steps in (1, 2, 3):
+            await site.lose_all_disks()
+            await restore_and_start(site, early, *source)
+            await write(site, b"new")
+            await restore_and_start(site, [late], *source)
+            await write(site, b"joined")
+            await site.until(lambda: b"joined" in content_of(late.state))
+            assert late.state.store.revision == site.leader.state.store.revision
+            assert late.state.store.revision // SKIPPED_REVISIONS == steps

@@ -106,10 +106,12 @@ def _split(file: Path | S3Url) -> tuple[Path | S3Url, str]:
     return S3Url(file.bucket, prefix), name
 
 
-def check_location(source: Path | S3Url, damaged: set[str]) -> tuple[list[str], list[str]]:
+def check_location(
+    source: Path | S3Url, damaged: set[str], archived: int
+) -> tuple[list[str], list[str]]:
     """Verify the changes; return notes and problems. Raises BackupError or OSError.
 
-    `damaged` names the full backups that could not be read.
+    `damaged` names the full backups that could not be read, and `archived` counts archived ones.
     """
     from pyetcd.maintenance.archive.location import open_location
     from pyetcd.maintenance.archive.overview import describe_branches
@@ -122,6 +124,10 @@ def check_location(source: Path | S3Url, damaged: set[str]) -> tuple[list[str], 
         notes.append(
             "the revisions and key counts describe only the full backups; a restore also replays"
             f" later writes (change files: {verified.change_files})"
+        )
+    if archived or verified.archived:
+        notes.append(
+            f"files not verified, because they are archived: {archived + verified.archived}"
         )
     problems += [f"a restore would fail: {it}" for it in rehearse_restore(location)]
     return notes, problems

@@ -85,13 +85,13 @@ def status(settings: Settings, args: tuple[str, ...]) -> None:
         names = full_backups(source)
         if not names and not isinstance(source, Path) and not is_file(source):
             raise failure(f"{source} has no backups that a member has saved (--backup-dir)")
-        found, damaged = _read_statuses(source, names or [""])
+        found, damaged, archived = _read_statuses(source, names or [""])
         if found:
             _show_status(settings, found)
         problems = list(damaged.values())
         if names:
             with Notes():
-                notes, more_problems = check_location(source, set(damaged))
+                notes, more_problems = check_location(source, set(damaged), archived)
             # Retention may have deleted a backup after it was listed.
             problems = [damaged[it] for it in full_backups(source) if it in damaged] + more_problems
             for note in notes:
@@ -104,19 +104,22 @@ def status(settings: Settings, args: tuple[str, ...]) -> None:
 
 def _read_statuses(
     source: Path | S3Url, names: list[str]
-) -> "tuple[list[tuple[str, Status]], dict[str, str]]":
-    """Return the states of the intact backups, and what is wrong with the others, by name."""
-    from pyetcd.maintenance.backup import BackupError
+) -> "tuple[list[tuple[str, Status]], dict[str, str], int]":
+    """Return the states of intact backups, the errors of others, and how many are archived."""
+    from pyetcd.maintenance.errors import Archived, BackupError
     from pyetcd.maintenance.status import read_status
 
-    found, damaged = [], {}
+    found, damaged, archived = [], {}, 0
     for name in names:
         try:
             with local_path(source, name) as file, progress("reading", file) as reading:
                 found.append((name, read_status(file, reading)))
         except (BackupError, OSError) as error:
-            damaged[name] = text_of(error)
-    return found, damaged
+            if name and isinstance(error, Archived):
+                archived += 1  # The rehearsal fails if a restore needs it.
+            else:
+                damaged[name] = text_of(error)
+    return found, damaged, archived
 
 
 def _show_status(settings: Settings, found: "list[tuple[str, Status]]") -> None:

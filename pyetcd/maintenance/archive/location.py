@@ -28,7 +28,7 @@ class Location(Protocol):
     """Files with relative names such as `changes/a/b`. `str()` returns the path or URL.
 
     Every method can block, and raises OSError if the storage fails. A missing file raises
-    FileNotFoundError, and one that is archived or otherwise inaccessible PermissionError.
+    FileNotFoundError, and an inaccessible one PermissionError, such as `Archived`.
     """
 
     def files(self, folder: str = "", after: str = "") -> dict[str, int]:

@@ -18,6 +18,7 @@ import boto3
 from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError, NoCredentialsError
 
+from pyetcd.maintenance.errors import Archived
 from pyetcd.parsers.backup_location import S3Url
 
 T = TypeVar("T")
@@ -42,8 +43,6 @@ _FAILURES: Final = (BotoCoreError, ClientError, ValueError, RuntimeError)
 # Errors that concern a single object. All others are EIO.
 _ERRNOS: Final = {
     "NoSuchKey": errno.ENOENT,
-    # It is in an archive storage class.
-    "InvalidObjectState": errno.EACCES,
     # Its encryption key is disabled or deleted.
     "KMS.DisabledException": errno.EACCES,
     "KMS.KMSInvalidStateException": errno.EACCES,
@@ -143,8 +142,10 @@ class Bucket:
             vars(self).pop("_client", None)
             return send(self._client)
         except _FAILURES as error:
-            number = _ERRNOS.get(_code(error), errno.EIO)
-            raise OSError(number, str(error), f"{self}/{name}".removesuffix("/")) from None
+            path = f"{self}/{name}".removesuffix("/")
+            if _code(error) == "InvalidObjectState":
+                raise Archived(errno.EACCES, str(error), path) from None
+            raise OSError(_ERRNOS.get(_code(error), errno.EIO), str(error), path) from None
 
     def _has_backup_after(self, name: str) -> bool:
         return any(it.endswith(".db") for it in self.files(after=name))

@@ -10,7 +10,7 @@ from pyetcd.maintenance.archive.catalog import Backup, Catalog, History, list_fo
 from pyetcd.maintenance.archive.changes import ChangeFile, list_changes, read_ahead
 from pyetcd.maintenance.archive.location import Location
 from pyetcd.maintenance.archive.replay import read_archive
-from pyetcd.maintenance.errors import BackupError
+from pyetcd.maintenance.errors import Archived, BackupError
 
 T = TypeVar("T")
 
@@ -33,6 +33,8 @@ class Verified(NamedTuple):
     # By the ID of the history
     periods: dict[tuple[int, int], list[Period]]
     change_files: int
+    # How many of them could not be read, because they are archived
+    archived: int
 
 
 def verify_changes(location: Location, damaged: Container[str] = ()) -> tuple[Verified, list[str]]:
@@ -76,6 +78,7 @@ class _Verification:
         self._damaged = damaged
         self._shipped_at: dict[ChangeFile, float] = {}
         self._errors: dict[ChangeFile, str] = {}
+        self._archived: set[ChangeFile] = set()
 
     def run(self) -> tuple[Verified, list[str]]:
         location, listing = self._location, self._catalog.read()
@@ -99,7 +102,7 @@ class _Verification:
                 problems.append(f"entries {first} to {last} are missing in {folder}")
             periods[history[0].history_id] = list(self._periods(history, files))
         count = sum(len(folders.get(name, [])) for name in listing.names)
-        return Verified(Branches(location, listing), periods, count), problems
+        return Verified(Branches(location, listing), periods, count, len(self._archived)), problems
 
     def _read(self, files: list[ChangeFile]) -> None:
         unread = [it for it in files if it not in self._shipped_at]
@@ -109,6 +112,8 @@ class _Verification:
                 self._errors.pop(file, None)
             except ValueError as error:
                 self._errors[file] = str(error)
+            except Archived:
+                self._archived.add(file)
             except PermissionError as error:
                 self._errors[file] = f"{self._location}/{file.name}: {error.strerror}"
 

@@ -11,7 +11,7 @@ from typing import Final
 
 from pyetcd.maintenance.archive.catalog import History, Listing, list_folders, newest_chain
 from pyetcd.maintenance.archive.changes import ChangeFile, read_changes
-from pyetcd.maintenance.archive.full_backup import Beginning, End
+from pyetcd.maintenance.archive.full_backup import UNREADABLE, Beginning, End
 from pyetcd.maintenance.archive.location import Location
 from pyetcd.maintenance.backup import SKIPPED_REVISIONS
 from pyetcd.server.ancestry import Ancestry
@@ -49,6 +49,12 @@ class Branches:
         newest = history[-1]
         indexes = [newest.summary.position.index, *(it.last.index for it in self._chain(history))]
         return End(*newest.history_id, max(indexes), max(it.name.time for it in history))
+
+    def ends(self) -> tuple[End, ...]:
+        """Return how far all histories reach, also archived ones, which can be retrieved later."""
+        times = {it.cluster_id: it.time for it in sorted(self.listing.unreadable)}
+        unreadable = (End(cluster_id, UNREADABLE, 0, time) for cluster_id, time in times.items())
+        return *map(self.end_of, self.listing.histories), *unreadable
 
     def follows(self, later: History, earlier: History) -> bool:
         """Tell whether a history began after the last file of another one was saved."""

@@ -43,6 +43,8 @@ from pyetcd.v3.store import FrozenStore
 _SUMMARY: Final = b"pyetcdSummary"
 _STATE: Final = b"pyetcdState"
 _UNICODE: Final = "surrogateescape"
+# The generation in the `End` of unreadable backups, of which only the names are known
+UNREADABLE: Final = -1
 
 
 class End(NamedTuple):
@@ -57,8 +59,10 @@ class End(NamedTuple):
 
     def includes(self, other: "End") -> bool:
         """Tell whether both belong to the same history, and the other one has nothing newer."""
-        is_same = (self.cluster_id, self.generation) == (other.cluster_id, other.generation)
-        return is_same and other.raft_index <= self.raft_index and other.time <= self.time
+        if self.cluster_id != other.cluster_id or other.time > self.time:
+            return False
+        is_within = self.generation == other.generation and other.raft_index <= self.raft_index
+        return is_within or self.generation == UNREADABLE
 
 
 class Beginning(NamedTuple):

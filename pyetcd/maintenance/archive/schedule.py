@@ -237,8 +237,7 @@ class ScheduledBackups:
         return listing, self._recent.own_history(listing, self._state)
 
     def _find_ends(self) -> tuple[End, ...]:
-        branches = Branches(self._location, self._whole_catalog.read())
-        return tuple(map(branches.end_of, branches.listing.histories))
+        return Branches(self._location, self._whole_catalog.read()).ends()
 
     def _next_backup(self, listing: Listing, history: History, others: tuple[End, ...]) -> Backup:
         """Describe a backup of the current state. Without `history`, it begins one."""

@@ -60,3 +60,23 @@ async def test_member_that_is_restored_late_joins_the_others(tmp_path: Path, is_
             await site.until(lambda: b"joined" in content_of(late.state))
             assert late.state.store.revision == site.leader.state.store.revision
             assert late.state.store.revision // SKIPPED_REVISIONS == steps
+
+
+@virtual
+async def test_retrieving_an_archived_ancestor_leaves_the_choice_unchanged(tmp_path: Path) -> None:
+    async with BackedUpSite(tmp_path, 1) as site:
+        await site.start()
+        await write(site, b"first")
+        (oldest,) = site.location.glob("*.db")
+        content = oldest.read_bytes()
+        for key in (b"second", b"third"):
+            earlier = list(site.location.glob("*.db"))
+            await site.lose_all_disks()
+            await restore_and_start(site, site.machines, site.location)
+            await write(site, key)
+            for file in earlier:
+                file.write_bytes(b"unreadable")
+        oldest.write_bytes(content)
+        await site.lose_all_disks()
+        await restore_and_start(site, site.machines, site.location)
+        assert set(content_of(site.leader.state)) == {b"first", b"second", b"third"}

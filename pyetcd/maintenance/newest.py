@@ -4,6 +4,7 @@ Both functions block, so call them in a thread.
 """
 
 import logging
+from functools import partial
 from pathlib import Path
 
 from pyetcd.bootstrap import Identity, NewestBackup
@@ -11,7 +12,7 @@ from pyetcd.maintenance.archive.branches import Branches
 from pyetcd.maintenance.archive.catalog import Catalog, last_index, newest_chain
 from pyetcd.maintenance.archive.choice import current_histories
 from pyetcd.maintenance.archive.location import open_location
-from pyetcd.maintenance.archive.replay import read_archive
+from pyetcd.maintenance.archive.replay import has_no_keys, read_archive
 from pyetcd.maintenance.backup import create_members, new_identities, skip_past
 from pyetcd.maintenance.creating import Target, require_empty
 from pyetcd.maintenance.errors import BackupError
@@ -28,7 +29,8 @@ def find_newest(catalog: Catalog) -> NewestBackup:
     location, listing = catalog.location, catalog.read()
     if not listing.names:
         return NewestBackup()
-    current = current_histories(Branches(location, listing), lambda _: False)
+    branches = Branches(location, listing)
+    current = current_histories(branches, partial(has_no_keys, branches))
     name = max([*listing.unreadable, *(it.name for history in current for it in history)])
     path = f"{location}/{name.file}"
     for history in listing.histories:

@@ -7,7 +7,10 @@ from pathlib import Path
 
 import pytest
 
+from pyetcd.maintenance.archive.catalog import Catalog
+from pyetcd.maintenance.archive.location import open_location
 from pyetcd.maintenance.backup import SKIPPED_REVISIONS
+from pyetcd.maintenance.newest import find_newest
 from pyetcd.sim.bootstrap.machine import Machine
 from pyetcd.v3.messages.rpc import PutRequest
 from tests.pyetcd.maintenance.archive.machines import (
@@ -80,3 +83,18 @@ async def test_retrieving_an_archived_ancestor_leaves_the_choice_unchanged(tmp_p
         await site.lose_all_disks()
         await restore_and_start(site, site.machines, site.location)
         assert set(content_of(site.leader.state)) == {b"first", b"second", b"third"}
+
+
+@virtual
+async def test_members_compare_their_locations_by_the_cluster_that_is_restored(
+    tmp_path: Path,
+) -> None:
+    async with BackedUpSite(tmp_path, 1) as site:
+        await site.start()
+        await write(site, b"key")
+        await site.lose_all_disks()
+        catalog = Catalog(open_location(site.location))
+        with_data = find_newest(catalog)
+        await site.start("--if-backups-exist=ignore")
+        await site.back_up()
+        assert find_newest(catalog) == with_data

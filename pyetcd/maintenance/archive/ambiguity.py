@@ -19,6 +19,10 @@ class AmbiguityCheck:
         # Finding this out can require a replay, so it is repeated only if the history grows.
         self._is_empty: dict[End, bool] = {}
         self.is_ambiguous = False
+        # The histories that seem to have replaced the member's own, which is idle
+        self._successors: list[tuple[int, int]] = []
+        # Whether a full backup should show that it still runs. The caller resets this.
+        self.needs_full_backup = False
 
     def run(self, history_id: tuple[int, int]) -> None:
         """Update `is_ambiguous` for the member's own history. Blocks, and raises OSError."""
@@ -43,3 +47,7 @@ class AmbiguityCheck:
                 " ".join(others),
             )
         self.is_ambiguous = bool(others)
+        ids = [it[0].history_id for it in current]
+        successors = [] if history_id in ids else ids
+        if successors != self._successors:
+            self._successors, self.needs_full_backup = successors, bool(successors)

@@ -1,4 +1,4 @@
-"""Saves a full backup in each slot of `--backup-interval`, and whenever the shipper needs one.
+"""Saves a full backup in each slot of `--backup-interval`, and whenever an extra one is needed.
 
 The event loop encodes the file in short steps, and a worker writes it, so slow, full or hanging
 storage delays no request.
@@ -48,7 +48,7 @@ log = logging.getLogger(__name__)
 # The pause after a failure doubles from the first value to the second.
 _FIRST_RETRY_SECONDS: Final = 2.0
 _LAST_RETRY_SECONDS: Final = 60.0
-# The shortest time between a backup and an extra one for the shipper
+# The shortest time between a backup and an extra one
 _SPACING_SECONDS: Final = 30.0
 # How long each follower waits for the one before it, unless the interval is short
 _FOLLOWER_SECONDS: Final = 60.0
@@ -166,7 +166,7 @@ class ScheduledBackups:
         while True:
             pause = min(_POLL_SECONDS, interval / _FOLLOWERS_PER_SLOT)
             slot = self._now() // interval
-            is_needed = self._shipper.needs_full_backup
+            is_needed = self._shipper.needs_full_backup or self._ambiguity.needs_full_backup
             is_needed = is_needed and clock() - self._saved_at >= _SPACING_SECONDS
             if slot == finished_slot and not is_needed:
                 due_since = clock()
@@ -299,7 +299,7 @@ class ScheduledBackups:
             frozen.release()
             self._shipper.end_full_backup(is_saved=is_saved)
         self._last_success, self._saved_at = name.time, asyncio.get_running_loop().time()
-        self._history_id = backup.history_id
+        self._history_id, self._ambiguity.needs_full_backup = backup.history_id, False
         log.info("saved the backup %s/%s with %d bytes", self._location, name.file, size)
 
     def _give_way(self, frozen: FrozenStore, reason: str, seconds: float) -> None:

@@ -98,3 +98,21 @@ async def test_members_compare_their_locations_by_the_cluster_that_is_restored(
         await site.start("--if-backups-exist=ignore")
         await site.back_up()
         assert find_newest(catalog) == with_data
+
+
+@virtual
+async def test_idle_cluster_soon_shows_that_a_copy_has_not_replaced_it(tmp_path: Path) -> None:
+    async with BackedUpSite(tmp_path, 1) as site:
+        await site.start()
+        await write(site, b"production")
+        for _ in range(2):
+            site.move()
+            await site.lose_all_disks()
+            await restore_and_start(site, site.machines, min(site.location.glob("*.db")))
+            await write(site, b"trial")
+            await site.lose_all_disks()
+            site.move()
+            saved = len(list(site.location.glob("*.db")))
+            await asyncio.sleep(130)
+            assert "several clusters" in ctl("snapshot", "status", site.location).err
+            assert len(list(site.location.glob("*.db"))) == saved + 1

@@ -70,10 +70,13 @@ class Branches:
         ancestry = ancestry_of(later)
         if ancestry is None:
             is_successor = _looks_restored(later, earlier)
+        elif later is not next(
+            it for it in self._of_cluster(later[0].name.cluster_id) if ancestry_of(it) == ancestry
+        ):
+            # A cluster that went back to an old copy of its disk repeats an earlier record.
+            is_successor = False
         elif self._ancestors(later) & self._ancestors(earlier):
-            # A cluster that went back to an old copy of its disk still has its earlier record.
-            is_same_cluster = later[0].name.cluster_id == earlier[0].name.cluster_id
-            is_successor = not is_same_cluster or ancestry != ancestry_of(earlier)
+            is_successor = True
         else:
             # An unrelated cluster that ran beside the predecessor only shares the location.
             parents = self._of_cluster(ancestry.cluster_id)

@@ -132,8 +132,11 @@ async def test_restore_does_not_replace_an_unrelated_cluster(tmp_path: Path) -> 
         assert restored_keys(site.location).count("--from") == 2
 
 
+@pytest.mark.parametrize("is_restored_again", [False, True])
 @virtual
-async def test_old_copy_of_a_restored_disk_replaces_nothing(tmp_path: Path) -> None:
+async def test_old_copy_of_a_restored_disk_replaces_nothing(
+    tmp_path: Path, is_restored_again: bool
+) -> None:
     async with BackedUpSite(tmp_path, 1) as site:
         await site.start()
         await write(site, b"first")
@@ -146,6 +149,9 @@ async def test_old_copy_of_a_restored_disk_replaces_nothing(tmp_path: Path) -> N
             await write(site, key)
         site.step_clocks(HOUR)
         await site.back_up()
+        if is_restored_again:
+            await restore(site)
+            await write(site, b"current")
         await site.machines[0].mount(copy)
         await site.start()
         await write(site, b"stale")

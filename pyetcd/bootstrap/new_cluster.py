@@ -89,7 +89,7 @@ async def _describe_backups(backups: Backups) -> str:
 async def _is_running(
     config: Config, cluster: Membership, member: Member, network: Network
 ) -> bool:
-    """Tell whether the cluster runs already. Raises BootstrapError if this member cannot join."""
+    """Tell whether the cluster has had a quorum. Raises BootstrapError if this one cannot join."""
     others = [other for other in cluster.in_order() if other.id != member.id]
     urls = sorted(url for other in others for url in other.peer_urls)
     # The URLs that answered for another cluster.
@@ -100,7 +100,8 @@ async def _is_running(
         async for remote in clusters:
             if remote.cluster_id == cluster.id:
                 _check_is_founder(config, member, remote)
-                is_running = True
+                # Members publish their client URLs as soon as the cluster has a quorum.
+                is_running = is_running or any(it.client_urls for it in remote.members)
             else:
                 foreign.add(remote.url)
                 _check_is_other(config, cluster, member, remote, foreign)

@@ -79,8 +79,14 @@ def place_of_file(source: Path | S3Url, data: "Data") -> tuple[int, int]:
     try:
         branches = Branches(location, Catalog(location).read())
         later = branches.revisions_after(name.cluster_id, last.index, v3.store.revision)
-    except PermissionError:
+    except OSError as error:
         later = 0  # Access to the file alone is enough for a restore.
+        logging.getLogger("pyetcd.maintenance").warning(
+            "cannot read the other backups in %s: %s; if this one predates an earlier restore, pass"
+            " a --bump-revision that exceeds the lost cluster's revision",
+            location,
+            error.strerror,
+        )
     return name.cluster_id, later
 
 

@@ -291,6 +291,20 @@ def test_policy_that_denies_all_reads_is_an_error(bucket: Location, link: BadLin
     assert raised.value.errno == errno.EIO
 
 
+@pytest.mark.slow
+@needs_s3
+def test_single_backup_is_restored_without_permission_to_list(
+    bucket: Location,
+    backups: list[str],
+    link: BadLink,
+    tmp_path: Path,
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    link.rejects = r"GET [^ ]*list-type=2", 403, "AccessDenied"
+    assert run(["snapshot", "restore", f"{bucket}/{backups[-1]}", f"--data-dir={tmp_path}"]) == 0
+    assert "cannot read the other backups" in capsys.readouterr().err
+
+
 def test_missing_extra_is_named(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], tmp_path: Path
 ) -> None:

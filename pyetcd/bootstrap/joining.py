@@ -6,6 +6,7 @@ gets the member list from a running one, and finds its own entry by its peer URL
 """
 
 import logging
+from collections import Counter
 from typing import Final
 
 from pyetcd.bootstrap.advice import already_bootstrapped, how_to_join
@@ -40,34 +41,33 @@ async def joining_identity(
             f" the given urls ({asked}); list the running members in --initial-cluster, or set"
             " --initial-cluster-state new if this is the first start of the whole cluster"
         )
-    errors: list[BootstrapError] = []
-    has_run: set[int] = set()
-    seconds = probe_seconds(config, _ASK_AGAIN_SECONDS)
-    # A member that is cut off has a stale list, so a refusal must hold for all lists.
-    while remote is not None:
-        has_run |= {it.id for it in remote.members if it.client_urls}
-        try:
-            return await _identity_in(config, cluster, member, remote, network, has_run)
-        except BootstrapError as error:
-            errors.append(error)
-        urls.remove(remote.url)
-        remote = await first_cluster(
-            urls, network, timeout_seconds=seconds, failure_level=logging.DEBUG
-        )
-    raise errors[0]
+    try:
+        return await _identity_in(config, cluster, member, remote, network)
+    except BootstrapError:
+        # A member that is cut off has a stale list. That can be any of them, so only a list that
+        # more members share overrules the first.
+        lists = [remote]
+        seconds = probe_seconds(config, _ASK_AGAIN_SECONDS)
+        while other := await first_cluster(
+            [url for url in urls if url not in {it.url for it in lists}],
+            network,
+            timeout_seconds=seconds,
+            failure_level=logging.DEBUG,
+        ):
+            lists.append(other)
+        counts = Counter(it.members for it in lists)
+        common = max(lists, key=lambda it: counts[it.members])
+        if common is remote:
+            raise
+    return await _identity_in(config, cluster, member, common, network)
 
 
 async def _identity_in(
-    config: Config,
-    cluster: Membership,
-    member: Member,
-    remote: RemoteCluster,
-    network: Network,
-    has_run: set[int],
+    config: Config, cluster: Membership, member: Member, remote: RemoteCluster, network: Network
 ) -> Identity:
     """Return the identity according to one member's list. Raises BootstrapError."""
     own = await _find_own_entry(config, cluster, member, remote, network)
-    if own.id in has_run:
+    if own.client_urls:
         advertised = config.initial_advertise_peer_urls
         is_given = "initial-advertise-peer-urls" in config.explicit
         if is_given and not await same_urls(advertised, own.peer_urls, network):

@@ -410,14 +410,23 @@ async def test_advice_follows_the_list_that_most_members_have(tmp_path: Path, fi
 async def test_stale_member_does_not_block_a_member_that_was_added_again(
     tmp_path: Path, first: str
 ) -> None:
-    world = StaleWorld([OLD, CUT_OFF, LEADER], [UNNAMED._replace(id=7), CUT_OFF, LEADER], first)
-    got = await start(world, tmp_path, extra="-initial-cluster-state existing")
+    current = [UNNAMED._replace(id=7), CUT_OFF, LEADER, FOURTH]
+    world = StaleWorld([OLD, CUT_OFF, LEADER, FOURTH], current, first)
+    world.serve(world.current, *FOURTH.peer_urls)
+    peers = f"a={A},b={B},c={C},d={FOURTH.peer_urls[0]}"
+    got = await start(
+        world, tmp_path, extra=f"-initial-cluster-state existing -initial-cluster {peers}"
+    )
     assert got.identity.member_id == 7
 
 
+@pytest.mark.parametrize("used_id", [1, 7])
 @virtual_time
-async def test_stale_member_does_not_hide_that_a_joining_member_has_run(tmp_path: Path) -> None:
-    world = StaleWorld([UNNAMED, CUT_OFF, LEADER], [OLD, CUT_OFF, LEADER], first=C)
+async def test_stale_member_does_not_hide_that_a_joining_member_has_run(
+    tmp_path: Path, used_id: int
+) -> None:
+    current = [OLD._replace(id=used_id), CUT_OFF, LEADER]
+    world = StaleWorld([UNNAMED, CUT_OFF, LEADER], current, first=C)
     with pytest.raises(BootstrapError, match="already been bootstrapped"):
         await start(world, tmp_path, extra="-initial-cluster-state existing")
 

@@ -157,6 +157,8 @@ def _gaps(
         (max(after, _index(backup)), min(last, _index(following)))
         for backup, following in pairwise(history)
         for after, last in history[-1].summary.kept_changes
+        # The changes that began later belong to a backup which an operator has deleted.
+        if after <= _index(backup)
     ]
     reached, remaining = 0, iter(files)
     file = next(remaining, None)

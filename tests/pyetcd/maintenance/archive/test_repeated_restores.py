@@ -2,6 +2,7 @@
 
 import asyncio
 import math
+import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -12,7 +13,7 @@ from pyetcd.maintenance.archive.location import open_location
 from pyetcd.maintenance.backup import SKIPPED_REVISIONS
 from pyetcd.maintenance.newest import find_newest
 from pyetcd.sim.bootstrap.machine import Machine
-from pyetcd.v3.messages.rpc import PutRequest
+from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest
 from tests.pyetcd.maintenance.archive.machines import (
     BackedUpSite,
     content_of,
@@ -116,3 +117,31 @@ async def test_idle_cluster_soon_shows_that_a_copy_has_not_replaced_it(tmp_path:
             await asyncio.sleep(130)
             assert "several clusters" in ctl("snapshot", "status", site.location).err
             assert len(list(site.location.glob("*.db"))) == saved + 1
+
+
+@virtual
+async def test_status_passes_after_a_protected_backup_is_deleted(tmp_path: Path) -> None:
+    limits = "--max-backups=1", "--max-daily-backups=0", "--max-weekly-backups=0"
+    async with BackedUpSite(tmp_path, 1, *limits) as site:
+
+        async def pass_hours(count: int) -> None:
+            for _ in range(count):
+                await write(site, b"a")
+                await site.back_up()
+                site.step_clocks(3600)
+                await site.back_up()
+                await asyncio.sleep(1)
+
+        await site.start()
+        for key in b"abcdefgh":
+            await write(site, bytes([key]))
+        await pass_hours(1)
+        for first in (b"d", b"b"):
+            await site.propose(DeleteRangeRequest(first, b"z"))
+            await pass_hours(3)
+        _, protected, _ = sorted(site.location.glob("*.db"))
+        protected.unlink()
+        shutil.rmtree(site.location / "changes" / protected.stem)
+        await pass_hours(1)
+        status = ctl("snapshot", "status", site.location)
+        assert status.status == 0, status.err

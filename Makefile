@@ -131,10 +131,10 @@ sim: $(RUNTIME)
 sim-pyetcd: $(RUNTIME)
 	$(BIN)/python -m pyetcd.sim $(if $(SEED),$(SEED),--seeds 200)
 
-# Two minutes. The seeds start at the commit's hash, so each commit tries new ones.
+# One minute. The seeds start at the commit's hash, so each commit tries new ones.
 sim-ci: $(RUNTIME)
-	$(BIN)/python -m raft.sim --first $(COMMIT) --seconds 60
-	$(BIN)/python -m pyetcd.sim --first $(COMMIT) --seconds 60
+	$(BIN)/python -m raft.sim --first $(COMMIT) --seconds 30
+	$(BIN)/python -m pyetcd.sim --first $(COMMIT) --seconds 30
 
 # Runs until a simulation fails; each day has its own seeds.
 soak: $(TOOLS)

@@ -29,7 +29,7 @@ Each flag can also be set with an environment variable, such as `ETCD_DATA_DIR` 
 although the command line takes precedence and empty variables are ignored.
 
 Sizes and times accept units, as in `64MiB`, `2GB`, `100ms`, `5s` and `7d`. A plain number has the
-unit that the flag's description names.
+unit that the flag's description names; if it names none, the unit is required.
 """
 # Headings for the sections whose title is a command name
 HEADINGS = {GRPC_PROXY.title: "gRPC proxy", DISCOVERY.title: "Discovery service"}

@@ -193,9 +193,10 @@ def _command_for(request: RevertRequest) -> Revert | Undo:
 
 
 def _needs_transaction(plan: RevertPlan, command: Revert | Undo) -> bool:
-    """Return whether the command could lose a renamed value. Raises V3Error if nothing else can.
+    """Return whether the command could lose a renamed value, which a transaction would keep.
 
     Even if it would not lose one now, a client may write an old name before an undo is applied.
+    Raises V3Error if a value must be kept but the transaction would be too large.
     """
     if not (plan.kept or (plan.reverses_rename and isinstance(command, Undo))):
         return False

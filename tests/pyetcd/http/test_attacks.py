@@ -231,12 +231,13 @@ def test_requests_wait_for_a_client_that_takes_no_large_answers(server: Server) 
         for id in range(1, 101, 2):
             data = f.frame(f.DATA, f.END_STREAM, f.number(id), bytes(10_000))
             client.send(head(id, large, end=False) + data)
-        client.receive_until(f.HEADERS, 51)
+        client.receive_until(f.HEADERS, 93)
         client.send(PING)
         client.receive_until(f.PING)
-        assert len(server.app.started) == 27
+        # Each response has 10 MB, so these reach the reserve of the budget.
+        assert len(server.app.started) == 47
         client.send(f.frame(f.RST_STREAM, 0, ONE, f.number(8)))
-        client.receive_until(f.HEADERS, 55)
+        client.receive_until(f.HEADERS, 95)
 
 
 @pytest.mark.parametrize("data", [b"", f.frame(f.HEADERS, 0, ONE, b"")], ids=["idle", "no end"])

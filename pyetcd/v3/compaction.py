@@ -7,8 +7,9 @@ With --auto-compaction-retention, the history may fill its whole allowance (see 
 it, the history stays within the lower `history_limit`, except for keys that were deleted in the
 last hour: a deletion frees as much of the quota as its history needs, so it can be reverted.
 
-Compacted versions stay in memory while a response or a snapshot needs them. While writes wait for
-that memory, these readers are asked to give way; see `pyetcd/server/readers.py`.
+Compacted versions stay in memory while they are needed: all of them for a snapshot, and for a large
+response only those that it has pinned. While writes wait for that memory, these readers are asked
+to give way; see `pyetcd/server/readers.py`.
 """
 
 import logging
@@ -88,25 +89,46 @@ class AutoCompaction:
 
     def _on_update(self) -> None:
         store = self._store
-        if store.is_discarding:
-            if store.can_discard:
-                if not self._is_freeing:
-                    self._is_freeing = True
-                    self._server.call_later(0.0, self._free)
-            elif not self._is_interrupting and self._budget.pressure_seconds() >= 0:
-                self._is_interrupting = True
-                # Not now, because the applier may be in the middle of a batch.
-                self._server.call_later(0.0, self._interrupt_readers)
-        elif (
+        if store.is_discarding or store.pinned_size:
+            self._reclaim()
+        if not self._is_freeing and (
             self._budget.history_size > self._budget.history_allowance
             or store.history_size - store.deleted_size > self._limit()
         ):
             self._begin_compaction()
 
+    def _reclaim(self) -> None:
+        """Free compacted versions, and interrupt the readers that keep writes waiting for them."""
+        is_held_up = self._store.is_discarding
+        if self._store.can_discard:
+            is_held_up = False
+            if not self._is_freeing:
+                self._is_freeing = True
+                self._server.call_later(0.0, self._free)
+        is_held_up = is_held_up or self._pins_exceed_budget()
+        if is_held_up and not self._is_interrupting and self._budget.pressure_seconds() >= 0:
+            self._is_interrupting = True
+            # Not now, because the applier may be in the middle of a batch.
+            self._server.call_later(0.0, self._interrupt_readers)
+
     def _interrupt_readers(self) -> None:
+        self._budget.update()  # Versions may have been freed meanwhile.
         self._is_interrupting = False
         if (seconds := self._budget.pressure_seconds()) >= 0:
             self._store.interrupt_readers(seconds)
+            self._store.interrupt_pins(self._room_for_pins(), seconds)
+
+    def _room_for_pins(self) -> int:
+        """Return how much responses may keep if all other history of the keys is compacted.
+
+        The budget has to be up to date.
+        """
+        budget = self._budget
+        return budget.history_allowance - (budget.history_size - self._state.history_size)
+
+    def _pins_exceed_budget(self) -> bool:
+        size = self._store.pinned_size
+        return size > 0 and size > self._room_for_pins()
 
     def _limit(self) -> int:
         """Return the limit for all history except recent deletions."""
@@ -122,8 +144,9 @@ class AutoCompaction:
             self._state.discard()
             self._server.call_later(0.0, self._free)
         else:
+            self._budget.update()
             self._is_freeing = False
-            if not self._store.is_discarding:
+            if not self._store.is_discarding and not self._pins_exceed_budget():
                 self._budget.restart_pacing()
             self._budget.update()
 

@@ -123,7 +123,7 @@ class V3State:
         """
         store = self.store
         can_shrink = store.compact_revision < store.revision or store.is_discarding
-        return store.history_size if can_shrink else 0
+        return store.pinned_size + (store.history_size if can_shrink else 0)
 
     def needs_space(self, command: Any) -> bool:
         """Return whether a command can enlarge the state."""
@@ -214,9 +214,10 @@ class V3State:
         """
         if self.store.is_discarding and not self.store.can_discard:
             return  # Snapshots and large reads still need them.
-        began_at = self.compaction_times.clock()
+        began_at, is_compaction = self.compaction_times.clock(), self.store.is_discarding
         self.store.discard(_DISCARDED_VERSIONS + added)
-        self.compaction_times.add_step(began_at, is_last=not self.store.is_discarding)
+        if is_compaction:
+            self.compaction_times.add_step(began_at, is_last=not self.store.is_discarding)
 
     def alarm_names(self) -> list[str]:
         """Return the names of the active alarms, such as "NOSPACE"."""

@@ -4,7 +4,7 @@ The encoders yield an empty piece wherever other clients should be served.
 """
 
 from collections.abc import Callable, Generator, Iterable, Iterator
-from typing import Final
+from typing import Any, Final
 
 from pyetcd.step_size import StepSize
 from pyetcd.v3.messages.message import Message
@@ -41,8 +41,18 @@ class Parts(Message):
         self.is_short = False
         # Whether the caller has already reserved memory for sending it
         self.is_reserved = False
+        # Where its keys and values come from: a list or a `LargeRange` for each operation. None if
+        # it can refer to anything in the store.
+        self.sources: list[Any] | None = None
         # Whatever has to stay alive for as long as the message does
         self.kept: object = None
+
+    def draw_last(self) -> "Iterable[Message | None]":
+        """Like `draw`, for the pass that sends the message. No other one may follow."""
+        for source in self.sources or []:
+            if not isinstance(source, list):
+                source.expect_last_pass()
+        return self.draw()
 
     def encode(self) -> bytes:
         return b"".join([part.encode() for part in self.draw() if part is not None])
@@ -78,7 +88,9 @@ class Outer(Message):
 
 def messages_in(response: Message) -> Iterable[Message | None]:
     """Return the messages that a stream sends for a response. None stands for a step."""
-    return response.draw() if isinstance(response, Parts) and not response.name else [response]
+    if isinstance(response, Parts) and not response.name:
+        return response.draw_last()
+    return [response]
 
 
 def measure(message: Message) -> Generator[None, None, int]:
@@ -99,7 +111,7 @@ def measure(message: Message) -> Generator[None, None, int]:
 
 def binary_pieces(message: Message) -> Iterator[bytes]:
     """Yield the binary form of a message that has been measured."""
-    for part in message.draw() if isinstance(message, Parts) else [message]:
+    for part in message.draw_last() if isinstance(message, Parts) else [message]:
         if part is None:
             yield b""
         elif isinstance(part, Outer):
@@ -137,7 +149,7 @@ def json_pieces(message: Message) -> Iterator[bytes]:
         yield from message.json_pieces()
         return
     separator = ""
-    for part in message.draw():
+    for part in message.draw_last():
         if part is None:
             yield b""
         elif not message.name:

@@ -100,7 +100,9 @@ class KVService(Service):
     def _range_stream(self, request: RangeRequest) -> Message:
         response = divided(self._range(request), PIECE_BYTES)
         if isinstance(response, Parts):
-            return Parts("", partial(_streamed, response), response.collected_bytes)
+            stream = Parts("", partial(_streamed, response), response.collected_bytes)
+            stream.sources = response.sources
+            return stream
         return RangeStreamResponse(cast(RangeResponse, response))
 
     def put(self, request: PutRequest, call: Call) -> None:

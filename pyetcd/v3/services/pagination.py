@@ -53,20 +53,26 @@ def divided(response: Message, limit: int) -> Message:
     if isinstance(response, RangeResponse):
         if is_large(response.kvs, limit):
             first = RangeResponse(response.header, None, response.more, response.count)
-            return listing("kvs", first, response.kvs, size_of, _range_with)
+            return _showing(response.kvs, listing("kvs", first, response.kvs, size_of, _range_with))
     elif isinstance(response, PutResponse):
         if response.prev_kv is not None and size_of(response.prev_kv) > limit:
             parts = Parts("", lambda: [response])
             parts.is_short = True
-            return parts
+            return _showing([response.prev_kv], parts)
     elif isinstance(response, TxnResponse):
         if not _are_small(response.responses, limit):
             outcome = TxnResponse(response.header, response.succeeded)
             return txn_with(outcome, [*response.responses], limit)
     elif isinstance(response, DeleteRangeResponse) and is_large(response.prev_kvs, limit):
         deleted = DeleteRangeResponse(response.header, response.deleted)
-        return listing("prev_kvs", deleted, response.prev_kvs, size_of, _deletion_with)
+        parts = listing("prev_kvs", deleted, response.prev_kvs, size_of, _deletion_with)
+        return _showing(response.prev_kvs, parts)
     return response
+
+
+def _showing(source: list[KeyValue] | LargeRange, parts: Parts) -> Parts:
+    parts.sources = [source]
+    return parts
 
 
 def listing(
@@ -135,7 +141,7 @@ def range_in_parts(header: ResponseHeader, found: LargeRange) -> Parts:
                 has_begun = True
                 yield response
 
-    return Parts("kvs", draw, found.collected_bytes)
+    return _showing(found, Parts("kvs", draw, found.collected_bytes))
 
 
 def divided_listing(response: Message, name: str) -> Message:
@@ -159,17 +165,29 @@ def txn_with(response: TxnResponse, operations: list[ResponseOp | Outer], limit:
         return response
     parts: list[Message | None] = [response]
     collected_bytes, is_short = 0, True
+    sources: list[Any] = []
     for operation in operations:
         part = operation if isinstance(operation, Outer) else _divided_operation(operation)
         if isinstance(part, Outer):
             collected_bytes += part.content.collected_bytes
             is_short = is_short and part.content.is_short
+            sources += part.content.sources or []
             parts += [part, None]
         else:
+            sources += _lists_in(part)
             parts += [TxnResponse(responses=[part]), None]
     large = Parts("responses", lambda: parts, collected_bytes)
-    large.is_short = is_short
+    large.is_short, large.sources = is_short, sources
     return large
+
+
+def _lists_in(result: ResponseOp) -> list[list[KeyValue]]:
+    """Return the keys of each operation in a result that has some."""
+    if result.response_txn is not None:
+        return [kvs for nested in result.response_txn.responses for kvs in _lists_in(nested)]
+    found: list[KeyValue] = []
+    _collect([result], found)
+    return [found] if found else []
 
 
 def _are_small(results: list[ResponseOp], limit: int) -> bool:

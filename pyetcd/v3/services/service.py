@@ -27,7 +27,7 @@ from pyetcd.v3.messages.rpc import RangeRequest, ResponseHeader
 from pyetcd.v3.messages.wire import varint
 from pyetcd.v3.services.guard import Guard
 from pyetcd.v3.services.pagination import divided, whole_bytes
-from pyetcd.v3.services.slow_readers import keep_history_since
+from pyetcd.v3.services.slow_readers import keep_versions_of
 from pyetcd.v3.store import Store
 from pyetcd.v3.transport.call import Call
 from raft import NO_ROOM
@@ -70,16 +70,13 @@ class Service:
         return header
 
     def answer(self, call: Call, response: Message, request: Message | None = None) -> None:
-        """End a call with a response that can refer to any number of versions.
-
-        If `request` is a range, the history before its revision need not be kept.
-        """
+        """End a call with a response that can refer to any number of versions."""
         response = divided(response, whole_bytes(call))
         if isinstance(response, Parts):
             revision = self.store.compact_revision
             if isinstance(request, RangeRequest):
                 revision = request.revision if request.revision > 0 else self.store.revision
-            response.kept = keep_history_since(revision, call, self.store)
+            response.kept = keep_versions_of(response, revision, call, self.store)
         call.answer(response)
 
     def crash_later(self, call: Call, error: Exception) -> None:

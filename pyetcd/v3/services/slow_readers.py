@@ -1,14 +1,20 @@
 """Keeps a slow client from holding more old versions than the history's budget allows.
 
 A large response refers to versions until its client has read them, which can take for ever. So it
-keeps the history, where the budget counts them, and fails if it holds up writes for too long.
+pins them in the store, where the budget counts them, and fails if it holds up writes for too
+long.
 """
 
+from collections.abc import Sequence
 from functools import partial
+from weakref import ref
 
 from pyetcd.server.apply import ApiState
 from pyetcd.server.readers import PastReader, must_give_way
+from pyetcd.v3.messages import Parts
 from pyetcd.v3.store import Store
+from pyetcd.v3.store.large_range import LargeRange
+from pyetcd.v3.store.pins import Pin
 from pyetcd.v3.transport.call import Call
 
 
@@ -17,11 +23,40 @@ def keep_history_for(call: Call, store: ApiState) -> PastReader:
     return store.add_reader(partial(_interrupt, call))
 
 
-def keep_history_since(revision: int, call: Call, store: Store) -> PastReader:
-    """Like `keep_history_for`, for a response that shows nothing before a revision."""
-    reader = store.keep_history(revision)
-    reader.on_interrupt(partial(_interrupt, call))
-    return reader
+def keep_versions_of(response: Parts, since: int, call: Call, store: Store) -> Sequence[PastReader]:
+    """Like `keep_history_for`, but only for what a response shows of revisions from `since` on."""
+    if response.sources is None:
+        return [store.add_reader(partial(_interrupt, call))]
+    pins: list[Pin] = []
+    for source in response.sources:
+        pins += [source.pin] if isinstance(source, LargeRange) else store.pin_result(source, since)
+    return _interruptible(pins, call)
+
+
+def keep_events(
+    key: bytes, range_end: bytes, revision: int, call: Call, store: Store
+) -> Sequence[PastReader]:
+    """Keep what the events of one revision show of a range.
+
+    The later changes, with which the watch continues, are kept only until memory is short.
+    """
+    later = store.keep_history(revision)
+    weak = ref(later)
+    later.on_interrupt(lambda _reason, _seconds: _release(weak()))
+    pins = [store.pin(key, range_end, at) for at in (revision - 1, revision)]
+    return [later, *_interruptible(pins, call)]
+
+
+def _release(reader: PastReader | None) -> None:
+    if reader is not None:
+        reader.release()
+
+
+def _interruptible(pins: list[Pin], call: Call) -> list[Pin]:
+    interrupt = partial(_interrupt, call)
+    for pin in pins:
+        pin.on_interrupt(interrupt)
+    return pins
 
 
 def _interrupt(call: Call, reason: str, seconds: float) -> None:

@@ -20,7 +20,7 @@ from pyetcd.v3.messages import Encoded, Parts
 from pyetcd.v3.messages.rpc import WatchCreateRequest
 from pyetcd.v3.services.pagination import whole_bytes
 from pyetcd.v3.services.service import Service
-from pyetcd.v3.services.slow_readers import keep_history_since
+from pyetcd.v3.services.slow_readers import keep_events
 from pyetcd.v3.services.watch_events import Events, SharedResponses
 from pyetcd.v3.store import Change, RangeWatcher
 from pyetcd.v3.store.readers import Reader
@@ -103,7 +103,13 @@ class Delivery:
             self._sent_bytes += len(response.prefixed)
             self.call.send(response)
 
-    def send_large(self, changes: list[Change], response: Parts, done: Callable[[], None]) -> None:
+    def send_large(
+        self,
+        watcher: RangeWatcher,
+        changes: list[Change],
+        response: Parts,
+        done: Callable[[], None],
+    ) -> None:
         """Send one large response with these changes, or its fragments, and call `done`."""
         reservation, self._reservation = self._reservation, None
         size = _CHANGE_BYTES * min(len(changes), HISTORY_LIMIT) if reservation is None else 0
@@ -112,8 +118,14 @@ class Delivery:
         elif self.is_open:
             self._is_sending, self._sending_revision = True, changes[0].kv.mod_revision
             response.is_reserved = reservation is not None
-            reader = keep_history_since(self._sending_revision, self.call, self.service.store)
-            response.kept = reader, reservation
+            # Several revisions share a response only if it is small; see `History.read`.
+            revision, store = self._sending_revision, self.service.store
+            key, range_end = watcher.key, watcher.range_end
+            if len(changes) <= HISTORY_LIMIT:
+                keys = [change.kv.key for change in changes]
+                key, range_end = min(keys), max(keys) + b"\0"
+            kept = keep_events(key, range_end, revision, self.call, store)
+            response.kept = kept, reservation
             self.call.send_large(response, partial(self._on_sent, size, done))
             if self._is_sending:
                 self._check_stall_later()
@@ -339,7 +351,7 @@ class OneWatch:
             self.is_sending = True
             self._store.suspend(self._watcher)
             response = events.large_response(delivery.responses.header_at(revision), changes)
-            delivery.send_large(changes, response, self._on_sent)
+            delivery.send_large(self._watcher, changes, response, self._on_sent)
         else:
             delivery.send_events(
                 delivery.responses.get(

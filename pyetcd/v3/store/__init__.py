@@ -11,7 +11,8 @@
     watch.py, watchers.py   watchers, and the changes that they receive
     prefixes.py             finds the watchers of a key
     frozen.py, snapshot.py  the store at one moment, and its encoded form
-    readers.py              counts who still needs old versions
+    readers.py              counts who still needs the whole history
+    pins.py, kept.py        the compacted versions that large responses still show
 
 Nothing here reads a clock or does I/O. Requests and responses are the messages of etcd. Begin with
 `store.py`.

@@ -52,13 +52,21 @@ class History:
         """Return the number of changes from a revision on."""
         return len(self._versions) - self._position(revision)
 
+    def positions_since(self, revision: int) -> tuple[int, int]:
+        """Return where the changes from a revision on now begin and end; see `at_positions`."""
+        return self._removed + self._position(revision), self._removed + len(self._versions)
+
+    def at_positions(self, start: int, end: int) -> Iterator[Version]:
+        """Return the changes between two positions, which do not move when others are taken."""
+        return chain.from_iterable(self._slices(start, end))
+
     def between(self, first: int, last: int) -> Iterator[Version]:
         """Return the changes of these revisions and those between them.
 
         Later changes do not matter, as long as none of the returned ones is taken.
         """
         start, end = self._position(first), self._position(last + 1)
-        return chain.from_iterable(self._slices(self._removed + start, self._removed + end))
+        return self.at_positions(self._removed + start, self._removed + end)
 
     def _slices(self, start: int, end: int) -> Iterator[list[Version]]:
         """Yield the changes between two positions, which count the removed versions too."""

@@ -12,6 +12,7 @@ from typing import Final
 from pyetcd.scheduler import Steps
 from pyetcd.step_size import StepSize
 from pyetcd.v3.messages.kv import KeyValue
+from pyetcd.v3.store.kept import Kept
 from pyetcd.v3.store.sorted_keys import SortedKeys
 from pyetcd.v3.store.version import Version
 
@@ -94,22 +95,32 @@ class Keys:
         keys = _irange(self._present, key, range_end)
         return [*map(self._newest.__getitem__, islice(keys, limit))]
 
-    def pages(self, key: bytes, range_end: bytes, revision: int) -> Iterator[list[Version]]:
+    def pages(
+        self, key: bytes, range_end: bytes, revision: int, kept: Kept | None = None
+    ) -> Iterator[list[Version]]:
         """Yield the content of a range at a revision, in order. A page can be empty.
 
-        Changes between two pages do not matter, as long as no old version is discarded.
+        Changes between two pages do not matter, as long as `kept` receives those of its versions
+        that are discarded.
         """
-        while names := self._first_names(key, range_end):
-            yield from self._contents_at(names, revision)
+        while names := self._first_names(key, range_end, kept):
+            yield from self._contents_at(names, revision, kept)
             # The first key that can follow
             key = names[-1] + b"\0"
 
-    def _first_names(self, key: bytes, range_end: bytes) -> list[bytes]:
+    def _first_names(self, key: bytes, range_end: bytes, kept: Kept | None) -> list[bytes]:
         """Return the first keys of a range, those that are deleted included."""
         both = [_irange(keys, key, range_end) for keys in (self._present, self._deleted)]
-        return sorted([name for keys in both for name in islice(keys, PAGE_KEYS)])[:PAGE_KEYS]
+        names = [name for keys in both for name in islice(keys, PAGE_KEYS)]
+        if kept is None or not kept.size:
+            return sorted(names)[:PAGE_KEYS]
+        names += islice(kept.names(key, range_end), PAGE_KEYS)
+        # Repetitions go last, or the page could reach beyond the kept names that it has seen.
+        return sorted(set(sorted(names)[:PAGE_KEYS]))
 
-    def _contents_at(self, names: list[bytes], revision: int) -> Iterator[list[Version]]:
+    def _contents_at(
+        self, names: list[bytes], revision: int, kept: Kept | None
+    ) -> Iterator[list[Version]]:
         """Yield the content of some keys at a revision: one page, or more if that takes long."""
         found: list[Version] = []
         passed = 0
@@ -121,6 +132,8 @@ class Keys:
                 if passed % PAGE_VERSIONS == 0:
                     yield found
                     found = []
+            if version is None and kept is not None:
+                version = kept.get_at(name, revision)
             if version is not None and not version.is_deletion:
                 found.append(version)
         yield found

@@ -1,12 +1,13 @@
 """Reads a large range in steps, at a fixed revision and as often as needed."""
 
 from collections.abc import Iterable, Iterator
-from itertools import islice
 from typing import Final
 
 from pyetcd.step_size import StepSize
 from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse
+from pyetcd.v3.store.history import History
 from pyetcd.v3.store.keys import Keys
+from pyetcd.v3.store.pins import Pin
 from pyetcd.v3.store.ranges import (
     Recorded,
     count_collected,
@@ -15,7 +16,6 @@ from pyetcd.v3.store.ranges import (
     is_plain,
     show_in_steps,
 )
-from pyetcd.v3.store.readers import Reader
 from pyetcd.v3.store.version import Version
 
 # The changes that are examined at once to count the keys of the past: at most a millisecond of work
@@ -25,7 +25,7 @@ _COLLECTED_BYTES: Final = 32
 
 
 class LargeRange:
-    """The result of a range request. The store keeps old versions while this object exists.
+    """The result of a range request. The store keeps its versions while this object exists.
 
     A range in the order of the keys is read from the store in each pass, so it takes no memory.
     Others collect references to their versions in the first pass.
@@ -36,43 +36,85 @@ class LargeRange:
         request: RangeRequest,
         keys: Keys,
         revision: int,
-        later_changes: Iterator[Version],
-        reader: Reader,
+        history: History,
+        pin: Pin,
     ) -> None:
-        """`later_changes` lead from `revision` to the current content of `keys`."""
+        """`pin` keeps the content of the range at `revision`."""
         self._request = request
         self._keys = keys
         self._range_end = request.range_end or request.key + b"\0"
         self._revision = revision
-        self._later_changes = later_changes
-        self._reader = reader
+        self._history = history
+        # The positions of the changes since the revision that `_count` still includes
+        self._start, self._end = history.positions_since(revision + 1)
+        self.pin = pin
+        # Whether the next pass is the last, which unpins keys as it goes, and whether it has begun
+        self._is_last_pass = self._is_used_up = False
         # The number of keys, and of those that pass the filters; final after `_examine`
         self._count = keys.count(request.key, self._range_end)
         self._found = -1
         self._collected: Iterable[list[Version] | None] | None = None
         self.collected_bytes = _COLLECTED_BYTES * count_collected(request, self._count)
 
+    def expect_last_pass(self) -> None:
+        """Promise to call `responses` only once more."""
+        self._is_last_pass = True
+
     def responses(self) -> Iterator[RangeResponse | None]:
         """Yield a response with all fields except header and keys, then some with keys.
 
         None stands for a step without a result.
         """
+        assert not self._is_used_up, "a range is read after its last pass"
+        self._is_used_up = self._is_last_pass
         if self._found < 0:
             yield from self._examine()
-        pages = self._pages() if self._collected is None else iter(self._collected)
+        pages = self._sent_pages() if self._collected is None else iter(self._collected)
         yield from show_in_steps(self._request, self._count, self._found, pages)
 
     def _examine(self) -> Iterator[None]:
         request = self._request
         if request.range_end and (request.count_only or is_plain(request)):
-            while some := [*islice(self._later_changes, _COUNTED_CHANGES)]:
-                self._count -= count_created(request, some)
-                yield None
+            yield from self._count_keys()
+            if request.count_only:
+                self.pin.release()
+            elif 0 < request.limit < self._count:
+                yield from self._unpin_after(request.limit)
             self._found = self._count
         else:
             count, found, pages = yield from find_in_steps(request, self._pages())
             self._count, self._found, self._collected = count, found, Recorded(pages)
-            self._reader.release()  # What was found is kept without it.
+
+    def _count_keys(self) -> Iterator[None]:
+        history = self._history
+        while self._start < self._end and history.discarded_revision <= self._revision:
+            end = min(self._start + _COUNTED_CHANGES, self._end)
+            self._count -= count_created(self._request, history.at_positions(self._start, end))
+            self._start = end
+            yield None
+        if self._start < self._end:
+            # A compaction has freed the changes, which leaves the slower way.
+            self._count = 0
+            for page in self._pages():
+                self._count += len(page)
+                yield None
+
+    def _unpin_after(self, count: int) -> Iterator[None]:
+        for page in self._pages():
+            if count <= len(page):
+                last_key = page[count - 1].key
+                self.pin.end_at(last_key)
+                self._range_end = last_key + b"\0"
+                return
+            count -= len(page)
+            yield None
+
+    def _sent_pages(self) -> Iterator[list[Version]]:
+        for page in self._pages():
+            yield page
+            if page and self._is_used_up:
+                # The last key can still be waiting in a part that is held back.
+                self.pin.begin_at(page[-1].key)
 
     def _pages(self) -> Iterator[list[Version]]:
-        return self._keys.pages(self._request.key, self._range_end, self._revision)
+        return self._keys.pages(self._request.key, self._range_end, self._revision, self.pin.kept)

@@ -6,10 +6,12 @@ from typing import Final
 
 from pyetcd.server.readers import Interrupt
 from pyetcd.v3.errors import COMPACTED, FUTURE_REVISION, RESTORING, TOO_LARGE_RANGES, V3Error
+from pyetcd.v3.messages.kv import KeyValue
 from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse, ResponseHeader
 from pyetcd.v3.store.history import History
 from pyetcd.v3.store.keys import PAGE_KEYS, Keys
 from pyetcd.v3.store.large_range import LargeRange
+from pyetcd.v3.store.pins import Pin, Pins
 from pyetcd.v3.store.ranges import count_created, is_plain, read_key, read_range, size_of
 from pyetcd.v3.store.readers import Reader, Readers
 from pyetcd.v3.store.version import OVERHEAD_BYTES, Version
@@ -35,6 +37,8 @@ class ReadableStore:
         self._changes: list[Version] = []
         # Snapshots and scans that are being read
         self._readers = Readers()
+        # Large responses that are being sent
+        self._pins = Pins()
         # Whether keys and history were freed to make room for a snapshot
         self.is_dropped = False
         # The number of keys at that time
@@ -71,8 +75,37 @@ class ReadableStore:
 
     @property
     def reader_count(self) -> int:
-        """The number of snapshots and scans that are being read."""
-        return self._readers.count
+        """The number of snapshots, scans and ranges that are being read."""
+        return self._readers.count + len(self._pins.active)
+
+    @property
+    def pinned_size(self) -> int:
+        """The size of the discarded versions that pins keep; not part of `history_size`."""
+        return self._pins.kept.size
+
+    def pin(self, key: bytes, range_end: bytes, revision: int) -> Pin:
+        """Keep the content of a key or a range at a revision until the result is released."""
+        return Pin(self._pins, key, range_end, revision)
+
+    def pin_result(self, kvs: list[KeyValue], since: int) -> list[Pin]:
+        """Pin what one operation has just returned from a revision that is not before `since`."""
+        first = last = kvs[0].key
+        revision = since
+        for kv in kvs:
+            if kv.key > last:
+                last = kv.key
+            elif kv.key < first:
+                first = kv.key
+            revision = max(revision, kv.mod_revision)
+        pins = [self.pin(first, last + b"\0", revision)]
+        if since < revision == self.revision and first != last:
+            # A transaction can read some keys after it has written them, and others before.
+            pins.append(self.pin(first, last + b"\0", revision - 1))
+        return pins
+
+    def interrupt_pins(self, allowed: int, seconds: float) -> None:
+        """Ask responses to end if they keep more than `allowed` bytes; see `Interrupt`."""
+        self._pins.interrupt_largest(allowed, seconds)
 
     def keep_history(self, first: int = -1) -> Reader:
         """Keep the readable revisions from `first` on until the result is released."""
@@ -189,8 +222,8 @@ class ReadableStore:
         if self._count_examined(request, PAGE_KEYS + 1) <= PAGE_KEYS:
             return None
         revision = request.revision if request.revision > 0 else self.revision
-        changes = self._history.between(revision + 1, self.revision)
-        return LargeRange(request, self._keys, revision, changes, self.keep_history(revision))
+        pin = self.pin(request.key, request.range_end, revision)
+        return LargeRange(request, self._keys, revision, self._history, pin)
 
     def _range(self, request: RangeRequest) -> RangeResponse:
         revision = request.revision if 0 < request.revision < self.revision else None

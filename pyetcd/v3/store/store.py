@@ -32,8 +32,10 @@ from pyetcd.v3.messages.rpc import (
 from pyetcd.v3.store.branch import Branch
 from pyetcd.v3.store.frozen import FrozenStore
 from pyetcd.v3.store.history import History
+from pyetcd.v3.store.kept import Replaced
 from pyetcd.v3.store.keys import PAGE_KEYS, Keys
 from pyetcd.v3.store.leases import NANOSECONDS, Lease, Leases
+from pyetcd.v3.store.pins import Pins
 from pyetcd.v3.store.readers import Reader
 from pyetcd.v3.store.reading import ReadableStore
 from pyetcd.v3.store.snapshot import CorruptSnapshot, Decoder, encode
@@ -312,10 +314,14 @@ class Store(ReadableStore):
     @property
     def can_discard(self) -> bool:
         """Whether `discard` has versions to free that no snapshot or scan still needs."""
+        if self._pins.ended:
+            return True
         return self._history.has_before(self._readers.oldest_needed(self.compact_revision))
 
     def discard(self, limit: int) -> None:
-        """Free at most `limit` versions that nobody can read any more."""
+        """Free at most `limit` compacted versions, and as many that are no longer pinned."""
+        has_pins = bool(self._pins.active or self._pins.ended)
+        discarded: list[Replaced] = []
         needed = self._readers.oldest_needed(self.compact_revision)
         for version in self._history.take_before(needed, limit):
             previous = version.previous
@@ -327,9 +333,13 @@ class Store(ReadableStore):
                 if version.is_deletion or previous.is_deletion:
                     self.deleted_size -= size
                 version.previous = None
+                if has_pins and not previous.is_deletion:
+                    discarded.append((previous.key, version.mod_revision, previous))
             if version.is_deletion and self._keys.forget(version):
                 self.history_size -= version.size
                 self.deleted_size -= version.size
+        if has_pins:
+            self._pins.collect(discarded, limit)
 
     # ------------------------------------------------------------------------------------ leases
 
@@ -539,8 +549,13 @@ class Store(ReadableStore):
         self._keys.size = size
         self.history_size = self.deleted_size = 0
         self.is_dropped = True
+        self._retire_pins()
         # A stalled reader would keep all of the old keys in memory.
         self._readers.interrupt_all()
+
+    def _retire_pins(self) -> None:
+        self._pins.retire(self._readers)
+        self._pins = Pins()
 
     def install(self, store: "Store") -> None:
         """Continue with the state of another store; the watchers stay.
@@ -558,6 +573,7 @@ class Store(ReadableStore):
         self.deleted_size = store.deleted_size
         self._keys = store._keys
         self._history = store._history
+        self._retire_pins()
         for watcher in watchers:
             watcher.on_outdated()
 
@@ -580,5 +596,6 @@ class Store(ReadableStore):
         self._watchers.check()
         assert self._behind.isdisjoint(self._watchers), "a watcher is behind and up to date"
         self._keys.check()
+        self._pins.check()
         sizes = self.history_size, self.deleted_size
         assert sizes == self._measure_history(), "the size of the history is wrong"

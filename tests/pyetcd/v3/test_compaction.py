@@ -178,17 +178,74 @@ class StalledCall(RecordedCall):
 
 
 LISTING = RangeRequest(b"f/", b"f0")
-LARGE_RESPONSES = [
-    ("Maintenance.Snapshot", SnapshotRequest()),
+PINNING = [
     ("KV.Range", LISTING),
     ("KV.RangeStream", RangeRequest(b"f/", b"f0", serializable=True)),
     ("KV.Txn", TxnRequest(success=[RequestOp(LISTING), RequestOp(None, PutRequest(b"b"))])),
     ("KV.DeleteRange", DeleteRangeRequest(b"f/", b"f0", prev_kv=True)),
-    ("Lease.LeaseTimeToLive", LeaseTimeToLiveRequest(7, keys=True)),
 ]
+CUT_OFF = (UNAVAILABLE, "the client reads too slowly")
 
 
-@pytest.mark.parametrize(("name", "request_"), LARGE_RESPONSES)
+def fill_listing(client: Client, size: int = 0, first: int = 0) -> None:
+    """Write the 300 keys of `LISTING`, or the later ones of them."""
+    for number in range(first, 300):
+        client.store.put(PutRequest(b"f/%03d" % number, bytes(size)))
+
+
+@pytest.mark.parametrize(("name", "request_"), PINNING)
+def test_other_keys_and_one_busy_key_do_not_cut_off_a_response(name, request_):
+    cluster = SimulatedCluster(1)
+    client = start(cluster, QUOTA)
+    fill_listing(client)
+    call = StalledCall(client, name, request_)
+    for key in [b"a", b"f/007"] * 25:
+        assert client.ask("KV.Put", PutRequest(key, bytes(10_000))).header
+    assert call.ended is None
+    call.buffered_bytes = 0
+    cluster.run(1)
+    assert call.ended == "OK"
+
+
+def test_readers_of_many_revisions_give_way_but_a_bystander_does_not():
+    cluster = SimulatedCluster(1)
+    client = start(cluster, QUOTA)
+    limits = client.member.server.budget
+    fill_listing(client)
+    bystander = StalledCall(client, "KV.Range", LISTING)
+    bystander.is_stalled = False
+    for _ in range(2):
+        greedy = []
+        for _ in range(12):
+            assert client.ask("KV.Put", PutRequest(b"f/007", bytes(30_000))).header
+            assert limits.history_size <= limits.history_allowance + limits.slack
+            greedy.append(StalledCall(client, "KV.Range", LISTING))
+        assert (greedy[0].ended, bystander.ended) == (CUT_OFF, None)
+    assert client.store.pinned_size <= limits.history_allowance + limits.slack
+
+
+@pytest.mark.slow
+def test_response_that_pins_too_much_slows_writes_down_for_a_limited_time():
+    cluster = SimulatedCluster(1)
+    client = start(cluster, QUOTA)
+    fill_listing(client, 250)
+    call = StalledCall(client, "KV.Range", LISTING)
+    call.is_stalled = False
+    fill_listing(client, 250, first=20)
+    end = client.member.server.budget.clock() + PACING_SECONDS
+    while call.ended is None and client.member.server.budget.clock() < end + 5:
+        assert client.ask("KV.Put", PutRequest(b"b", bytes(1000))).header
+    assert call.ended == CUT_OFF
+    assert client.member.server.budget.clock() >= end
+
+
+@pytest.mark.parametrize(
+    ("name", "request_"),
+    [
+        ("Maintenance.Snapshot", SnapshotRequest()),
+        ("Lease.LeaseTimeToLive", LeaseTimeToLiveRequest(7, keys=True)),
+    ],
+)
 def test_stalled_client_is_cut_off_before_writes_fail(name, request_):
     cluster = SimulatedCluster(1)
     client = start(cluster, QUOTA)
@@ -404,3 +461,18 @@ def test_number_of_revisions_causes_few_compactions():
         cluster.run(CHECK_SECONDS)
         compacted.append(client.store.compact_revision)
     assert sorted({*compacted}) == [-1, 100, 200, 300, 400]
+
+
+@pytest.mark.slow
+def test_writes_through_another_member_do_not_cut_off_a_list_of_other_keys():
+    cluster = SimulatedCluster(3)
+    client = start(cluster, QUOTA)
+    puts = [RequestOp(None, PutRequest(b"f/%03d" % number)) for number in range(300)]
+    for at in range(0, 300, 100):
+        assert client.ask("KV.Txn", TxnRequest(success=puts[at : at + 100])).succeeded
+    follower = Client(cluster, cluster.followers[0])
+    call = StalledCall(follower, "KV.Range", LISTING)
+    assert not rewrite(client, 40)
+    call.buffered_bytes = 0
+    cluster.run(1)
+    assert call.ended == "OK"

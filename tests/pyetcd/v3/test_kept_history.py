@@ -1,4 +1,4 @@
-"""A large response keeps the history from its own revision on, and nothing before that."""
+"""A large response keeps the versions that it shows, and lets compactions free all others."""
 
 import pytest
 
@@ -21,11 +21,16 @@ ALL = (b"k", b"l")
 TOTAL_BYTES = 1_500_000
 # The revision of the values that all of these requests receive
 REVISION = 4
+READ = RequestOp(RangeRequest(*ALL))
 REQUESTS = {
     "range": ("KV.Range", RangeRequest(*ALL)),
     "serializable": ("KV.Range", RangeRequest(*ALL, serializable=True)),
     "past": ("KV.Range", RangeRequest(*ALL, revision=REVISION)),
     "stream": ("KV.RangeStream", RangeRequest(*ALL)),
+    "txn": ("KV.Txn", TxnRequest(success=[READ])),
+    "nested": ("KV.Txn", TxnRequest(success=[RequestOp(request_txn=TxnRequest(success=[READ]))])),
+    "write": ("KV.Txn", TxnRequest(success=[READ, RequestOp(None, PutRequest(b"other"))])),
+    "deletion": ("KV.DeleteRange", DeleteRangeRequest(*ALL, prev_kv=True)),
     "watch": ("Watch.Watch", WatchRequest(WatchCreateRequest(*ALL, start_revision=REVISION))),
 }
 
@@ -39,14 +44,17 @@ def write_all(store: Store, count: int, letter: bytes) -> None:
 def values_in(messages) -> list[bytes]:
     kvs = []
     for message in messages:
+        while getattr(message, "responses", None):
+            message = message.responses[0].response_txn or message.responses[0].response_range
         kvs += getattr(getattr(message, "range_response", message), "kvs", [])
+        kvs += getattr(message, "prev_kvs", [])
         kvs += [event.kv for event in getattr(message, "events", [])]
     return [kv.value for kv in kvs]
 
 
 @pytest.mark.parametrize("count", [3, 300])
 @pytest.mark.parametrize("kind", REQUESTS)
-def test_older_history_is_freed_during_a_response(kind, count):
+def test_other_history_is_freed_during_a_response(kind, count):
     cluster, messages = SimulatedCluster(1), []
     store = cluster.leader.v3_state.store
     write_all(store, count, b"a")
@@ -63,11 +71,16 @@ def test_older_history_is_freed_during_a_response(kind, count):
     link.stall(is_stalled=True)
     cluster.run(1)
     write_all(store, count, b"d")
-    store.compact(store.revision)
     write_all(store, count, b"e")
+    store.compact(store.revision)
     store.discard(10 * count)
     assert store.reader_count > 0
-    assert store.history.discarded_revision == REVISION - 1
+    if kind == "watch":
+        assert store.history.discarded_revision == REVISION - 1, "it can continue afterwards"
+        store.interrupt_readers(0.0)
+        store.discard(10 * count)
+    assert not store.is_discarding
+    assert TOTAL_BYTES // 2 < store.pinned_size < TOTAL_BYTES * 1.1
     link.stall(is_stalled=False)
     cluster.run(3)
     assert values_in(messages)[:count] == [b"b" * (TOTAL_BYTES // count)] * count

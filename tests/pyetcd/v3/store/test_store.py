@@ -119,13 +119,14 @@ def test_abandoned_read_frees_old_versions() -> None:
     for number in range(1000):
         store.put(PutRequest(b"%d" % number))
     steps = store.range_in_steps(RangeRequest(b"0", b"\0"))
-    store.put(PutRequest(b"0"))
+    for _ in range(2):
+        store.put(PutRequest(b"0"))
     store.compact(store.revision)
     store.discard(10_000)
-    assert store.is_discarding
+    assert store.pinned_size > 0
     del steps
     store.discard(10_000)
-    assert not store.is_discarding
+    assert store.pinned_size == 0
 
 
 @pytest.mark.parametrize(

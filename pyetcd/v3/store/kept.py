@@ -1,0 +1,40 @@
+"""Compacted versions that a response still has to send."""
+
+from collections.abc import Iterator
+from typing import TypeAlias
+
+from sortedcontainers import SortedList
+
+from pyetcd.v3.store.version import Version
+
+# A key, the revision that replaced or deleted one of its versions, and that version
+Replaced: TypeAlias = tuple[bytes, int, Version]
+
+
+class Kept:
+    """These versions are no longer part of the store's state, so members differ in them."""
+
+    def __init__(self) -> None:
+        self._sorted = SortedList()
+        self.size = 0
+
+    def add(self, replaced: Replaced) -> None:
+        """Add a version that was current at some revision."""
+        self._sorted.add(replaced)
+        self.size += replaced[2].size
+
+    def remove(self, replaced: Replaced) -> None:
+        """Free a version."""
+        self._sorted.remove(replaced)
+        self.size -= replaced[2].size
+
+    def names(self, key: bytes, range_end: bytes) -> Iterator[bytes]:
+        """Return the keys of a range in order, each as often as it has versions."""
+        end = None if range_end == b"\0" else (range_end,)
+        return (replaced[0] for replaced in self._sorted.irange((key,), end))
+
+    def get_at(self, key: bytes, revision: int) -> Version | None:
+        """Return the content of a key at a revision, if it is kept."""
+        for name, _, version in self._sorted.irange((key, revision + 1)):
+            return version if name == key and version.mod_revision <= revision else None
+        return None

@@ -1,0 +1,185 @@
+"""Keeps the versions that large responses show, while compactions free all others.
+
+A response pins the content of a range at one revision. Each pinned version that the store discards
+is kept once, and charged to the oldest pin that needs it. When that pin ends, its versions pass to
+other pins or are freed.
+
+Do not compile this module, for the reason given in `readers.py`.
+"""
+
+from bisect import bisect_left, insort
+from heapq import heappop, heappush
+from operator import attrgetter, itemgetter
+
+from pyetcd.server.readers import KEEPS_HISTORY, Interrupt
+from pyetcd.v3.store.kept import Kept, Replaced
+from pyetcd.v3.store.keys import PAGE_KEYS, is_between
+from pyetcd.v3.store.readers import Reader, Readers
+
+
+class _Claim:
+    """What the store knows of a `Pin`. It must not refer to the pin, which ends when dropped."""
+
+    __slots__ = ("interrupt", "key", "range_end", "reader", "revision", "size", "versions")
+
+    def __init__(self, key: bytes, range_end: bytes, revision: int) -> None:
+        self.key = key
+        self.range_end = range_end
+        self.revision = revision
+        self.interrupt: Interrupt | None = None
+        # The kept versions that are charged to it, as a heap by key, and their size
+        self.versions: list[Replaced] = []
+        self.size = 0
+        # Takes its place after `Pins.retire`
+        self.reader: Reader | None = None
+
+    def add(self, replaced: Replaced) -> None:
+        heappush(self.versions, replaced)
+        self.size += replaced[2].size
+
+    def needs(self, replaced: Replaced) -> bool:
+        key, end, version = replaced
+        is_current = version.mod_revision <= self.revision < end
+        return is_current and is_between(key, self.key, self.range_end)
+
+
+class Pins:
+    """The pins on one set of keys.
+
+    Invariants:
+      1. Each kept version is charged to exactly one claim, which is active or has ended.
+    """
+
+    def __init__(self) -> None:
+        self.kept = Kept()
+        self.active: dict[_Claim, None] = {}
+        # Those whose versions `collect` has not passed on yet
+        self.ended: dict[_Claim, None] = {}
+
+    def collect(self, discarded: list[Replaced], limit: int) -> None:
+        """Keep the discarded versions that are pinned, and free up to `limit` unpinned ones."""
+        for replaced in self._charge(discarded):
+            self.kept.add(replaced)
+        released: list[Replaced] = []
+        while self.ended and len(released) < limit:
+            claim, _ = self.ended.popitem()
+            while claim.versions and len(released) < limit:
+                released.append(claim.versions.pop())
+                claim.size -= released[-1][2].size
+            if claim.versions:
+                self.ended[claim] = None
+        passed_on = {id(replaced) for replaced in self._charge(released)}
+        for replaced in released:
+            if id(replaced) not in passed_on:
+                self.kept.remove(replaced)
+
+    def _charge(self, versions: list[Replaced]) -> list[Replaced]:
+        """Charge each version to the oldest pin that needs it, and return those that have one.
+
+        One sweep through the revisions visits each pin and each version once, not each pair.
+        """
+        # A version that was replaced within its own revision was never current.
+        later = [it for it in versions if it[2].mod_revision < it[1]]
+        if not later:
+            return []
+        later.sort(key=lambda it: it[2].mod_revision, reverse=True)
+        # The versions that were written up to the revision of the claim, by key
+        written: list[Replaced] = []
+        charged: list[Replaced] = []
+        for claim in sorted(self.active, key=attrgetter("revision")):
+            while later and later[-1][2].mod_revision <= claim.revision:
+                insort(written, later.pop())
+            if not written:
+                continue
+            start, end = bisect_left(written, (claim.key,)), len(written)
+            if claim.range_end != b"\0":
+                end = bisect_left(written, (claim.range_end,))
+            if start < end:
+                # The others were replaced too early for the remaining claims as well.
+                needed = [it for it in written[start:end] if it[1] > claim.revision]
+                del written[start:end]
+                charged += needed
+                for replaced in needed:
+                    claim.add(replaced)
+                if claim not in self.active:
+                    self.end(claim)  # The garbage collector has just dropped its pin.
+        return charged
+
+    def end(self, claim: _Claim) -> None:
+        """Let `collect` pass on or free the versions of a pin."""
+        self.active.pop(claim, None)
+        claim.interrupt = claim.reader = None
+        if claim.versions:
+            self.ended[claim] = None
+
+    def interrupt_largest(self, allowed: int, seconds: float) -> None:
+        """Ask the pins that keep the most to end, so that the rest fits; see `Interrupt`.
+
+        The others that keep anything are asked as if writes had only begun to wait.
+        """
+        claims = list(self.active)
+        owners = sorted([it for it in claims if it.size], key=attrgetter("size"), reverse=True)
+        excess = sum([it.size for it in owners]) - allowed
+        if not owners or excess <= 0:
+            return
+        # Without those that share the versions of the largest, these would only be passed on.
+        versions = owners[0].versions
+        sample = sorted(versions[:: 1 + len(versions) // PAGE_KEYS], key=itemgetter(1))
+        asked = {claim: seconds for claim in claims if claim.needs(sample[len(sample) // 2])}
+        for claim in owners:
+            asked.setdefault(claim, seconds if excess > 0 else 0.0)
+            excess -= claim.size
+        for claim, delay in asked.items():
+            if claim.interrupt is not None:
+                claim.interrupt(KEEPS_HISTORY, delay)
+
+    def retire(self, readers: Readers) -> None:
+        """Turn the pins into readers of the whole history, because their keys are replaced.
+
+        Nothing counts the old keys, so this is what makes a slow client give them up in the end.
+        """
+        for claim in list(self.active):
+            claim.reader = Reader(readers, claim.revision)
+            if claim.interrupt is not None:
+                claim.reader.on_interrupt(claim.interrupt)
+
+    def check(self) -> None:
+        """Assert the invariants."""
+        claims = [*self.active, *self.ended]
+        size = sum(it[2].size for claim in claims for it in claim.versions)
+        assert self.kept.size == size == sum(it.size for it in claims), "the kept size is wrong"
+
+
+class Pin:
+    """Keeps the content of a range at a revision, until `release` or until it is dropped."""
+
+    def __init__(self, pins: Pins, key: bytes, range_end: bytes, revision: int) -> None:
+        self.kept = pins.kept
+        self._pins = pins
+        self._claim = _Claim(key, range_end or key + b"\0", revision)
+        pins.active[self._claim] = None
+
+    def begin_at(self, key: bytes) -> None:
+        """Let the store free the versions of the keys before this one."""
+        claim = self._claim
+        sent = _Claim(claim.key, key, claim.revision)
+        claim.key = key
+        while claim.versions and claim.versions[0][0] < key:
+            sent.add(heappop(claim.versions))
+        claim.size -= sent.size
+        self._pins.end(sent)
+
+    def end_at(self, last_key: bytes) -> None:
+        """Keep no further versions of the keys after this one."""
+        self._claim.range_end = last_key + b"\0"
+
+    def on_interrupt(self, callback: Interrupt) -> None:
+        """Let `callback` be called if memory is short; it decides whether to `release`."""
+        self._claim.interrupt = callback
+
+    def release(self) -> None:
+        """Let the store free the versions. A second call does nothing."""
+        self._pins.end(self._claim)
+
+    def __del__(self) -> None:
+        self.release()

@@ -1,0 +1,179 @@
+"""A large range is right whatever is compacted meanwhile, and keeps only what it has to send."""
+
+import math
+from random import Random
+
+import pytest
+
+from pyetcd.v3.messages.rpc import (
+    DeleteRangeRequest,
+    PutRequest,
+    RangeRequest,
+    RequestOp,
+    SortTarget,
+    TxnRequest,
+)
+from pyetcd.v3.store import Store, keys, large_range, reading
+from pyetcd.v3.store.version import OVERHEAD_BYTES
+from tests.cpu_time import assert_below, least_seconds
+
+ALL = RangeRequest(b"k", b"l")
+VERSION_BYTES = OVERHEAD_BYTES + 4
+
+
+def filled(count: int = 1000) -> Store:
+    store = Store()
+    rewrite(store, count)
+    return store
+
+
+def rewrite(store: Store, count: int = 1000) -> None:
+    for number in range(count):
+        store.put(PutRequest(b"k%03d" % number))
+    store.put(PutRequest(b"other"))
+    store.compact(store.revision)
+    free(store)
+
+
+def free(store: Store) -> None:
+    while store.can_discard:
+        store.discard(200)
+
+
+def random_key(random: Random) -> bytes:
+    return b"%02d" % random.randrange(24)
+
+
+def random_write(random: Random) -> TxnRequest:
+    key = random_key(random)
+    put = RequestOp(None, PutRequest(key, random.randbytes(2)))
+    deletion = RequestOp(request_delete_range=DeleteRangeRequest(key, b"%02d" % (int(key) + 3)))
+    choices = [[put], [deletion], [deletion, put], [put, deletion]]
+    return TxnRequest(success=random.choices(choices, [12, 1, 1, 1])[0])
+
+
+def random_range(random: Random, store: Store) -> RangeRequest:
+    options = [{}, {"limit": 5}, {"count_only": True}, {"sort_target": SortTarget.VALUE}]
+    past = random.randint(max(store.compact_revision, 1), store.revision)
+    return RangeRequest(
+        random_key(random),
+        random.choice([b"\0", b"20"]),
+        revision=random.choice([0, past]),
+        **random.choice(options),
+    )
+
+
+def read_twice(steps, expected):
+    """Compare both passes with the expected response, and yield between their steps."""
+    for is_last in (False, True):
+        if is_last:
+            steps.expect_last_pass()
+        responses = []
+        for response in steps.responses():
+            responses += [response] if response else []
+            yield True
+        assert (responses[0].count, responses[0].more) == (expected.count, expected.more)
+        assert [kv for response in responses for kv in response.kvs] == expected.kvs
+
+
+@pytest.mark.sources_only("shrinks constants, which compiled modules have inlined")
+@pytest.mark.parametrize("seed", range(8))
+def test_ranges_are_right_amid_writes_and_compactions(seed, monkeypatch):
+    for module, name in [
+        (keys, "PAGE_KEYS"),
+        (keys, "PAGE_VERSIONS"),
+        (reading, "PAGE_KEYS"),
+        (large_range, "_COUNTED_CHANGES"),
+    ]:
+        monkeypatch.setattr(module, name, 3)
+    random, store, without_readers = Random(seed), Store(), Store()
+    readers, most_pinned = [], 0
+    for _ in range(500):
+        write = random_write(random)
+        compacts, limit = random.random() < 0.2, random.randrange(12)
+        for it in (store, without_readers):
+            it.txn(write)
+            if compacts and it.revision > it.compact_revision:
+                it.compact(it.revision)
+            it.discard(limit)
+        request = random_range(random, store)
+        if len(readers) < 8 and (steps := store.range_in_steps(request)):
+            readers.append(read_twice(steps, store.range(request)))
+        steps = None
+        readers = [it for it in readers if random.random() < 0.7 or next(it, False)]
+        most_pinned = max(most_pinned, store.pinned_size)
+        if random.random() < 0.05:
+            store.check()
+            assert b"".join(store.capture()) == b"".join(without_readers.capture())
+    readers.clear()
+    free(store)
+    assert (store.pinned_size, store.reader_count) == (0, 0)
+    assert most_pinned > 0
+
+
+def test_versions_are_kept_once_and_until_their_last_reader_ends():
+    store = filled()
+    readers = [store.range_in_steps(ALL) for _ in range(3)]
+    for _ in range(2):
+        rewrite(store)
+    while readers:
+        assert (store.pinned_size, store.is_discarding) == (1000 * VERSION_BYTES, False)
+        del readers[0]
+        free(store)
+    assert store.pinned_size == 0
+
+
+def test_keys_after_the_limit_are_not_kept():
+    store = filled()
+    steps = store.range_in_steps(RangeRequest(b"k", b"l", limit=300))
+    assert [*steps.responses()]
+    rewrite(store)
+    assert store.pinned_size == 300 * VERSION_BYTES
+
+
+def test_keys_that_are_sent_are_freed():
+    store = filled()
+    steps = store.range_in_steps(ALL)
+    rewrite(store)
+    steps.expect_last_pass()
+    sent = 0
+    for response in steps.responses():
+        free(store)
+        assert 0 <= store.pinned_size // VERSION_BYTES - (1000 - sent) <= 1
+        sent += len(response.kvs)
+    assert sent == 1000
+
+
+def test_readers_that_share_too_much_give_way_together():
+    store, asked = filled(), {}
+    pins = {name: store.pin(b"k", b"l", store.revision) for name in ("first", "second")}
+    pins["unrelated"] = store.pin(b"x", b"y", store.revision)
+    for name, pin in pins.items():
+        pin.on_interrupt(lambda _, seconds, name=name: asked.update({name: seconds}))
+    rewrite(store)
+    store.interrupt_pins(store.pinned_size, 5.0)
+    assert not asked
+    store.interrupt_pins(store.pinned_size - 1, 5.0)
+    assert asked == {"first": 5.0, "second": 5.0}
+
+
+def test_pin_on_replaced_keys_gives_way():
+    store, asked = filled(10), []
+    pin = store.pin(b"k", b"l", store.revision)
+    pin.on_interrupt(lambda _, seconds: asked.append(seconds))
+    store.drop_keys()
+    assert asked == [math.inf]
+
+
+def test_discarding_does_not_compare_each_version_with_each_reader():
+    def seconds(versions: int) -> float:
+        store = filled(10)
+        pins = [store.pin(b"k", b"l%d" % number, store.revision) for number in range(2000)]
+        for _ in range(4000):
+            store.put(PutRequest(b"k001"))
+        store.compact(store.revision)
+        result = least_seconds(lambda: store.discard(versions))
+        assert (store.is_discarding, store.reader_count) == (True, len(pins))
+        return result
+
+    assert_below(20, lambda: seconds(200) / seconds(2))

@@ -14,12 +14,13 @@ from pyetcd.server.waiting import Proposal
 
 
 class _Held:
-    __slots__ = ("client", "proposal", "size")
+    __slots__ = ("charge", "client", "proposal", "size")
 
-    def __init__(self, proposal: Proposal, client: Client, size: int) -> None:
+    def __init__(self, proposal: Proposal, client: Client, size: int, charge: int) -> None:
         self.proposal = proposal
         self.client = client
         self.size = size
+        self.charge = charge
 
 
 class HeldWrites:
@@ -42,10 +43,12 @@ class HeldWrites:
         """Start a write that needs space, now or as soon as the budget allows it."""
         # The encoded copy is dropped, because it would double the memory of a waiting write.
         size = len(encode(0, proposal.command))
+        # A v3 command is the decoded request, for which its transport has charged already.
+        charge = size if isinstance(proposal.command, tuple) else 0
         if self._budget.can_start(size):
             self._begin(proposal)
-        elif client.hold(size):
-            self._keep(_Held(proposal, client, size))
+        elif not charge or client.hold(charge):
+            self._keep(_Held(proposal, client, size, charge))
         else:
             self._refuse(proposal, OverBudget(TOO_MANY_REQUESTS))
 
@@ -96,7 +99,7 @@ class HeldWrites:
 
     def _end(self, held: _Held, cause: str) -> None:
         """Start a write, or refuse it if there is a cause."""
-        held.client.release(held.size)
+        held.client.release(held.charge)
         if cause:
             self._refuse(held.proposal, OverBudget(cause))
         else:

@@ -252,7 +252,8 @@ def test_concurrent_overwrites_wait_for_each_other_in_order():
     limits = client.member.server.budget
     for _ in range(2):
         calls = flood(client, [b"a"] * 10)
-        assert calls[-1].held_bytes > 10_000
+        # The transport has charged for the request, so waiting costs nothing more.
+        assert (limits.waiting > 0, calls[-1].held_bytes) == (True, 0)
         cluster.run(0.1)
         revisions = [call.messages[0].header.revision for call in calls]
         assert revisions == sorted(revisions)
@@ -282,13 +283,17 @@ def test_writes_of_the_v2_api_wait_too():
     assert [isinstance(it, EtcdError) for it in results] == [False] * 3 + [True] + [False] * 2
 
 
-def test_waiting_writes_are_limited_by_the_connection_budget(monkeypatch):
-    monkeypatch.setattr(RecordedCall, "budget_bytes", 5000)
+def test_waiting_v2_writes_are_limited_by_the_connection_budget(monkeypatch):
+    monkeypatch.setattr(RecordedCall, "budget_bytes", 3 * len(LONG) // 2)
     cluster = SimulatedCluster(1)
-    client = Client(cluster, cluster.leader, quota_bytes=40_000)
-    calls = flood(client, [b"a"] * 6)
+    set_quota(cluster.leader, 12_000)
+    server, results, call = cluster.leader.server, [], RecordedCall(PutRequest, {})
+    for _ in range(5):
+        server.propose(put("/a", LONG), results.append, client=call)
+    assert (server.budget.waiting, call.held_bytes > len(LONG)) == (1, True)
     cluster.run(0.1)
-    assert [call.ended for call in calls] == ["OK"] * 4 + [TOO_MANY_REQUESTS] * 2
+    assert [it.cause for it in results if isinstance(it, EtcdError)] == [budget.TOO_MANY_REQUESTS]
+    assert call.held_bytes == 0
 
 
 def test_waiting_write_is_dropped_when_its_client_leaves():

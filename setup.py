@@ -144,6 +144,7 @@ COMPILED = {
         "pyetcd/http/response.py",
         "pyetcd/http/router.py",
         "pyetcd/http/streams.py",
+        "pyetcd/http/uploads.py",
         "pyetcd/server/consistency_check.py",
         "pyetcd/server/apply.py",
         "pyetcd/server/waiting.py",

@@ -65,11 +65,16 @@ def read_frame(reader: BinaryIO) -> Frame | None:
 class OneConnection:
     """A connection without sockets, with an event loop that the test drives."""
 
-    def __init__(self, open_stream: OpenStream, handler: Handler = never) -> None:
+    def __init__(
+        self,
+        open_stream: OpenStream,
+        handler: Handler = never,
+        connections: Connections | None = None,
+    ) -> None:
         self.crashes: list[BaseException] = []
         self.callbacks: list[Callable[[], None]] = []
         self.timers = timers = list[tuple[float, Callable[[], None]]]()
-        self.connections = Connections()
+        self.connections = connections or Connections()
         shared = Shared(
             handler,
             self.crashes.append,

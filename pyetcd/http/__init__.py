@@ -15,7 +15,7 @@ HTTP/2 shares the port: the first bytes of a connection decide. `http2.py` reads
 `streams.py` sends the answers. Applications derive a class from `Stream`.
 
 In both versions, `outbox.py` owns the life cycle of a streamed response, and `budget.py` limits the
-memory that clients can hold.
+memory that clients can hold. `uploads.py` lets large requests take turns.
 
 `form.py` reads the fields of a request, and `long_form.py` those of megabytes in steps. `cors.py`
 wraps a handler, and refuses writes of foreign web pages.

@@ -10,6 +10,8 @@ Three rules keep the sum within the budget without letting one client lock out t
    any has to wait, stalled streams are reset.
 3. The last eighth is a reserve. While it is in use, stalled streams are reset and a client has to
    read before it gets more. If it runs out, the largest connections of the largest host are closed.
+
+Large requests take turns as well (`uploads.py`), so that a burst of them does not get that far.
 """
 
 import logging
@@ -24,6 +26,8 @@ DEFAULT_BUDGET_BYTES: Final = 512 << 20
 # A producer that can wait, such as a watch or a range, does so while this much of its stream is
 # unread.
 WINDOW_BYTES: Final[StepSize] = 512 << 10
+# Reading stops once this much of a connection's requests has to wait.
+BACKLOG_BYTES: Final = 64 << 10
 # A client that has read nothing for this long is stalled, and is the first to go in a shortage.
 STALLED_SECONDS: Final = 3
 
@@ -203,6 +207,9 @@ class Account:
         # The part of the buffered bytes that is in the write buffer of the socket
         self.socket_bytes = 0
         self.reservations = 0
+        # Its large requests that have a turn, and whether one waits for it; see `uploads.py`
+        self.turns = 0
+        self.awaits_turn = False
         self.waiting: dict[Waiter, None] = {}
         # Whether the client has read anything since the last tick
         self.has_progress = False
@@ -236,7 +243,7 @@ class Account:
         """
         if size <= self.budget.spare or self.host != self.budget.largest_host():
             return True
-        self._refuse(size)
+        self.refuse(size)
         return False
 
     def admit(self, size: int) -> bool:
@@ -245,12 +252,13 @@ class Account:
         held = self.used - self.unsent + size
         if held > 3 * (budget.limit - budget.used - size):
             if held > min(_GUARANTEED_BYTES, budget.limit // 8):
-                self._refuse(size)
+                self.refuse(size)
                 return False
         self.charge(size)
         return True
 
-    def _refuse(self, size: int) -> None:
+    def refuse(self, size: int) -> None:
+        """Count and log the refusal of a request."""
         self.refused_at = self.budget.clock()
         self.budget.refusals[OVER_SHARE] += 1
         self.warn(

@@ -175,8 +175,9 @@ class Http2Connection:
         assert flushes is not None, "HTTP/2 needs an event loop"
         is_secure = transport.get_extra_info("sslcontext") is not None
         self._account = Account(self._connections.budget, self, is_secure=is_secure)
+        uploads = self._connections.uploads
         self._streams = Streams(
-            self._transport, self._account, call_soon, flushes, self._on_iteration
+            self._transport, self._account, uploads, call_soon, flushes, self._on_iteration
         )
         self._connections.open.add(self)
         self._transport.write(GREETING)
@@ -368,6 +369,8 @@ class Http2Connection:
 
     def _submit(self, stream: Stream) -> None:
         """Start a complete request in this iteration, or in one of the next."""
+        if stream.upload is not None:
+            stream.upload.complete()
         if self._waiting or not self._may_start():
             self._waiting.append(stream)
         else:
@@ -391,7 +394,7 @@ class Http2Connection:
 
     def _update_reading(self) -> None:
         """Pause reading while earlier input waits."""
-        must_pause = self._has_deferred or self._is_held_up()
+        must_pause = self._has_deferred or self._is_held_up() or self._account.awaits_turn
         if must_pause != self._reading_paused and not self._transport.is_closing():
             self._reading_paused = must_pause
             if must_pause:

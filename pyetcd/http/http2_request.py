@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Callable
 
 from pyetcd.http import request_head
+from pyetcd.http.budget import BACKLOG_BYTES
 from pyetcd.http.frames import INTERNAL_ERROR, PROTOCOL_ERROR, RST_STREAM, frame, number
 from pyetcd.http.outbox import ABORTED, FOREVER
 from pyetcd.http.pipeline import Shared
@@ -26,7 +27,7 @@ class RequestStream(Stream):
          answer is complete. Both are None after a refusal.
     """
 
-    __slots__ = ("_body", "_incoming", "_shared", "_started", "_transport")
+    __slots__ = ("_body", "_incoming", "_shared", "_size", "_started", "_transport")
 
     def __init__(
         self,
@@ -40,6 +41,8 @@ class RequestStream(Stream):
         self._shared = shared
         self._transport = transport
         self._body = bytearray()
+        # The announced size of the body, or else its limit
+        self._size = shared.limits.body_bytes
         self._incoming: Request | None = None
         self._started: Request | None = None
         try:
@@ -58,6 +61,7 @@ class RequestStream(Stream):
         request = request_head.create(self, headers[b":method"], headers[b":path"], parsed)
         if parsed.length > self._shared.limits.body_bytes:
             raise request_head.Refused(413)
+        self._size = parsed.length or self._size
         if parsed.expects_continue:
             self.send_headers(((b":status", b"100"),))
         return request
@@ -68,9 +72,13 @@ class RequestStream(Stream):
         """Keep a part of the body."""
         if self._incoming is not None:
             self._body += data
-            if len(self._body) > self._shared.limits.body_bytes:
+            received = len(self._body)
+            if received > self._shared.limits.body_bytes:
                 self._refuse(request_head.Refused(413))
-            elif not self.hold(len(data)):
+            elif not self.hold(len(data)) or (
+                # Twice its size, because handlers keep a decoded copy beside the body.
+                received > BACKLOG_BYTES and not self.count_upload(received, 2 * self._size)
+            ):
                 self.on_refused()
 
     def on_refused(self) -> None:

@@ -166,6 +166,7 @@ class Listener:
         for connection in list(self._connections.open):
             connection.check_timeout()
         self.budget.tick()
+        self._connections.uploads.tick()
 
     def disconnect(self) -> None:
         """End all streams, and close each connection after the answers to its requests."""

@@ -15,6 +15,7 @@ from typing import Final
 from mypy_extensions import mypyc_attr
 
 from pyetcd.http.budget import STALLED_SECONDS, TOO_SLOW, WINDOW_BYTES, Account
+from pyetcd.http.uploads import Upload
 
 # A stream whose producer cannot wait, such as a v2 watch, fails when it gets this far ahead.
 MAX_BACKLOG_BYTES: Final = 16 << 20
@@ -70,6 +71,7 @@ class Outbox:
         "queued_bytes",
         "stalled_seconds",
         "state",
+        "upload",
     )
 
     def __init__(self, account: Account) -> None:
@@ -78,6 +80,8 @@ class Outbox:
         self.patience_seconds = UNREAD_SECONDS
         self.queued_bytes = 0
         self.stalled_seconds = 0
+        # Set for a large HTTP/2 request, whose turn ends with this response
+        self.upload: Upload | None = None
         self._queue: deque[bytes] | None = None
         self._position = 0
         # The first queued bytes, which came from a producer that had waited for the client
@@ -287,6 +291,8 @@ class Outbox:
         account = self.account
         # A stream that waits its turn on a busy connection is not stalled.
         is_moving = self._has_progress or (account.has_progress and self.has_own_window())
+        # Nor is one whose window updates the server does not read.
+        is_moving = is_moving or account.awaits_turn
         self._has_progress = False
         if self._queue is None:
             account.waiting.pop(self, None)
@@ -312,6 +318,8 @@ class Outbox:
         if state != ENDING:
             account = self.account
             account.release(self._held_bytes)
+            if self.upload is not None:
+                self.upload.end()
             if self._deferred is not None:
                 self._take_deferred()
             if account.waiting:

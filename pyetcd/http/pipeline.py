@@ -12,19 +12,18 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple, TypeAlias
 
 from pyetcd.certificates.tls import common_name
-from pyetcd.http.budget import DEFAULT_BUDGET_BYTES, Account, Budget
+from pyetcd.http.budget import BACKLOG_BYTES, DEFAULT_BUDGET_BYTES, Account, Budget
 from pyetcd.http.departures import Departures
 from pyetcd.http.flushes import Flushes
 from pyetcd.http.request import Request
 from pyetcd.http.response import BODYLESS, CONTINUE, STATUS_LINES, Stream, status_line
 from pyetcd.http.streams import peer_address
+from pyetcd.http.uploads import Upload
 
 Handler: TypeAlias = Callable[[Request], None]
 
 # Methods that change nothing (RFC 9110 9.2.1).
 SAFE_METHODS: Final = frozenset((b"GET", b"HEAD", b"OPTIONS"))
-# Reading stops when the bodies of waiting requests are larger than this.
-BACKLOG_BYTES: Final = 64 << 10
 _CHUNKED: Final = b"Transfer-Encoding: chunked\r\n"
 
 
@@ -111,6 +110,8 @@ class Pipeline:
         # Seconds since an answer was sent, or the client received a part of one.
         self.stalled_seconds = 0
         self.account = Account(budget, self, is_secure=self.is_secure)
+        # The latest large request, until it is answered
+        self.upload: Upload | None = None
 
     # --- RequestConnection: called by requests and streams ---
 
@@ -278,7 +279,7 @@ class Pipeline:
             self._backlog_bytes += len(request.body)
             limits = self._shared.limits
             if len(self._backlog) >= limits.pipelined or self._backlog_bytes > BACKLOG_BYTES:
-                self._pause_reading()
+                self.pause_reading()
 
     def defer(self, go_on: Callable[[], None]) -> bool:
         """Pause reading, and call `go_on` in the next event-loop iteration.
@@ -288,15 +289,31 @@ class Pipeline:
         if self._shared.call_soon is None:
             return False
         self._has_deferred = True
-        self._pause_reading()
+        self.pause_reading()
         self._shared.call_soon(go_on)
         return True
 
     def resume_after_defer(self) -> None:
         """Read again, because the deferred data is processed."""
         self._has_deferred = False
-        if not self._backlog and not self._is_closing:
+        self.read_on()
+
+    def pause_reading(self) -> None:
+        """Stop reading until `read_on`."""
+        if not self.reading_paused and self.transport is not None:
+            self.reading_paused = True
+            self.transport.pause_reading()
+
+    def read_on(self) -> None:
+        """Resume reading, unless a request still waits."""
+        if not self._backlog and not self._is_closing and not self.account.awaits_turn:
             self._resume_reading()
+
+    def end_upload(self) -> None:
+        """Let other large requests have the turn of this connection."""
+        upload, self.upload = self.upload, None
+        if upload is not None:
+            upload.end()
 
     def advance(self) -> None:
         """Send waiting answers and start waiting requests, as far as possible."""
@@ -306,8 +323,7 @@ class Pipeline:
         while self._step():
             pass
         self._advancing = False
-        if not self._backlog and not self._is_closing:
-            self._resume_reading()
+        self.read_on()
 
     def pause_writing(self) -> None:
         """Start no more requests, because the client reads too slowly."""
@@ -393,6 +409,7 @@ class Pipeline:
         self._write = _drop
         self.account.close()
         self._is_closing = True
+        self.end_upload()
         pending = list(self._pending)
         self._pending.clear()
         self._backlog.clear()
@@ -442,6 +459,8 @@ class Pipeline:
         pending.popleft()
         self.account.release(request.held_bytes)
         request.held_bytes = 0
+        if self.upload is not None and self.upload.is_complete:
+            self.end_upload()
         self.stalled_seconds = 0
         if not request.keep_alive:
             self.end(linger=request.is_refusal)
@@ -467,11 +486,6 @@ class Pipeline:
             self.continue_due = False
             self._write(CONTINUE)
         return False
-
-    def _pause_reading(self) -> None:
-        if not self.reading_paused and self.transport is not None:
-            self.reading_paused = True
-            self.transport.pause_reading()
 
     def _resume_reading(self) -> None:
         if self.reading_paused and not self._has_deferred and self.transport is not None:

@@ -6,17 +6,17 @@ are no timers and tasks per connection: the listener calls `check_timeout` every
 
 import asyncio
 from collections.abc import Callable
-from dataclasses import dataclass, field
 from functools import partial
 from typing import Protocol, cast
 
 from pyetcd.http import request_head as head
 from pyetcd.http.body import Body, ChunkedBody
-from pyetcd.http.budget import HEADER_FIELD_BYTES, REQUEST_BYTES, Budget
+from pyetcd.http.budget import BACKLOG_BYTES, HEADER_FIELD_BYTES, REQUEST_BYTES, Budget
 from pyetcd.http.outbox import UNREAD_SECONDS
 from pyetcd.http.pipeline import Pipeline, Shared
 from pyetcd.http.request import Request
 from pyetcd.http.response import TOO_MANY_REQUESTS, refusal
+from pyetcd.http.uploads import Upload, Uploads
 from pyetcd.step_size import StepSize
 
 # Requests of one connection that start in one event-loop iteration. A read can have thousands
@@ -236,6 +236,8 @@ class Connection:
             self._request = request
             body = ChunkedBody(limits.body_bytes) if headers.is_chunked else Body(length)
             self._body = body
+            if headers.is_chunked or length > BACKLOG_BYTES:
+                self._begin_upload(length or limits.body_bytes)
             position = self._read_body(data, end)
             is_waiting = not body.is_complete and position == len(data)
             if is_waiting and headers.expects_continue and not request.http10:
@@ -278,15 +280,29 @@ class Connection:
         self._discard_incomplete()
         return data
 
+    def _begin_upload(self, size: int) -> None:
+        pipeline = self._pipeline
+        pipeline.end_upload()
+        uploads = self._connections.uploads
+        pipeline.upload = Upload(uploads, pipeline.account, size, pipeline.read_on)
+
     def _read_body(self, data: bytes, position: int) -> int:
         """Add data to the body; start its request if it is complete."""
         body, request = self._body, self._request
         assert body is not None, "a body without a head"
         assert request is not None, "a body without a request"
         position = body.feed(data, position)
+        upload = self._pipeline.upload
         if not body.is_complete:
             self._count_incomplete(self._head_bytes + len(body.received))
+            if upload is not None and not upload.is_complete:
+                if not upload.receive(len(body.received)):
+                    raise head.Refused(429, TOO_MANY_REQUESTS)
+                if self._pipeline.account.awaits_turn:
+                    self._pipeline.pause_reading()
         else:
+            if upload is not None:
+                upload.complete()
             request.body = bytes(body.received)
             self._discard_incomplete()
             self._pipeline.continue_due = False
@@ -322,22 +338,24 @@ class Connection:
         self._ignores_input = True
         self._discard_incomplete()
         pipeline = self._pipeline
+        pipeline.end_upload()
         pipeline.continue_due = False
         answer = refusal(refused.status, refused.detail, self._shared.date)
         pipeline.submit(Request.refused(pipeline, answer))
 
 
-@dataclass(slots=True, eq=False, repr=False)
 class Connections:
     """All connections of a listener."""
 
-    open: set[AnyConnection] = field(default_factory=set)
-    budget: Budget = field(default_factory=Budget)
-    # Those that were closed at once since the last log line, because too many were open.
-    dropped: int = 0
-    # The next request of each connection is its last one.
-    is_ending: bool = False
-    # New connections are closed at once.
-    is_closed: bool = False
-    # Called when the last connection has closed.
-    on_empty: Callable[[], None] | None = None
+    def __init__(self, budget: Budget | None = None) -> None:
+        self.open: set[AnyConnection] = set()
+        self.budget = budget or Budget()
+        self.uploads = Uploads(self.budget)
+        # Those that were closed at once since the last log line, because too many were open.
+        self.dropped = 0
+        # The next request of each connection is its last one.
+        self.is_ending = False
+        # New connections are closed at once.
+        self.is_closed = False
+        # Called when the last connection has closed.
+        self.on_empty: Callable[[], None] | None = None

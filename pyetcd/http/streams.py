@@ -33,6 +33,7 @@ from pyetcd.http.frames import (
 )
 from pyetcd.http.hpack import Encoder, Field
 from pyetcd.http.outbox import OPEN, Outbox
+from pyetcd.http.uploads import Upload, Uploads
 from pyetcd.step_size import StepSize
 from raft.transport.addresses import address_text, host_of
 
@@ -105,6 +106,12 @@ class Stream(Outbox):
         raise NotImplementedError
 
     # --- called by applications; there is no effect after the stream is closed ---
+
+    def count_upload(self, received: int, size: int) -> bool:
+        """Let a large request take its turn, as `Upload` describes; False if it is refused."""
+        if self.upload is None:
+            self.upload = Upload(self.streams.uploads, self.account, size, self.streams.schedule)
+        return self.is_complete or self.upload.receive(received)
 
     def send_headers(self, fields: tuple[Field, ...]) -> None:
         """Send the first headers of the response."""
@@ -208,6 +215,7 @@ class Streams:
         self,
         transport: asyncio.Transport,
         account: Account,
+        uploads: Uploads,
         call_soon: CallSoon,
         flushes: Flushes,
         on_iteration: Callable[[], None],
@@ -215,6 +223,7 @@ class Streams:
         """`on_iteration` is called when there is something to send; it has to call `write`."""
         self._transport = transport
         self.account = account
+        self.uploads = uploads
         self._call_soon = call_soon
         self._flushes = flushes
         self._on_iteration = on_iteration

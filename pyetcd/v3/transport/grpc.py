@@ -11,6 +11,7 @@ from collections.abc import Callable
 from typing import Final, cast
 from urllib.parse import quote
 
+from pyetcd.http.budget import BACKLOG_BYTES
 from pyetcd.http.frames import PROTOCOL_ERROR
 from pyetcd.http.hpack import Field
 from pyetcd.http.outbox import ABORTED, OPEN
@@ -368,10 +369,17 @@ class UnaryCall(GrpcCall):
             size = _message_size(b"".join(self._received)[:PREFIX_BYTES])
             self._refuse(_too_large(self, size, limit))
         elif len(data) > _SMALL_BYTES or len(self._received) > 1:
-            if self.hold(len(data) + _PIECE_BYTES):
+            if self.hold(len(data) + _PIECE_BYTES) and self._count_large():
                 self._pieces_bytes += len(data) + _PIECE_BYTES
             else:
                 self._refuse(V3Error(*TOO_MANY_REQUESTS))
+
+    def _count_large(self) -> bool:
+        """Let a large message take its turn; return False if it is refused."""
+        if self._received_bytes <= BACKLOG_BYTES:
+            return True
+        prefix = b"".join([piece[:PREFIX_BYTES] for piece in self._received[:PREFIX_BYTES]])
+        return self.count_upload(self._received_bytes, PREFIX_BYTES + _message_size(prefix))
 
     def _refuse(self, error: V3Error) -> None:
         self._received = []

@@ -1,0 +1,140 @@
+"""Lets large requests take turns, so that a burst of them fits the connection budget.
+
+A request needs a *turn* once `BACKLOG_BYTES` of it have arrived, and keeps it until it is answered.
+All turns together may have a quarter of the spare budget, because a request is copied several times
+while it is processed. A connection is not read while its request waits for a turn.
+
+Nobody waits forever:
+
+1. If no request has a turn, the next one gets it whatever its size.
+2. A connection that has a turn is always read, because the request needs its data and the response
+   needs window updates. Its other HTTP/2 streams therefore cannot wait: they get a turn at once if
+   the spare budget allows it, and are refused otherwise.
+3. If the queue has not moved for `STALLED_SECONDS`, all turns and places in the queue expire. A
+   request asks again after another `BACKLOG_BYTES`, which a stalled one never sends.
+"""
+
+from collections.abc import Callable
+
+from pyetcd.http.budget import BACKLOG_BYTES, STALLED_SECONDS, Account, Budget
+
+
+class Uploads:
+    """The large requests of one listener.
+
+    Invariants:
+      1. `size` and `missing` are the sums over `turns`.
+      2. `queue` is empty if `turns` is, and has at most one request of each connection.
+    """
+
+    def __init__(self, budget: Budget) -> None:
+        self.budget = budget
+        self.turns: dict[Upload, None] = {}
+        self.queue: dict[Upload, None] = {}
+        self.size = 0
+        self.missing = 0
+        self._stalled_seconds = 0
+
+    def has_room(self, size: int) -> bool:
+        """Return whether a request of this size fits beside those that have a turn."""
+        return not self.turns or self.size + size <= self.budget.spare // 4
+
+    def advance(self) -> None:
+        """Give turns to the requests that have waited longest."""
+        while self.queue:
+            first = next(iter(self.queue))
+            if not self.has_room(first.size):
+                return
+            first.withdraw()
+            first.take_turn()
+            self._stalled_seconds = 0
+
+    def tick(self) -> None:
+        """Apply rule 3; called every second."""
+        self.advance()
+        self._stalled_seconds = self._stalled_seconds + 1 if self.queue else 0
+        if self._stalled_seconds >= STALLED_SECONDS:
+            self._stalled_seconds = 0
+            for upload in [*self.turns, *self.queue]:
+                upload.withdraw()
+
+
+class Upload:
+    """One large request. Its bytes are charged to the account as they arrive, not by this class."""
+
+    def __init__(
+        self, uploads: Uploads, account: Account, size: int, resume: Callable[[], None]
+    ) -> None:
+        """`size` is what the client has announced, or else the most that it may send.
+
+        The connection stops reading while `account.awaits_turn`, and `resume` is called afterwards.
+        """
+        self._uploads = uploads
+        self._account = account
+        self._resume = resume
+        # Requests of this size go one at a time, so counting more would only refuse others.
+        self.size = min(size, uploads.budget.limit // 8)
+        self.is_complete = False
+        self._received = 0
+        self._asks_after = BACKLOG_BYTES
+        # What its turn still lacks
+        self._missing = 0
+
+    def receive(self, received: int) -> bool:
+        """Note how much of the request has arrived; return False if it has to be refused."""
+        uploads, account = self._uploads, self._account
+        self._received = received
+        if self in uploads.turns:
+            self._set_missing(max(self.size - received, 0))
+        elif received > self._asks_after and not account.awaits_turn:
+            if not uploads.queue and uploads.has_room(self.size):
+                self.take_turn()
+            elif account.turns:
+                if uploads.missing + self.size > uploads.budget.spare:
+                    account.refuse(self.size)
+                    return False
+                self.take_turn()
+            elif account.can_spare(uploads.missing):
+                uploads.queue[self] = None
+                account.awaits_turn = True
+            else:
+                # What has been read of the waiting requests fills the budget.
+                return False
+        return True
+
+    def complete(self) -> None:
+        """Note that all of the request has arrived."""
+        self.is_complete = True
+        self._set_missing(0)
+        if self in self._uploads.queue:
+            self.end()
+
+    def end(self) -> None:
+        """Make room for others, because the request is answered, refused or cancelled."""
+        self.withdraw()
+        self._uploads.advance()
+
+    def take_turn(self) -> None:
+        """Count the request among those that have a turn."""
+        self._uploads.turns[self] = None
+        self._uploads.size += self.size
+        self._account.turns += 1
+        self._set_missing(max(self.size - self._received, 0))
+
+    def withdraw(self) -> None:
+        """Give up the turn, or the place in the queue."""
+        uploads = self._uploads
+        self._asks_after = self._received + BACKLOG_BYTES
+        if self in uploads.turns:
+            del uploads.turns[self]
+            uploads.size -= self.size
+            self._account.turns -= 1
+            self._set_missing(0)
+        elif self in uploads.queue:
+            del uploads.queue[self]
+            self._account.awaits_turn = False
+            self._resume()
+
+    def _set_missing(self, missing: int) -> None:
+        self._uploads.missing += missing - self._missing
+        self._missing = missing

@@ -1,0 +1,187 @@
+"""Large requests take turns instead of overrunning the connection budget."""
+
+import pytest
+
+from pyetcd.http import Limits, chunk
+from pyetcd.http import frames as f
+from pyetcd.http.budget import BACKLOG_BYTES, STALLED_SECONDS
+from pyetcd.http.protocol import Connections
+from pyetcd.scheduler import Scheduler
+from pyetcd.v3.messages.message import prefixed
+from pyetcd.v3.messages.rpc import PutRequest, PutResponse
+from pyetcd.v3.transport.grpc import GrpcServer
+from tests.http import Wire, request
+from tests.http2 import REQUEST, OneConnection, field, head
+from tests.pyetcd.http.handlers import Later
+from tests.pyetcd.v3.fake_services import Timers
+
+BUDGET = 12 << 20
+BODY = bytes(500_000)
+READ_BYTES = BACKLOG_BYTES + 20_000
+PUT = (
+    b"\x83\x86"
+    + field(b":path", b"/etcdserverpb.KV/Put")
+    + field(b"content-type", b"application/grpc")
+)
+
+
+class Sender:
+    """A client whose data arrives in several reads, and only while the server reads."""
+
+    def __init__(self, transport, receive, data: bytes) -> None:
+        self.transport, self._receive, self.rest = transport, receive, memoryview(data)
+
+    def step(self) -> bool:
+        if not self.rest or not self.transport.reading or self.transport.closing:
+            return False
+        data, self.rest = self.rest[:READ_BYTES], self.rest[READ_BYTES:]
+        self._receive(bytes(data))
+        return True
+
+
+class Server:
+    """A listener whose requests are answered when the test says so."""
+
+    def __init__(self) -> None:
+        self.later = Later()
+        self.listener = Wire(self.later, Limits(budget_bytes=BUDGET)).listener
+        self.connections: Connections = self.listener._connections
+        self.calls: list = []
+        methods = {"KV.Put": lambda _, call: self.calls.append(call)}
+        self.grpc = GrpcServer(methods, Scheduler(Timers().call_later, float))
+        self.senders: list[Sender] = []
+        self.http2: list[OneConnection] = []
+        self.answered = 0
+
+    def connect(self, kind: str, streams: int = 1) -> Sender:
+        if kind in ("length", "chunked"):
+            wire = Wire(self.later, listener=self.listener)
+            data = request("PUT", body=BODY)
+            if kind == "chunked":
+                data = request("PUT", headers=["Transfer-Encoding: chunked"])
+                data += chunk(BODY) + b"0\r\n\r\n"
+            sender = Sender(wire.transport, wire.send, data)
+        else:
+            one = OneConnection(self.grpc.open, self.later, self.connections)
+            self.http2.append(one)
+            sender = Sender(one.transport, one.receive, interleaved(kind, streams))
+        self.senders.append(sender)
+        return sender
+
+    def read(self) -> None:
+        """Let the clients send in rotation, for as long as the server reads."""
+        while True:
+            for one in self.http2:
+                one.turn()
+            if not sum(sender.step() for sender in self.senders):
+                return
+
+    def answer_all(self) -> int:
+        """Answer requests until no more arrive, without letting time pass; return how many."""
+        before = self.answered
+        while self.read() or self.calls or self.later.requests:
+            self.answered += 1
+            if self.calls:
+                self.calls.pop(0).answer(PutResponse())
+            else:
+                self.later.requests.pop(0).respond(200)
+        return self.answered - before
+
+    @property
+    def refusals(self) -> tuple[int, int]:
+        """The numbers of refused requests and of closed connections."""
+        refusals = self.listener.budget.refusals
+        return refusals["connection_quota"], refusals["connection_closed"]
+
+
+def interleaved(kind: str, streams: int) -> bytes:
+    """Return an HTTP/2 connection whose requests alternate frame by frame."""
+    fields, body = REQUEST + field(b"content-length", b"%d" % len(BODY)), BODY
+    if kind == "grpc":
+        fields, body = PUT, prefixed(PutRequest(b"k", BODY).encode())
+    numbers = range(1, 2 * streams, 2)
+    frames = [f.PREFACE, f.frame(f.SETTINGS, 0, f.CONNECTION, b"")]
+    frames += [head(number, fields, end=False) for number in numbers]
+    for start in range(0, len(body), f.MAX_PAYLOAD):
+        end = start + f.MAX_PAYLOAD
+        flags = f.END_STREAM if end >= len(body) else 0
+        frames += [f.frame(f.DATA, flags, f.number(it), body[start:end]) for it in numbers]
+    return b"".join(frames)
+
+
+@pytest.mark.parametrize("kind", ["length", "chunked", "grpc", "http2"])
+def test_each_burst_larger_than_the_budget_is_served_completely(kind: str) -> None:
+    server = Server()
+    for _ in range(2):
+        for _ in range(30):
+            server.connect(kind)
+        assert (server.answer_all(), server.refusals) == (30, (0, 0))
+    uploads = server.connections.uploads
+    assert (uploads.turns, uploads.queue, uploads.size, uploads.missing) == ({}, {}, 0, 0)
+
+
+def test_small_request_passes_the_waiting_ones() -> None:
+    server = Server()
+    waiting = [server.connect("length") for _ in range(10)][-1]
+    server.read()
+    Wire(server.later, listener=server.listener).send(request("PUT", "/small", bytes(60_000)))
+    assert (waiting.transport.reading, server.later.paths[-1]) == (False, b"/small")
+
+
+@pytest.mark.parametrize(("connections", "streams"), [(1, 30), (10, 4)])
+def test_interleaved_streams_are_served_or_refused_without_a_pause(connections, streams) -> None:
+    server = Server()
+    for _ in range(connections):
+        server.connect("grpc", streams)
+    answered = server.answer_all()
+    assert answered >= 10
+    assert server.refusals == (connections * streams - answered, 0)
+
+
+def test_requests_are_refused_when_even_their_beginnings_fill_the_budget() -> None:
+    server = Server()
+    for _ in range(160):
+        server.connect("length")
+    answered = server.answer_all()
+    assert 80 < answered < 160
+    assert server.refusals == (160 - answered, 0)
+
+
+@pytest.mark.parametrize("kind", ["length", "grpc"])
+def test_any_number_of_stalled_uploads_delays_others_only_briefly(kind: str) -> None:
+    server = Server()
+    for _ in range(2):
+        for _ in range(20):
+            stalled = server.connect(kind)
+            stalled.rest = stalled.rest[:READ_BYTES]
+        server.connect(kind)
+        assert server.answer_all() == 0
+        for _ in range(STALLED_SECONDS):
+            server.listener.tick()
+        assert (server.answer_all(), server.refusals) == (1, (0, 0))
+
+
+def test_clients_that_leave_give_up_their_turns_and_places() -> None:
+    server = Server()
+    leaving = [server.connect(kind) for kind in ("length", "grpc") * 10]
+    for sender in leaving:
+        sender.step()
+    server.connect("length").step()
+    for sender in leaving:
+        sender.transport.abort()
+        sender.transport.protocol.connection_lost(None)
+    assert server.answer_all() == 1
+
+
+def test_response_is_not_stalled_while_the_server_does_not_read_its_connection() -> None:
+    server = Server()
+    one = OneConnection(server.grpc.open, server.later, server.connections)
+    one.receive(f.PREFACE + f.frame(f.SETTINGS, 0, f.CONNECTION, b"") + head(1))
+    server.later.requests[0].respond(200, b"", BODY)
+    one.turn()
+    (response,) = server.later.requests[0].account.waiting
+    for is_waiting in (True, False):
+        server.later.requests[0].account.awaits_turn = is_waiting
+        for _ in range(STALLED_SECONDS + 1):
+            server.listener.budget.tick()
+        assert (response.stalled_seconds >= STALLED_SECONDS) != is_waiting

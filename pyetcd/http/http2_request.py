@@ -41,8 +41,8 @@ class RequestStream(Stream):
         self._shared = shared
         self._transport = transport
         self._body = bytearray()
-        # The announced size of the body, or else its limit
-        self._size = shared.limits.body_bytes
+        # The announced size of the body, or 0
+        self._size = 0
         self._incoming: Request | None = None
         self._started: Request | None = None
         try:
@@ -61,7 +61,7 @@ class RequestStream(Stream):
         request = request_head.create(self, headers[b":method"], headers[b":path"], parsed)
         if parsed.length > self._shared.limits.body_bytes:
             raise request_head.Refused(413)
-        self._size = parsed.length or self._size
+        self._size = parsed.length
         if parsed.expects_continue:
             self.send_headers(((b":status", b"100"),))
         return request

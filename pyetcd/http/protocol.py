@@ -237,7 +237,7 @@ class Connection:
             body = ChunkedBody(limits.body_bytes) if headers.is_chunked else Body(length)
             self._body = body
             if headers.is_chunked or length > BACKLOG_BYTES:
-                self._begin_upload(length or limits.body_bytes)
+                self._begin_upload(length)
             position = self._read_body(data, end)
             is_waiting = not body.is_complete and position == len(data)
             if is_waiting and headers.expects_continue and not request.http10:

@@ -15,8 +15,12 @@ Nobody waits forever:
 """
 
 from collections.abc import Callable
+from typing import Final
 
 from pyetcd.http.budget import BACKLOG_BYTES, STALLED_SECONDS, Account, Budget
+
+# What a request of unknown size counts as: the largest write that the default flags allow, as JSON
+_ASSUMED_BYTES: Final = 2 << 20
 
 
 class Uploads:
@@ -65,15 +69,16 @@ class Upload:
     def __init__(
         self, uploads: Uploads, account: Account, size: int, resume: Callable[[], None]
     ) -> None:
-        """`size` is what the client has announced, or else the most that it may send.
+        """`size` is what the client has announced, or 0.
 
         The connection stops reading while `account.awaits_turn`, and `resume` is called afterwards.
         """
         self._uploads = uploads
         self._account = account
         self._resume = resume
+        self._is_announced = size > 0
         # Requests of this size go one at a time, so counting more would only refuse others.
-        self.size = min(size, uploads.budget.limit // 8)
+        self.size = min(size or _ASSUMED_BYTES, uploads.budget.limit // 8)
         self.is_complete = False
         self._received = 0
         self._asks_after = BACKLOG_BYTES
@@ -90,6 +95,9 @@ class Upload:
             if not uploads.queue and uploads.has_room(self.size):
                 self.take_turn()
             elif account.turns:
+                if not self._is_announced:
+                    # An assumption may delay a request, but must not refuse it.
+                    self.size = received
                 if uploads.missing + self.size > uploads.budget.spare:
                     account.refuse(self.size)
                     return False

@@ -379,7 +379,8 @@ class UnaryCall(GrpcCall):
         if self._received_bytes <= BACKLOG_BYTES:
             return True
         prefix = b"".join([piece[:PREFIX_BYTES] for piece in self._received[:PREFIX_BYTES]])
-        return self.count_upload(self._received_bytes, PREFIX_BYTES + _message_size(prefix))
+        size = min(_message_size(prefix), self._route.max_message_bytes)
+        return self.count_upload(self._received_bytes, PREFIX_BYTES + size)
 
     def _refuse(self, error: V3Error) -> None:
         self._received = []

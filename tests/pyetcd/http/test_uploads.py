@@ -4,7 +4,7 @@ import pytest
 
 from pyetcd.http import Limits, chunk
 from pyetcd.http import frames as f
-from pyetcd.http.budget import BACKLOG_BYTES, STALLED_SECONDS
+from pyetcd.http.budget import BACKLOG_BYTES, DEFAULT_BUDGET_BYTES, STALLED_SECONDS
 from pyetcd.http.protocol import Connections
 from pyetcd.scheduler import Scheduler
 from pyetcd.v3.messages.message import prefixed
@@ -42,9 +42,9 @@ class Sender:
 class Server:
     """A listener whose requests are answered when the test says so."""
 
-    def __init__(self) -> None:
+    def __init__(self, budget: int = BUDGET) -> None:
         self.later = Later()
-        self.listener = Wire(self.later, Limits(budget_bytes=BUDGET)).listener
+        self.listener = Wire(self.later, Limits(budget_bytes=budget)).listener
         self.connections: Connections = self.listener._connections
         self.calls: list = []
         methods = {"KV.Put": lambda _, call: self.calls.append(call)}
@@ -99,6 +99,10 @@ def interleaved(kind: str, streams: int) -> bytes:
     fields, body = REQUEST + field(b"content-length", b"%d" % len(BODY)), BODY
     if kind == "grpc":
         fields, body = PUT, prefixed(PutRequest(b"k", BODY).encode())
+    elif kind == "oversized":
+        fields, body = PUT, b"\0" + f.number(100 << 20) + BODY
+    elif kind == "unannounced":
+        fields, body = REQUEST, BODY[:100_000]
     numbers = range(1, 2 * streams, 2)
     frames = [f.PREFACE, f.frame(f.SETTINGS, 0, f.CONNECTION, b"")]
     frames += [head(number, fields, end=False) for number in numbers]
@@ -136,6 +140,31 @@ def test_interleaved_streams_are_served_or_refused_without_a_pause(connections, 
     answered = server.answer_all()
     assert answered >= 10
     assert server.refusals == (connections * streams - answered, 0)
+
+
+def test_streams_without_a_length_are_not_refused_for_what_they_might_send() -> None:
+    server = Server()
+    server.connect("unannounced", 20)
+    assert (server.answer_all(), server.refusals) == (20, (0, 0))
+
+
+@pytest.mark.parametrize("kind", ["chunked", "unannounced"])
+def test_slow_uploads_without_a_length_leave_the_default_budget_to_others(kind: str) -> None:
+    server = Server(DEFAULT_BUDGET_BYTES)
+    for _ in range(20):
+        slow = server.connect(kind)
+        slow.rest = slow.rest[:READ_BYTES]
+    server.connect("grpc")
+    assert server.answer_all() == 1
+
+
+def test_oversized_messages_count_only_as_much_as_is_read_of_them() -> None:
+    server = Server(DEFAULT_BUDGET_BYTES)
+    for _ in range(3):
+        slow = server.connect("oversized")
+        slow.rest = slow.rest[:READ_BYTES]
+    server.connect("grpc")
+    assert server.answer_all() == 1
 
 
 def test_requests_are_refused_when_even_their_beginnings_fill_the_budget() -> None:

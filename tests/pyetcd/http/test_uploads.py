@@ -202,6 +202,50 @@ def test_clients_that_leave_give_up_their_turns_and_places() -> None:
     assert server.answer_all() == 1
 
 
+def test_pipelined_uploads_leave_no_turn_behind() -> None:
+    server = Server()
+    for kind in ("length", "chunked") * 3:
+        sender = server.connect(kind)
+        sender.rest = memoryview(bytes(sender.rest) * 3)
+    assert (server.answer_all(), server.connections.uploads.turns) == (18, {})
+
+
+def test_malformed_upload_gives_up_its_turn_before_its_connection_closes() -> None:
+    server = Server()
+    sender = server.connect("chunked")
+    sender.rest = memoryview(bytes(sender.rest[:-5]) + b"no size\r\n")
+    assert (server.answer_all(), server.connections.uploads.turns) == (0, {})
+
+
+def test_waiting_stream_that_ends_in_the_same_read_lets_its_connection_go_on() -> None:
+    server = Server()
+    for _ in range(10):
+        server.connect("length").step()
+    sender = server.connect("unannounced")
+    server.http2[0].receive(bytes(sender.rest))
+    assert (len(server.later.requests), sender.transport.reading) == (1, True)
+
+
+def test_answer_to_an_earlier_request_does_not_let_a_waiting_one_in() -> None:
+    server = Server()
+    for _ in range(10):
+        server.connect("length").step()
+    wire = Wire(server.later, listener=server.listener)
+    wire.send(request("GET") * 2 + request("PUT", body=BODY)[:READ_BYTES])
+    server.later.requests[0].respond(200)
+    assert not wire.transport.reading
+
+
+def test_turns_do_not_expire_while_the_queue_moves() -> None:
+    server = Server()
+    last = [server.connect("length") for _ in range(20)][-1]
+    for _ in range(STALLED_SECONDS):
+        server.read()
+        server.later.requests.pop(0).respond(200)
+        server.listener.tick()
+    assert not last.transport.reading
+
+
 def test_response_is_not_stalled_while_the_server_does_not_read_its_connection() -> None:
     server = Server()
     one = OneConnection(server.grpc.open, server.later, server.connections)

@@ -168,7 +168,12 @@ class AutoCompaction:
         if store.is_dropped:
             self._is_compacting = False
             return
-        over_budget = _excess(budget.history_size, budget.history_allowance)
+        # No compaction frees what is pinned, so only the rest has to become a quarter free.
+        pinned = store.pinned_size
+        over_budget = _excess(budget.history_size - pinned, budget.history_allowance - pinned)
+        if over_budget > 0:
+            # Stalled clients must not keep more than the history that all others can still read.
+            store.interrupt_pins(store.history_size, 0.0)
         overwritten = _excess(store.history_size - store.deleted_size, limit)
         unprotected = _excess(store.history_size, limit)
         protected = self._revision_before(PROTECTED_SECONDS)
@@ -201,7 +206,7 @@ class AutoCompaction:
                 "compacting the history before revision %d early, because its %d MiB exceed the"
                 " budget; raise %s to keep more",
                 revision,
-                store.history_size >> 20,
+                (store.history_size + pinned) >> 20,
                 self._remedy(),
             )
         else:

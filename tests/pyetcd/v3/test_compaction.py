@@ -224,6 +224,27 @@ def test_readers_of_many_revisions_give_way_but_a_bystander_does_not():
     assert client.store.pinned_size <= limits.history_allowance + limits.slack
 
 
+@pytest.mark.parametrize("is_stalled", [False, True])
+def test_response_that_pins_most_of_the_budget_does_not_erase_the_history(is_stalled):
+    client = start(SimulatedCluster(1), QUOTA)
+    store, limits = client.store, client.member.server.budget
+    fill_listing(client)
+    store.put(PutRequest(b"f/007", bytes(150_000)))
+    call = StalledCall(client, "KV.Range", LISTING)
+    call.is_stalled = is_stalled
+    for key in b"f/007", b"a":
+        store.put(PutRequest(key))
+    store.compact(store.revision)
+    assert client.ask("KV.Put", PutRequest(b"a")).header
+    assert 0.75 < store.pinned_size / limits.history_allowance < 1
+    sizes = []
+    for _ in range(20):
+        assert client.ask("KV.Put", PutRequest(b"a", bytes(3000))).header
+        sizes.append(store.history_size)
+    assert call.ended == (CUT_OFF if is_stalled else None)
+    assert min(sizes[10:]) > 15_000
+
+
 @pytest.mark.slow
 def test_response_that_pins_too_much_slows_writes_down_for_a_limited_time():
     cluster = SimulatedCluster(1)

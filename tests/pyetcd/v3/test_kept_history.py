@@ -2,8 +2,9 @@
 
 import pytest
 
-from pyetcd.sim.link import Capacity
+from pyetcd.sim.link import Capacity, Link
 from pyetcd.sim.v3_member_channel import Dialect, MemberChannel, Profile
+from pyetcd.v3.messages import Message
 from pyetcd.v3.messages.rpc import (
     DeleteRangeRequest,
     PutRequest,
@@ -52,6 +53,18 @@ def values_in(messages) -> list[bytes]:
     return [kv.value for kv in kvs]
 
 
+def begin_stalled(cluster: SimulatedCluster, name: str, request: Message, messages: list) -> Link:
+    capacity = Capacity(segment_bytes=1 << 16, buffer_bytes=1 << 16)
+    profile = Profile("", Dialect.GRPC, 100, capacity, 1 << 16, 60 * SECOND)
+    channel = MemberChannel(cluster.world, cluster.world.clock, cluster.leader, profile)
+    channel.stream(name, request, messages.append, lambda _: None)
+    (link,) = channel.links()
+    link._has_hiccups = False
+    link.stall(is_stalled=True)
+    cluster.run(1)
+    return link
+
+
 @pytest.mark.parametrize("count", [3, 300])
 @pytest.mark.parametrize("kind", REQUESTS)
 def test_other_history_is_freed_during_a_response(kind, count):
@@ -62,14 +75,7 @@ def test_other_history_is_freed_during_a_response(kind, count):
     write_all(store, count, b"b")
     if kind == "past":
         write_all(store, count, b"c")
-    capacity = Capacity(segment_bytes=1 << 16, buffer_bytes=1 << 16)
-    profile = Profile("", Dialect.GRPC, 100, capacity, 1 << 16, 60 * SECOND)
-    channel = MemberChannel(cluster.world, cluster.world.clock, cluster.leader, profile)
-    channel.stream(*REQUESTS[kind], messages.append, lambda _: None)
-    (link,) = channel.links()
-    link._has_hiccups = False
-    link.stall(is_stalled=True)
-    cluster.run(1)
+    link = begin_stalled(cluster, *REQUESTS[kind], messages)
     write_all(store, count, b"d")
     write_all(store, count, b"e")
     store.compact(store.revision)
@@ -84,3 +90,47 @@ def test_other_history_is_freed_during_a_response(kind, count):
     link.stall(is_stalled=False)
     cluster.run(3)
     assert values_in(messages)[:count] == [b"b" * (TOTAL_BYTES // count)] * count
+
+
+def compact_all(store: Store) -> None:
+    store.put(PutRequest(b"other"))
+    store.compact(store.revision)
+    store.interrupt_readers(0.0)
+    store.discard(10_000)
+
+
+REPLACE = [RequestOp(None, PutRequest(b"k%03d" % number, prev_kv=True)) for number in range(3)]
+
+
+@pytest.mark.parametrize(
+    ("name", "request_"),
+    [
+        ("KV.Txn", TxnRequest(success=REPLACE)),
+        ("Watch.Watch", WatchRequest(WatchCreateRequest(*ALL, start_revision=3, prev_kv=True))),
+    ],
+)
+def test_previous_values_in_a_response_are_counted(name, request_):
+    cluster = SimulatedCluster(1)
+    store = cluster.leader.v3_state.store
+    write_all(store, 3, b"a")
+    if name != "KV.Txn":
+        store.txn(TxnRequest(success=REPLACE))
+    begin_stalled(cluster, name, request_, [])
+    compact_all(store)
+    assert store.pinned_size > TOTAL_BYTES
+
+
+def test_values_that_a_client_has_received_are_freed():
+    cluster = SimulatedCluster(1)
+    store = cluster.leader.v3_state.store
+    write_all(store, 600, b"a")
+    link = begin_stalled(cluster, *REQUESTS["range"], [])
+    write_all(store, 600, b"b")
+    compact_all(store)
+    link.stall(is_stalled=False)
+    sizes = []
+    while store.reader_count and len(sizes) < 10_000:
+        store.discard(10_000)
+        sizes.append(store.pinned_size)
+        cluster.run(0.001)
+    assert sizes[-1] < 0.7 * TOTAL_BYTES < sizes[0]

@@ -165,6 +165,25 @@ def test_pin_on_replaced_keys_gives_way():
     assert asked == [math.inf]
 
 
+def test_range_is_right_although_the_keys_of_a_snapshot_are_compacted():
+    store = filled()
+    steps, expected = store.range_in_steps(ALL), store.range(ALL)
+    store.install(Store.restore(store.capture()))
+    rewrite(store)
+    assert all(read_twice(steps, expected))
+    assert store.pinned_size == 0, "it has its own versions"
+
+
+def test_transaction_pins_what_it_read_before_and_after_its_writes():
+    store = filled(2)
+    first, second = (RequestOp(None, PutRequest(key)) for key in (b"k000", b"k001"))
+    response = store.txn(TxnRequest(success=[first, RequestOp(ALL), second]))
+    pins = store.pin_result(response.responses[1].response_range.kvs, store.compact_revision)
+    rewrite(store, 2)
+    for kv in response.responses[1].response_range.kvs:
+        assert pins[0].kept.get_at(kv.key, kv.mod_revision) is kv
+
+
 def test_discarding_does_not_compare_each_version_with_each_reader():
     def seconds(versions: int) -> float:
         store = filled(10)

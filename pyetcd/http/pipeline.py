@@ -104,6 +104,7 @@ class Pipeline:
         self.continue_due = False
         # The client reads too slowly.
         self.write_paused = False
+        self._is_resume_due = False
         self.reading_paused = False
         # The rest of the last read is processed in the next event-loop iteration.
         self._has_deferred = False
@@ -328,6 +329,7 @@ class Pipeline:
     def pause_writing(self) -> None:
         """Start no more requests, because the client reads too slowly."""
         self.write_paused = True
+        self._is_resume_due = False
         stream = self._stream
         if stream is not None:
             stream.pause()
@@ -335,7 +337,17 @@ class Pipeline:
 
     def resume_writing(self) -> None:
         """Start requests again, because the client has read the answers."""
-        self.write_paused = False
+        self._is_resume_due = True
+        # Not now, because asyncio loses a connection twice if it is closed within this callback.
+        if self._shared.call_soon is None:
+            self._resume()
+        else:
+            self._shared.call_soon(self._resume)
+
+    def _resume(self) -> None:
+        if not self._is_resume_due or self.transport is None:
+            return
+        self._is_resume_due = self.write_paused = False
         self.account.count_socket(0)
         stream = self._stream
         if stream is not None:

@@ -117,6 +117,10 @@ class Outbox:
         """Return whether the stream could send as soon as its connection can."""
         return True
 
+    def window_bytes(self) -> int:
+        """Return how far a large response may get ahead of its client."""
+        return WINDOW_BYTES
+
     def on_too_slow(self) -> None:
         """End an open stream with an error, because its client reads too slowly."""
         self.reset()
@@ -145,7 +149,8 @@ class Outbox:
     @property
     def has_room(self) -> bool:
         """Whether the next piece of a large response may follow. If not, its timeout runs."""
-        self._is_awaited = self.is_backlogged
+        is_ahead = self.state == OPEN and self.queued_bytes > self.window_bytes()
+        self._is_awaited = is_ahead or self.is_backlogged
         return not self._is_awaited
 
     @property

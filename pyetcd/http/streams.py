@@ -13,7 +13,7 @@ from typing import Final, TypeAlias
 from mypy_extensions import mypyc_attr
 
 from pyetcd.certificates.tls import common_name
-from pyetcd.http.budget import Account
+from pyetcd.http.budget import WINDOW_BYTES, Account
 from pyetcd.http.flushes import Flushes
 from pyetcd.http.frames import (
     DATA,
@@ -155,6 +155,10 @@ class Stream(Outbox):
 
     def has_own_window(self) -> bool:
         return self.streams.stream_window + self.window_change > 0
+
+    def window_bytes(self) -> int:
+        # More than the client accepts at a time would only wait in memory.
+        return min(self.streams.stream_window, WINDOW_BYTES)
 
     def on_delivered(self) -> None:
         streams = self.streams

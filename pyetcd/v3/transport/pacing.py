@@ -62,4 +62,4 @@ def write_paced(
 
 
 def _step_bytes(outbox: Outbox) -> int:
-    return 1 if outbox.account.budget.is_congested else STEP_BYTES
+    return 1 if outbox.account.budget.is_congested else min(STEP_BYTES, outbox.window_bytes())

@@ -468,11 +468,10 @@ def test_stream_of_parts_waits_for_a_slow_client() -> None:
     connection.receive(f.frame(f.DATA, f.END_STREAM, f.number(1), prefixed(RangeRequest(b"a"))))
     for _ in range(20):
         timers.callbacks.pop(0)[1]()
-    assert 500_000 < connection.connection._account.unsent < 700_000
+    assert 65_535 < connection.connection._streams.open[f.number(1)].queued_bytes < 140_000
     size = f.number(1 << 20)
     connection.receive(b"".join(f.frame(f.WINDOW_UPDATE, 0, f.number(n), size) for n in (0, 1)))
-    timers.run()
-    connection.turn()
+    open_windows(connection, timers)
     assert connection.connection._streams.open == {}
 
 

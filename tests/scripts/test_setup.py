@@ -150,6 +150,7 @@ def run_program(python: Path, program: str, *arguments: str) -> str:
 
 
 @pytest.mark.slow
+@pytest.mark.timeout(240)
 def test_raft_alone_runs_in_a_new_environment_also_beside_pyetcd(tmp_path):
     python = new_environment(tmp_path / "environment", "msgpack", "mypy_extensions")
     # pip fails if another dependency is missing.

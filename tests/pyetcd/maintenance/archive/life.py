@@ -8,6 +8,7 @@ hours between two events are steps of the wall clock.
 
 import argparse
 import asyncio
+import inspect
 import logging
 import math
 import re
@@ -370,7 +371,7 @@ _BOOTSTRAP_FLAGS = "--initial-cluster-state=new", "--initial-cluster-state=auto"
 EVENTS: list[Callable[[Life], Awaitable[None]]] = [
     method
     for name, method in vars(Life).items()
-    if asyncio.iscoroutinefunction(method) and not name.startswith("_") and name != "run"
+    if inspect.iscoroutinefunction(method) and not name.startswith("_") and name != "run"
 ]
 
 

@@ -2,7 +2,6 @@
 
 import sys
 from collections.abc import Iterator
-from copy import copy
 from typing import Final
 
 import click
@@ -116,7 +115,7 @@ async def _check_neighbors(cluster: ClusterClient, prefix: bytes, request: Rever
     """Name the keys outside the folder that would change, and ask on a terminal. Raises Failed."""
     keys, count = [], 0
     for key_range in neighbor_ranges(prefix):
-        part = copy(request)
+        part = RevertRequest.decode(request.encode())
         part.key, part.range_end, part.dry_run = *key_range, True
         found = await cluster.call(part, RevertResponse)
         # The whole revert may restore an old name that this part does not cover.

@@ -24,8 +24,8 @@ SOURCES := raft pyetcd scripts examples tests setup.py
 # Members start faster with bytecode.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: setup check lint fix test test-slow test-slow-cluster test-slow-pyetcd test-slow-others test-pure
-.PHONY: test-wheel test-conda seaweedfs wheel release golden sim sim-pyetcd sim-ci soak faults
+.PHONY: setup check lint fix test test-slow test-slow-cluster test-slow-docs test-slow-pyetcd test-slow-others
+.PHONY: test-pure test-wheel test-conda seaweedfs wheel release golden sim sim-pyetcd sim-ci soak faults
 .PHONY: mutants mutation-test bench run start kill docs site site-serve messages ci clean
 
 # PYTHONPATH, because .venv may hold a copy of the sources.
@@ -39,10 +39,13 @@ test: $(TOOLS)
 	$(PYTEST) -m "not slow" --durations=10
 
 # `make -j3 test-slow` runs the parts at the same time. They wait more than they compute.
-test-slow: test-slow-cluster test-slow-pyetcd test-slow-others
+test-slow: test-slow-cluster test-slow-docs test-slow-pyetcd test-slow-others
 
 test-slow-cluster: $(TOOLS)
-	$(PYTEST) -m slow --durations=10 tests/cluster tests/docs
+	$(PYTEST) -m slow --durations=10 tests/cluster
+
+test-slow-docs: $(TOOLS)
+	$(PYTEST) -m slow --durations=10 tests/docs
 
 test-slow-pyetcd: $(TOOLS)
 	$(PYTEST) -m slow --durations=10 tests/pyetcd tests/clients

@@ -47,6 +47,8 @@ def test_cluster_returns_from_a_directory_by_the_manual(reader: Reader) -> None:
     reader.read(settings + backups["Back up to a directory"] + start, alone=True)
     reader.read(
         shell("until ls backup/*.db; do sleep 0.2; done; pyetcdctl snapshot save monday.snapshot")
+        # A later change, so that there is a restorable period to show
+        + shell("sleep 1; pyetcdctl put later x; until ls backup/changes/*/*; do sleep 0.2; done")
         + shell("# In terminals infra0, infra1, infra2: press Ctrl-C")
         + shell("rm -r infra?.etcd")
         + shell("# In terminal infra0:\nenv $(cat infra0.env) pyetcd")

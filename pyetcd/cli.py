@@ -115,7 +115,7 @@ def main() -> None:
     log.info("Python Version: %s, pyetcd runs %s", sys.version.split()[0], code)
     sys.setswitchinterval(SWITCH_SECONDS)
     gc.set_threshold(*garbage.THRESHOLDS)
-    keep_large_buffers()
+    keep_large_buffers(container_limit())
     sys.exit(_run_loop(run(partial(start, config))))
 
 

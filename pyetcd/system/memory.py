@@ -12,6 +12,8 @@ _NO_LIMIT: Final = 1 << 62
 # The parameters of glibc's mallopt
 _M_TRIM_THRESHOLD: Final = -1
 _M_MMAP_THRESHOLD: Final = -3
+# From this memory limit on, a member's headroom is at least twice what glibc may keep.
+_ROOMY_LIMIT_BYTES: Final = 512 << 20
 
 
 def container_limit(root: Path = Path("/")) -> int | None:
@@ -60,10 +62,15 @@ def anonymous_memory() -> int:
         return 0
 
 
-def keep_large_buffers() -> None:
-    """Let glibc reuse the buffers of large messages, instead of faulting in new pages for each."""
-    _call_glibc("mallopt", _M_MMAP_THRESHOLD, 8 << 20)
-    _call_glibc("mallopt", _M_TRIM_THRESHOLD, 64 << 20)
+def keep_large_buffers(limit: int | None = None) -> None:
+    """Let glibc reuse the buffers of large messages, instead of faulting in new pages for each.
+
+    That leaves tens of megabytes of free holes in the heap. If the memory `limit` has no room for
+    them, glibc instead returns each large buffer to the kernel as soon as it is freed.
+    """
+    has_room = limit is None or limit >= _ROOMY_LIMIT_BYTES
+    _call_glibc("mallopt", _M_MMAP_THRESHOLD, 8 << 20 if has_room else 512 << 10)
+    _call_glibc("mallopt", _M_TRIM_THRESHOLD, 64 << 20 if has_room else 4 << 20)
 
 
 def release_free_memory() -> None:

@@ -27,3 +27,22 @@ def test_large_buffers_are_reused_until_they_are_released():
     first, second, released = map(int, output.split())
     assert second < first / 4
     assert released > 20_000_000
+
+
+HOLES = """
+import sys
+from pyetcd.system import memory
+
+memory.keep_large_buffers(int(sys.argv[1]))
+buffers = [b"x" * 1_000_000 for _ in range(60)]
+before = memory.anonymous_memory()
+del buffers[::2]
+print(before - memory.anonymous_memory())
+"""
+
+
+@pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="needs glibc")
+@pytest.mark.parametrize(("limit", "is_returned"), [(511 << 20, True), (512 << 20, False)])
+def test_freed_buffers_leave_no_holes_under_a_small_memory_limit(limit, is_returned):
+    output = subprocess.check_output([sys.executable, "-c", HOLES, str(limit)], timeout=60)
+    assert (int(output) > 20_000_000) == is_returned

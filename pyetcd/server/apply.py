@@ -84,6 +84,10 @@ class ApiState(Protocol):
         """The bytes that count towards the quota."""
 
     @property
+    def copied_size(self) -> int:
+        """The bytes that a snapshot copies in one piece: those of users and roles."""
+
+    @property
     def history_size(self) -> int:
         """The bytes that count towards the budget for history."""
 

@@ -141,7 +141,9 @@ class MemoryGuard:
     # ----------------------------------------------------------------------------- measurements
 
     def _own_memory(self) -> int:
-        return self._measure() - self._connections.used
+        """Return what the process needs without its connections, once it saves a snapshot."""
+        copied = sum(state.copied_size for state in self._server.applier.states)
+        return self._measure() - self._connections.used + copied
 
     def _on_update(self) -> None:
         budget = self._budget

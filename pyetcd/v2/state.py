@@ -54,6 +54,11 @@ class V2State:
         return self.store.size + self.auth.size
 
     @property
+    def copied_size(self) -> int:
+        """The bytes that a snapshot copies in one piece: those of users and roles."""
+        return self.auth.size
+
+    @property
     def history_size(self) -> int:
         """The bytes of the recent events."""
         return self.store.events.size

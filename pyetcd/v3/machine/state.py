@@ -115,6 +115,11 @@ class V3State:
         return self.store.size + LEASE_BYTES * len(self.store.leases) + self.auth.size
 
     @property
+    def copied_size(self) -> int:
+        """The bytes that a snapshot copies in one piece: those of users and roles."""
+        return self.auth.size
+
+    @property
     def history_size(self) -> int:
         """The bytes of history that count towards its budget.
 

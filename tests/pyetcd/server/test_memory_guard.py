@@ -172,6 +172,15 @@ def test_data_may_grow_until_the_process_reaches_the_ceiling(tiny, factor):
     assert container.budget.refused_writes["memory_limit"] == 1
 
 
+@pytest.mark.parametrize("api", [0, 1], ids=["v2", "v3"])
+def test_room_is_kept_for_the_copy_of_users_and_roles_in_a_snapshot(tiny, api):
+    cluster = SimulatedCluster(1)
+    container = Container(cluster.leader, tiny)
+    cluster.leader.applier.states[api].auth.size = container.other_bytes = 40_000
+    fill(Client(cluster, cluster.leader))
+    assert container.measure() + 40_000 == pytest.approx(150_000, abs=6500)
+
+
 def test_memory_of_connections_does_not_lower_the_quota(tiny):
     cluster = SimulatedCluster(1)
     container = Container(cluster.leader, tiny)

@@ -91,7 +91,7 @@ class Delivery:
         """Whether the stream can take more events."""
         if not self.is_open:
             return True
-        if self.call.is_backlogged:
+        if self.call.is_backlogged or (self._is_sending and not self.call.has_room):
             # A client can stall for ever, so it must not hold up a compaction.
             self._history = None
             return False

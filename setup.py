@@ -147,7 +147,7 @@ COMPILED = {
         "pyetcd/http/uploads.py",
         "pyetcd/server/consistency_check.py",
         "pyetcd/server/apply.py",
-        "pyetcd/server/waiting.py",
+        "pyetcd/server/waiters.py",
         "pyetcd/server/request_ids.py",
         "pyetcd/server/proposals.py",
         "pyetcd/server/expiry.py",

@@ -31,6 +31,8 @@ MOVED: Final = {
     "steps": "scheduler",
     "tls": "certificates.tls certificates.clients certificates.files",
     "urls": "parsers.urls",
+    "bootstrap.waiting": "bootstrap.startup_ports",
+    "server.waiting": "server.waiters",
     "ctl.proposals": "ctl.argument_completion",
     "packing": "pyinstaller",
     "v3.alarms": "v3.machine.alarms",

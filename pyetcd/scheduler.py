@@ -62,7 +62,7 @@ class Client(Protocol):
         """Give back what `hold` has charged."""
 
 
-class Reader(Protocol):
+class PacedClient(Protocol):
     """The client that receives an answer in pieces."""
 
     @property
@@ -70,7 +70,7 @@ class Reader(Protocol):
         """Whether the client has taken most of what it was sent, or has left."""
 
 
-class Recipient(Reader, Protocol):
+class Recipient(PacedClient, Protocol):
     """A reader whose response can end early."""
 
     @property
@@ -78,7 +78,7 @@ class Recipient(Reader, Protocol):
         """Whether the response is complete, or cannot reach the client any more."""
 
 
-Work: TypeAlias = Iterator[Reader | None]
+Work: TypeAlias = Iterator[PacedClient | None]
 
 # Work with a result, for modules without a scheduler. Each `yield` ends a step of a millisecond.
 Steps: TypeAlias = Generator[None, None, T]
@@ -289,7 +289,7 @@ class _Task:
         # Kept, because a client that has left has none
         self.address = _address_of(client)
         # The client that has to read before the next step
-        self.reader: Reader | None = None
+        self.reader: PacedClient | None = None
         # How often the scheduler has polled it at the current interval
         self.polls = 0
 

@@ -21,8 +21,8 @@ from pyetcd.bootstrap.identity import BadIdentity, BootstrapError, ClusterFull, 
 from pyetcd.bootstrap.open_log import FIRST_TIME, first_entries, open_log
 from pyetcd.bootstrap.plan import Plan, Start, find_peer_urls, plan
 from pyetcd.bootstrap.remote import Network, NewestBackup, real_network
+from pyetcd.bootstrap.startup_ports import WaitingPorts
 from pyetcd.bootstrap.succession_watch import SuccessionWatch
-from pyetcd.bootstrap.waiting import WaitingPorts
 
 __all__ = [
     "open_log",

@@ -32,7 +32,7 @@ from pyetcd.bootstrap.remote import (
     probe_seconds,
     same_urls,
 )
-from pyetcd.bootstrap.waiting import Waiting
+from pyetcd.bootstrap.startup_ports import Waiting
 from pyetcd.config import Config
 from pyetcd.server.commands import COMMAND_VERSION
 from pyetcd.server.membership import Member, Membership, cluster_id

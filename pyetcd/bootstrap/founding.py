@@ -14,7 +14,7 @@ from typing import Final, NamedTuple, Protocol
 
 from pyetcd.bootstrap.identity import BootstrapError, Identity
 from pyetcd.bootstrap.remote import Finding, NewestBackup, WithoutData
-from pyetcd.bootstrap.waiting import Waiting
+from pyetcd.bootstrap.startup_ports import Waiting
 from pyetcd.config import Config
 from pyetcd.server.membership import MAX_EXACT_ID, Member, Membership, cluster_id
 from pyetcd.system.logs import NOTICE

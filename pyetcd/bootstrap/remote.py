@@ -28,7 +28,7 @@ from raft.transport.handshake import Hello
 from raft.transport.network import HOST_OF_SOCKETS, Tcp
 
 if TYPE_CHECKING:
-    from pyetcd.bootstrap.waiting import Waiting
+    from pyetcd.bootstrap.startup_ports import Waiting
 
 log = logging.getLogger(__name__)
 
@@ -91,7 +91,7 @@ class NewestBackup(NamedTuple):
 
 
 class WithoutData(NamedTuple):
-    """A member that looks for its cluster, see `waiting.py`."""
+    """A member that looks for its cluster, see `startup_ports.py`."""
 
     url: str
     # With the ID that it has drawn.

@@ -8,7 +8,7 @@ from typing import Final
 from pyetcd.certificates.clients import system_context
 from pyetcd.client.async_stream import AsyncStream, Resolver, open_stream
 from pyetcd.client.pool import Pool
-from pyetcd.client.request import Answer, Request
+from pyetcd.client.request import Answer, EndpointRequest
 from pyetcd.client.transport import Address, OnHeader
 
 _UNCLOSED: Final = (
@@ -67,7 +67,7 @@ class Connections:
         self,
         endpoint: str,
         url: str,
-        request: Request,
+        request: EndpointRequest,
         headers: Mapping[str, str],
         on_header: OnHeader | None,
     ) -> tuple[Answer, str]:

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, NoReturn, TypeAlias
 from urllib.parse import unquote, urljoin, urlsplit
 
 from pyetcd.client.errors import Attempt, BadSetting, NoEndpoints, NotEtcd, Unavailable
-from pyetcd.client.request import Answer, Request, reason_in
+from pyetcd.client.request import Answer, EndpointRequest, reason_in
 from pyetcd.client.transport import (
     CONTINUE_SECONDS,
     EXPECT,
@@ -186,7 +186,7 @@ class Endpoints:
         if self.transport is not None:
             await self.transport.close()
 
-    async def send(self, request: Request, on_header: OnHeader | None = None) -> Answer:
+    async def send(self, request: EndpointRequest, on_header: OnHeader | None = None) -> Answer:
         """Return the first answer of an endpoint that can execute the request.
 
         A member that cannot do so at the moment refuses it, and the next one is asked. If all do,
@@ -226,7 +226,7 @@ class Endpoints:
                 raise Unavailable(tuple(attempts.values()), maybe_done=True)
         raise Unavailable(tuple(attempts.values()))
 
-    async def ask(self, url: str, request: Request) -> Answer:
+    async def ask(self, url: str, request: EndpointRequest) -> Answer:
         """Return the answer of one server, also a 5xx; raises Unavailable."""
         try:
             return await self._send_to(self._parse(url), request)
@@ -241,7 +241,7 @@ class Endpoints:
     async def _send_to(
         self,
         endpoint: str,
-        request: Request,
+        request: EndpointRequest,
         on_header: OnHeader | None = None,
         *,
         is_careful: bool = False,
@@ -281,12 +281,12 @@ class Endpoints:
         """Raise NoSignOfLife if an endpoint does not answer."""
         try:
             await self._send_to(
-                endpoint, Request("GET", "/version", timeout_seconds=CONTINUE_SECONDS)
+                endpoint, EndpointRequest("GET", "/version", timeout_seconds=CONTINUE_SECONDS)
             )
         except NoAnswer as none:
             raise NoSignOfLife(replace(none.attempt, unsent=True)) from none
 
-    def _headers(self, request: Request, url: str) -> dict[str, str]:
+    def _headers(self, request: EndpointRequest, url: str) -> dict[str, str]:
         headers = dict(request.headers)
         if request.content_type:
             headers["Content-Type"] = request.content_type

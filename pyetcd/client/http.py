@@ -26,7 +26,7 @@ class BadAnswer(Exception):
     """The server does not speak HTTP, or closed the connection in the middle of a response."""
 
 
-class Stream(Protocol):
+class ByteStream(Protocol):
     """The bytes of one connection. In the blocking transport, the coroutines never suspend."""
 
     # Returns how long the next wait may take, or raises TimeoutError. Each request sets its own.
@@ -51,7 +51,7 @@ class Stream(Protocol):
         """Make a pending `receive` return, even if it is blocking another thread."""
 
 
-S = TypeVar("S", bound=Stream)
+S = TypeVar("S", bound=ByteStream)
 
 
 class _Part(Enum):

@@ -10,7 +10,7 @@ from pyetcd.client.errors import Attempt, Closed
 from pyetcd.client.http import BadAnswer, Connection, S, etcd_index
 from pyetcd.client.lines import Lines
 from pyetcd.client.reasons import broken, closed, is_tls_error, refuses_certificate
-from pyetcd.client.request import Answer, Request
+from pyetcd.client.request import Answer, EndpointRequest
 from pyetcd.client.transport import (
     CONTINUE_SECONDS,
     Address,
@@ -86,7 +86,7 @@ class Pool(ABC, Generic[S]):
         self,
         endpoint: str,
         url: str,
-        request: Request,
+        request: EndpointRequest,
         headers: Mapping[str, str],
         on_header: OnHeader | None,
     ) -> tuple[Answer, str]:

@@ -14,7 +14,7 @@ JSON: Final = "application/json"
 HIDDEN: Final = "..."
 
 
-class Request(NamedTuple):
+class EndpointRequest(NamedTuple):
     """An HTTP request to any endpoint."""
 
     method: str

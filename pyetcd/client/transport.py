@@ -11,7 +11,7 @@ from urllib.parse import unquote, urlsplit
 
 from pyetcd.client.errors import Attempt
 from pyetcd.client.reasons import is_tls_error, not_connected
-from pyetcd.client.request import Answer, Request
+from pyetcd.client.request import Answer, EndpointRequest
 
 # Receives X-Etcd-Index as soon as the header of an answer has arrived.
 OnHeader: TypeAlias = Callable[[int], None]
@@ -45,7 +45,7 @@ class Transport(Protocol):
         self,
         endpoint: str,
         url: str,
-        request: Request,
+        request: EndpointRequest,
         headers: Mapping[str, str],
         on_header: OnHeader | None,
     ) -> tuple[Answer, str]:

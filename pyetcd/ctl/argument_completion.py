@@ -13,7 +13,7 @@ from click.core import ParameterSource
 from click.shell_completion import CompletionItem
 
 from pyetcd.client.errors import ClientError
-from pyetcd.client.request import Request, json_object
+from pyetcd.client.request import EndpointRequest, json_object
 from pyetcd.ctl.settings import Failed, Settings
 from pyetcd.ctl.v3.arguments import encoded, selected
 from pyetcd.ctl.v3.connection import ClusterClient, connect_directly, find_now, run_directly
@@ -111,7 +111,7 @@ async def _v2_keys(cluster: ClusterClient, word: str) -> Iterable[str]:
     user = cluster.endpoints.credentials
     cluster.endpoints.authorization = user.header() if user else ""
     directory = posixpath.dirname("/" + word.lstrip("/"))
-    answer = await cluster.endpoints.send(Request("GET", f"/v2/keys{quote(directory)}"))
+    answer = await cluster.endpoints.send(EndpointRequest("GET", f"/v2/keys{quote(directory)}"))
     nodes = json_object(answer.body).get("node", {}).get("nodes", [])
     keys = [node["key"] + ("/" if node.get("dir") else "") for node in nodes]
     return keys if word.startswith("/") else [key.lstrip("/") for key in keys]

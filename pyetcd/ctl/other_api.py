@@ -9,7 +9,7 @@ from typing import Final
 from urllib.parse import quote
 
 from pyetcd.client.errors import ClientError
-from pyetcd.client.request import Request, json_object
+from pyetcd.client.request import EndpointRequest, json_object
 from pyetcd.ctl import shell
 from pyetcd.ctl.settings import Settings, is_v2_selected
 from pyetcd.ctl.v3.arguments import encoded, selected
@@ -31,7 +31,7 @@ async def note_on_v2(cluster: ClusterClient, key: bytes, command: str) -> str:
     `command` is what to type there.
     """
     path = "/" + key.decode(errors="surrogateescape").strip("/\0")
-    request = Request("GET", f"/v2/keys{quote(path, errors='surrogateescape')}")
+    request = EndpointRequest("GET", f"/v2/keys{quote(path, errors='surrogateescape')}")
     user = cluster.endpoints.credentials
     # The v2 API takes passwords instead of tokens. This is the last request of the command.
     cluster.endpoints.authorization = user.header() if user else ""

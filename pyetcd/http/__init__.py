@@ -12,7 +12,7 @@ per request. `listener.py` accepts connections, `protocol.py` reads requests fro
 handlers see: begin there.
 
 HTTP/2 shares the port: the first bytes of a connection decide. `http2.py` reads its frames, and
-`streams.py` sends the answers. Applications derive a class from `Stream`.
+`streams.py` sends the answers. Applications derive a class from `Http2Stream`.
 
 In both versions, `outbox.py` owns the life cycle of a streamed response, and `budget.py` limits the
 memory that clients can hold. `uploads.py` lets large requests take turns.
@@ -25,7 +25,7 @@ from pyetcd.http.form import Fields, FormError, read_form
 from pyetcd.http.listener import Listener, ListenError, bind_tcp, bind_unix, detect_lost_peer
 from pyetcd.http.pipeline import SAFE_METHODS, Handler, Limits
 from pyetcd.http.request import PROXY_HEADER, Request
-from pyetcd.http.response import LAST_CHUNK, TEXT_PLAIN, Stream, chunk
+from pyetcd.http.response import LAST_CHUNK, TEXT_PLAIN, StreamedResponse, chunk
 from pyetcd.http.router import Route, Router, error, method_not_allowed, not_found, redirect
 
 __all__ = [
@@ -42,7 +42,7 @@ __all__ = [
     "Fields",
     "FormError",
     "read_form",
-    "Stream",
+    "StreamedResponse",
     "chunk",
     "Route",
     "Router",

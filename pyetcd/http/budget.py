@@ -39,7 +39,7 @@ REQUEST_BYTES: Final = 1000
 # keep decoded copies, for example of a token.
 HEADER_FIELD_BYTES: Final = 100
 
-# The keys of `Budget.refusals`
+# The keys of `ConnectionBudget.refusals`
 OVER_SHARE: Final = "connection_quota"
 DISCONNECTED: Final = "connection_closed"
 TOO_SLOW: Final = "slow_reader"
@@ -72,7 +72,7 @@ class Waiter(Protocol):
         """Reset the stream to free its memory."""
 
 
-class Budget:
+class ConnectionBudget:
     """The accounts of all connections of one listener.
 
     Invariants:
@@ -193,7 +193,7 @@ class Budget:
 class Account:
     """What one connection makes the server hold. After `close`, it counts towards nothing."""
 
-    def __init__(self, budget: Budget, owner: Owner, *, is_secure: bool) -> None:
+    def __init__(self, budget: ConnectionBudget, owner: Owner, *, is_secure: bool) -> None:
         self.budget = budget
         self._owner: Owner | None = owner
         # Everything, and the part that consists of unread responses
@@ -338,4 +338,4 @@ class Account:
         self._owner = None
         self.budget.remove(self)
         # Requests that still wind down count towards a budget that nobody else uses.
-        self.budget = Budget(_UNLIMITED)
+        self.budget = ConnectionBudget(_UNLIMITED)

@@ -1,8 +1,8 @@
 """Reads the frames of one HTTP/2 connection, and starts its requests.
 
-Applications derive a class from `Stream` (see `streams.py`). All other requests have the handlers
-of HTTP/1.1 (see `http2_request.py`). The listener switches a connection to HTTP/2 when its first
-bytes demand it.
+Applications derive a class from `Http2Stream` (see `streams.py`). All other requests have the
+handlers of HTTP/1.1 (see `http2_request.py`). The listener switches a connection to HTTP/2 when its
+first bytes demand it.
 """
 
 import asyncio
@@ -56,11 +56,11 @@ from pyetcd.http.http2_settings import (
 from pyetcd.http.outbox import DELIVERED, ENDING, OPEN, UNREAD_SECONDS
 from pyetcd.http.pipeline import Shared
 from pyetcd.http.protocol import Connections
-from pyetcd.http.streams import Stream, Streams, peer_address
+from pyetcd.http.streams import Http2Stream, Streams, peer_address
 from pyetcd.step_size import StepSize
 
 # Creates the stream of a new request. Returns None for an ordinary one.
-OpenStream: TypeAlias = Callable[[Streams, bytes, dict[bytes, bytes]], Stream | None]
+OpenStream: TypeAlias = Callable[[Streams, bytes, dict[bytes, bytes]], Http2Stream | None]
 
 # Requests wait while so many cancelled ones are unfinished. Otherwise, a client could start any
 # number of them by cancelling each one at once.
@@ -151,7 +151,7 @@ class Http2Connection:
         self._received = 0
         # Requests that were started in this event-loop iteration, and those that wait.
         self._started = 0
-        self._waiting: deque[Stream] = deque()
+        self._waiting: deque[Http2Stream] = deque()
         self._reading_paused = False
         self._empty_frames = 0
         # The acknowledgement of a PING. It joins the next write if a stream is open, because gRPC
@@ -367,7 +367,7 @@ class Http2Connection:
             and not self._account.must_read_first
         )
 
-    def _submit(self, stream: Stream) -> None:
+    def _submit(self, stream: Http2Stream) -> None:
         """Start a complete request in this iteration, or in one of the next."""
         if stream.upload is not None:
             stream.upload.complete()
@@ -376,7 +376,7 @@ class Http2Connection:
         else:
             self._start(stream)
 
-    def _start(self, stream: Stream) -> None:
+    def _start(self, stream: Http2Stream) -> None:
         if stream.state == OPEN:
             self._started += 1
             stream.on_end()
@@ -547,7 +547,7 @@ class Http2Connection:
 
     def _open(
         self, stream_id: bytes, headers: dict[bytes, bytes], *, is_complete: bool
-    ) -> Stream | None:
+    ) -> Http2Stream | None:
         """Return the stream of a new request, or None if it is refused. Raises Http2Error."""
         streams, decoder = self._streams, self._decoder
         if stream_id <= self._highest:
@@ -561,7 +561,7 @@ class Http2Connection:
             streams.send(frame(RST_STREAM, 0, stream_id, number(REFUSED_STREAM)))
             return None
         if decoder.is_too_large:
-            refused = Stream(streams, stream_id, headers)
+            refused = Http2Stream(streams, stream_id, headers)
             refused.is_complete = is_complete
             refused.finish(_TOO_LARGE)
             return None

@@ -9,9 +9,15 @@ from pyetcd.http.frames import INTERNAL_ERROR, PROTOCOL_ERROR, RST_STREAM, frame
 from pyetcd.http.outbox import ABORTED, FOREVER
 from pyetcd.http.pipeline import Shared
 from pyetcd.http.request import Request
-from pyetcd.http.response import BODYLESS, TEXT_PLAIN, TOO_MANY_REQUESTS, refusal_text, unframed
-from pyetcd.http.response import Stream as Answer
-from pyetcd.http.streams import Stream, Streams
+from pyetcd.http.response import (
+    BODYLESS,
+    TEXT_PLAIN,
+    TOO_MANY_REQUESTS,
+    StreamedResponse,
+    refusal_text,
+    unframed,
+)
+from pyetcd.http.streams import Http2Stream, Streams
 
 # Parts of the request line, and the name of the server
 _TRANSLATED = frozenset((b":method", b":scheme", b":authority", b":path", b"host"))
@@ -19,7 +25,7 @@ _TRANSLATED = frozenset((b":method", b":scheme", b":authority", b":path", b"host
 _DROPPED = frozenset((b"connection", b"transfer-encoding"))
 
 
-class RequestStream(Stream):
+class RequestStream(Http2Stream):
     """One request, until its answer is sent. It is also the connection of the request.
 
     Invariants:
@@ -123,7 +129,7 @@ class RequestStream(Stream):
             self._notify(request.stream)
             request.stream.finish()
 
-    def _notify(self, told: Request | Answer) -> None:
+    def _notify(self, told: Request | StreamedResponse) -> None:
         """Call `on_disconnect`, which may fail."""
         notify, told.on_disconnect = told.on_disconnect, None
         try:
@@ -178,12 +184,14 @@ class RequestStream(Stream):
         status: int,
         head: bytes,
         on_disconnect: Callable[[], object] | None,
-    ) -> Answer:
+    ) -> StreamedResponse:
         self._send_head(status, request.extra_head + head)
         has_body = request.method != b"HEAD"
         # The inner stream decides how long to wait for the client.
         self.patience_seconds = FOREVER
-        request.stream = Answer(self, self.account, on_disconnect, chunked=False, body=has_body)
+        request.stream = StreamedResponse(
+            self, self.account, on_disconnect, chunked=False, body=has_body
+        )
         if self.is_closed:
             request.stream.abort()
             self._end()
@@ -228,7 +236,7 @@ class RequestStream(Stream):
         if self._started is not None and self._started.stream is not None:
             self._started.stream.resume()
 
-    def end_stream(self, stream: Answer) -> None:
+    def end_stream(self, stream: StreamedResponse) -> None:
         self._end()
 
     def drop(self) -> None:

@@ -13,7 +13,7 @@ from contextlib import suppress
 from functools import partial
 from typing import TypeAlias, cast
 
-from pyetcd.http.budget import Budget
+from pyetcd.http.budget import ConnectionBudget
 from pyetcd.http.departures import Departures
 from pyetcd.http.flushes import Flushes
 from pyetcd.http.http2 import Http2Connection, OpenStream
@@ -84,7 +84,7 @@ class Listener:
         """
         self._clock = clock
         self._shared = Shared(handler, on_crash or _report, limits or Limits(), date_line(clock()))
-        self.budget = Budget(self._shared.limits.budget_bytes)
+        self.budget = ConnectionBudget(self._shared.limits.budget_bytes)
         self._connections = Connections(budget=self.budget)
         self._shared.switch_to_http2 = take_http2 or partial(
             self._switch_to_http2, open_stream or _open_none

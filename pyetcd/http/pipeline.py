@@ -12,11 +12,11 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple, TypeAlias
 
 from pyetcd.certificates.tls import common_name
-from pyetcd.http.budget import BACKLOG_BYTES, DEFAULT_BUDGET_BYTES, Account, Budget
+from pyetcd.http.budget import BACKLOG_BYTES, DEFAULT_BUDGET_BYTES, Account, ConnectionBudget
 from pyetcd.http.departures import Departures
 from pyetcd.http.flushes import Flushes
 from pyetcd.http.request import Request
-from pyetcd.http.response import BODYLESS, CONTINUE, STATUS_LINES, Stream, status_line
+from pyetcd.http.response import BODYLESS, CONTINUE, STATUS_LINES, StreamedResponse, status_line
 from pyetcd.http.streams import peer_address
 from pyetcd.http.uploads import Upload
 
@@ -85,7 +85,9 @@ class Pipeline:
       4. After `on_connection_lost`, both are empty and `transport` is None.
     """
 
-    def __init__(self, shared: Shared, transport: asyncio.Transport, budget: Budget) -> None:
+    def __init__(
+        self, shared: Shared, transport: asyncio.Transport, budget: ConnectionBudget
+    ) -> None:
         self._shared = shared
         # None after the connection is lost.
         self.transport: asyncio.Transport | None = transport
@@ -179,12 +181,12 @@ class Pipeline:
         status: int,
         head: bytes,
         on_disconnect: Callable[[], object] | None,
-    ) -> Stream:
+    ) -> StreamedResponse:
         """Begin an answer after those of earlier requests."""
         if request.http10:
             # HTTP/1.0 has no chunks, so only the end of the connection ends the body.
             request.keep_alive = False
-        request.stream = stream = Stream(
+        request.stream = stream = StreamedResponse(
             self,
             self.account,
             on_disconnect,
@@ -227,7 +229,7 @@ class Pipeline:
         if self.write_paused:
             self.check_progress()
 
-    def end_stream(self, stream: Stream) -> None:
+    def end_stream(self, stream: StreamedResponse) -> None:
         """Go on with the next request, because the answer of the first one is complete."""
         if self._pending and self._pending[0].stream is stream:
             self._go_on_after(self._pending[0])
@@ -267,7 +269,7 @@ class Pipeline:
         return self._stream is not None
 
     @property
-    def _stream(self) -> Stream | None:
+    def _stream(self) -> StreamedResponse | None:
         """The answer to the first pending request if it is a stream."""
         return self._pending[0].stream if self._pending else None
 

@@ -11,7 +11,7 @@ from typing import Protocol, cast
 
 from pyetcd.http import request_head as head
 from pyetcd.http.body import Body, ChunkedBody
-from pyetcd.http.budget import BACKLOG_BYTES, HEADER_FIELD_BYTES, REQUEST_BYTES, Budget
+from pyetcd.http.budget import BACKLOG_BYTES, HEADER_FIELD_BYTES, REQUEST_BYTES, ConnectionBudget
 from pyetcd.http.outbox import UNREAD_SECONDS
 from pyetcd.http.pipeline import Pipeline, Shared
 from pyetcd.http.request import Request
@@ -347,9 +347,9 @@ class Connection:
 class Connections:
     """All connections of a listener."""
 
-    def __init__(self, budget: Budget | None = None) -> None:
+    def __init__(self, budget: ConnectionBudget | None = None) -> None:
         self.open: set[AnyConnection] = set()
-        self.budget = budget or Budget()
+        self.budget = budget or ConnectionBudget()
         self.uploads = Uploads(self.budget)
         # Those that were closed at once since the last log line, because too many were open.
         self.dropped = 0

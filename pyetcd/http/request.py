@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import Final, Protocol
 
 from pyetcd.http.budget import Account
-from pyetcd.http.response import BODYLESS, Stream
+from pyetcd.http.response import BODYLESS, StreamedResponse
 
 # The header with the IDs of the proxies that a request has passed, separated by commas
 PROXY_HEADER: Final = b"x-etcd-proxy"
@@ -54,7 +54,7 @@ class RequestConnection(Protocol):
         status: int,
         head: bytes,
         on_disconnect: Callable[[], object] | None,
-    ) -> Stream:
+    ) -> StreamedResponse:
         """Begin an answer whose body follows later."""
 
 
@@ -102,7 +102,7 @@ class Request:
         self.answered = False
         # An answer that waits for those of earlier requests.
         self.answer: bytes | None = None
-        self.stream: Stream | None = None
+        self.stream: StreamedResponse | None = None
         # Takes the place of a malformed request.
         self.is_refusal = False
         # What a connection of HTTP/1.1 is charged for it until its response is sent
@@ -191,7 +191,7 @@ class Request:
 
     def start_stream(
         self, status: int, head: bytes = b"", on_disconnect: Callable[[], object] | None = None
-    ) -> Stream:
+    ) -> StreamedResponse:
         """Send the head of an answer; the returned stream sends the body.
 
         `on_disconnect` is called once if the client disconnects, or the server stops, before the

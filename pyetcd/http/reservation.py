@@ -5,7 +5,7 @@ This module is not compiled, because a reservation is released when it is garbag
 
 from typing import Final
 
-from pyetcd.http.budget import WINDOW_BYTES, Account, Budget
+from pyetcd.http.budget import WINDOW_BYTES, Account, ConnectionBudget
 from pyetcd.scheduler import Recipient
 
 # What a large response needs for a page of keys and the piece that is being encoded
@@ -30,7 +30,7 @@ class Reservation:
         self._collected_bytes = collected_bytes
         self._client = client
         self._is_short = is_short
-        self._granted_by: Budget | None = None
+        self._granted_by: ConnectionBudget | None = None
         self._size = 0
         self._buffer_bytes = 0
 

@@ -67,7 +67,7 @@ class StreamConnection(Protocol):
 
     @property
     def write_paused(self) -> bool:
-        """Whether it takes no data until it calls `Stream.resume`."""
+        """Whether it takes no data until it calls `StreamedResponse.resume`."""
 
     def has_own_window(self) -> bool:
         """See `Outbox.has_own_window`."""
@@ -75,14 +75,14 @@ class StreamConnection(Protocol):
     def write(self, data: bytes) -> None:
         """Send some bytes."""
 
-    def end_stream(self, stream: "Stream") -> None:
+    def end_stream(self, stream: "StreamedResponse") -> None:
         """Go on with the next response, because this one is complete."""
 
     def drop(self) -> None:
-        """Break off the response. `Stream.on_disconnect` is called later."""
+        """Break off the response. `StreamedResponse.on_disconnect` is called later."""
 
 
-class Stream(Outbox):
+class StreamedResponse(Outbox):
     """A response of HTTP/1.1 whose body is sent in pieces.
 
     Nothing is sent before `open`, because the responses to earlier requests come first.

@@ -48,7 +48,7 @@ CallSoon: TypeAlias = Callable[[Callable[[], None]], object]
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
-class Stream(Outbox):
+class Http2Stream(Outbox):
     """One request and its response. Applications derive a class that handles the `on_` methods.
 
     Invariants:
@@ -231,7 +231,7 @@ class Streams:
         self._call_soon = call_soon
         self._flushes = flushes
         self._on_iteration = on_iteration
-        self.open: dict[bytes, Stream] = {}
+        self.open: dict[bytes, Http2Stream] = {}
         self.encoder = Encoder()
         # What the client still accepts on the whole connection, and on a new stream.
         self.window = DEFAULT_WINDOW
@@ -249,7 +249,7 @@ class Streams:
         self.reminder_seconds = 0
         self.seconds = 0
         # Streams that can send, in round-robin order.
-        self._ready: deque[Stream] = deque()
+        self._ready: deque[Http2Stream] = deque()
         # The frames of the next write.
         self._frames: list[bytes] = []
         # The DATA frame at their end, while more data can join it: its stream (empty if there is no
@@ -328,7 +328,7 @@ class Streams:
             self._frames[self._data_at] = frame_head(DATA, 0, self._data_stream, self._data_size)
             self._data_stream = b""
 
-    def add_ready(self, stream: Stream) -> None:
+    def add_ready(self, stream: Http2Stream) -> None:
         """Add a stream with queued data to the round robin."""
         self._ready.append(stream)
         self.schedule()

@@ -17,7 +17,7 @@ Nobody waits forever:
 from collections.abc import Callable
 from typing import Final
 
-from pyetcd.http.budget import BACKLOG_BYTES, STALLED_SECONDS, Account, Budget
+from pyetcd.http.budget import BACKLOG_BYTES, STALLED_SECONDS, Account, ConnectionBudget
 
 # What a request of unknown size counts as: the largest write that the default flags allow, as JSON
 _ASSUMED_BYTES: Final = 2 << 20
@@ -31,7 +31,7 @@ class Uploads:
       2. `queue` is empty if `turns` is, and has at most one request of each connection.
     """
 
-    def __init__(self, budget: Budget) -> None:
+    def __init__(self, budget: ConnectionBudget) -> None:
         self.budget = budget
         self.turns: dict[Upload, None] = {}
         self.queue: dict[Upload, None] = {}

@@ -18,7 +18,7 @@ from yarl import URL
 
 from pyetcd.certificates.clients import context_for
 from pyetcd.certificates.tls import Certificates
-from pyetcd.http import SAFE_METHODS, Request, Stream
+from pyetcd.http import SAFE_METHODS, Request, StreamedResponse
 from pyetcd.http.response import BODYLESS
 from pyetcd.parsers.urls import with_plain_zone
 from pyetcd.step_size import StepSize
@@ -265,7 +265,7 @@ async def _stream(request: Request, response: ClientResponse, head: bytes) -> No
         stream.finish()
 
 
-async def _wait_for_client(stream: Stream) -> None:
+async def _wait_for_client(stream: StreamedResponse) -> None:
     """Wait until the client has read most of the stream."""
     # A stream has no event for this.
     while stream.is_backlogged:  # noqa: ASYNC110

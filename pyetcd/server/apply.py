@@ -27,11 +27,11 @@ from pyetcd.server.commands import (
     Command,
     MemberChange,
     PromoteMember,
+    ProposedCommand,
     Publish,
     RemoveMember,
     ReplaceMember,
     ReportDigest,
-    Request,
     SetVersion,
     Sync,
     UpdateMember,
@@ -43,7 +43,7 @@ from pyetcd.server.consistency_check import ConsistencyCheck
 from pyetcd.server.membership import Member, Membership, MembershipError
 from pyetcd.server.readers import Interrupt, PastReader
 from pyetcd.server.request_ids import peek_request_id
-from pyetcd.server.waiting import PermissionsChanged, Proposal, Result
+from pyetcd.server.waiters import PermissionsChanged, Proposal, Result
 from raft import (
     NORMAL,
     ConfigChange,
@@ -458,7 +458,7 @@ class Applier:
         self.snapshot_bytes = size
 
 
-def _decode(entry_index: int, data: bytes) -> Request:
+def _decode(entry_index: int, data: bytes) -> ProposedCommand:
     """Return the request of an entry. Raises BadCommand, which stops the member.
 
     A member that skipped the entry would have another state than the others.

@@ -67,7 +67,7 @@ class OverBudget(RaftInternal):
     """A write that had to wait was not proposed. Its cause is NO_SPACE or TOO_MANY_REQUESTS."""
 
 
-class Budget:
+class StateBudget:
     """The size of the replicated state and its history on this member, and their limits."""
 
     def __init__(

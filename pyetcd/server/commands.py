@@ -205,7 +205,7 @@ _RAFT_CHANGES: Final = {
 }
 
 
-class Request(NamedTuple):
+class ProposedCommand(NamedTuple):
     """A command with the circumstances of its proposal. It is never changed."""
 
     # 0 if no request waits for the result.
@@ -233,7 +233,7 @@ def encode(request_id: int, command: Command, auth_revision: int = 0, user: str 
     return packed
 
 
-def decode(data: bytes) -> Request:
+def decode(data: bytes) -> ProposedCommand:
     """Return the request that was encoded. Raises BadCommand."""
     fields = _unpack(data)
     if fields[2] > COMMAND_VERSION:
@@ -257,7 +257,7 @@ def decode(data: bytes) -> Request:
         command = _DECODERS[kind](*fields[4:])
     except ValueError as error:
         raise BadCommand(f"not a command: no valid {kind.__name__}: {error}") from None
-    return Request(fields[1], command, fields[3], user)
+    return ProposedCommand(fields[1], command, fields[3], user)
 
 
 def config_change(request_id: int, command: MemberChange) -> ConfigChange:

@@ -8,9 +8,9 @@ from collections import deque
 from collections.abc import Callable
 
 from pyetcd.scheduler import Client
-from pyetcd.server.budget import TOO_MANY_REQUESTS, Budget, OverBudget
+from pyetcd.server.budget import TOO_MANY_REQUESTS, OverBudget, StateBudget
 from pyetcd.server.commands import encode
-from pyetcd.server.waiting import Proposal
+from pyetcd.server.waiters import Proposal
 
 
 class _Held:
@@ -28,7 +28,7 @@ class HeldWrites:
 
     def __init__(
         self,
-        budget: Budget,
+        budget: StateBudget,
         start: Callable[[Proposal], None],
         refuse: Callable[[Proposal, OverBudget], None],
     ) -> None:

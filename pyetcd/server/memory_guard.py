@@ -17,7 +17,7 @@ from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from pyetcd.config import Config
-from pyetcd.http.budget import Budget as ConnectionBudget
+from pyetcd.http.budget import ConnectionBudget
 from pyetcd.server.budget import UNLIMITED
 from pyetcd.server.server import MemberServer
 from pyetcd.system.memory import anonymous_memory, release_free_memory

@@ -12,7 +12,7 @@ from pyetcd.errors import RaftInternal
 from pyetcd.scheduler import Client
 from pyetcd.server.commands import Command
 from pyetcd.server.server import MemberServer
-from pyetcd.server.waiting import Done, Result
+from pyetcd.server.waiters import Done, Result
 
 
 class PermissionChanges:

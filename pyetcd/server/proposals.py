@@ -28,7 +28,7 @@ from typing import Final, TypeVar, cast
 
 from pyetcd.errors import EtcdError, NotSent, RaftInternal
 from pyetcd.scheduler import Client, Scheduler
-from pyetcd.server.budget import Budget, OverBudget
+from pyetcd.server.budget import OverBudget, StateBudget
 from pyetcd.server.commands import Command, MemberChange, config_change, encode
 from pyetcd.server.held_writes import HeldWrites
 from pyetcd.server.interfaces import Peers, RaftNode
@@ -36,7 +36,7 @@ from pyetcd.server.membership import LearnerNotReady, MembershipError
 from pyetcd.server.request_ids import RequestIds, peek_request_id
 from pyetcd.server.slow_requests import SlowRequests
 from pyetcd.server.timeouts import Timeouts
-from pyetcd.server.waiting import Done, Place, Proposal, Result, Waiter
+from pyetcd.server.waiters import Done, Place, Proposal, Result, Waiter
 from pyetcd.system import real_time as time
 from raft import (
     CONFIG,
@@ -99,7 +99,7 @@ class Pending:
         wall_clock: Callable[[], int],
         slow_seconds: float,
         scheduler: Scheduler,
-        budget: Budget,
+        budget: StateBudget,
     ) -> None:
         """`waiters` is shared with the applier; see `RequestIds` for `first_request`.
 

@@ -43,7 +43,7 @@ from pyetcd.server.apply import Applier
 from pyetcd.server.commands import ReplaceMember
 from pyetcd.server.interfaces import Peers
 from pyetcd.server.membership import IdNotFound, LearnerNotReady, Membership, member_id
-from pyetcd.server.waiting import Done, Result
+from pyetcd.server.waiters import Done, Result
 
 log = logging.getLogger(__name__)
 

@@ -16,7 +16,7 @@ from pyetcd.errors import EtcdError, RaftInternal
 from pyetcd.parsers.urls import Urls
 from pyetcd.scheduler import Client, Scheduler
 from pyetcd.server.apply import ApiState, Applier
-from pyetcd.server.budget import Budget
+from pyetcd.server.budget import StateBudget
 from pyetcd.server.commands import (
     COMMAND_VERSION,
     USERS_VERSION,
@@ -56,7 +56,7 @@ from pyetcd.server.removal import REMOVAL_SECONDS, Removal
 from pyetcd.server.replacement import OwnVote, Replacements
 from pyetcd.server.snapshots import MemberSnapshots
 from pyetcd.server.traffic import Traffic
-from pyetcd.server.waiting import Done, Result
+from pyetcd.server.waiters import Done, Result
 from pyetcd.system import real_time as time
 from pyetcd.version import CLUSTER_VERSION
 from raft import (
@@ -123,7 +123,7 @@ class MemberServer:
         self._loop = asyncio.get_running_loop()
         self.leaders = LeaderChanges(self._is_reachable, wall_clock, self._loop.time)
         self.scheduler = Scheduler(self.call_later, time.perf_counter)
-        self.budget = Budget(config.quota_bytes, states, self._loop.time)
+        self.budget = StateBudget(config.quota_bytes, states, self._loop.time)
         self.transport, self.node = connect(self)
         self.pending = Pending(
             self.applier.waiters,

@@ -15,7 +15,7 @@ from pyetcd.http import Request
 from pyetcd.scheduler import Client
 from pyetcd.server.interfaces import RaftNode
 from pyetcd.server.request_ids import RequestIds
-from pyetcd.server.waiting import Done, Proposal, Result, Waiter
+from pyetcd.server.waiters import Done, Proposal, Result, Waiter
 
 log = logging.getLogger(__name__)
 

@@ -6,7 +6,7 @@
 from typing import Final
 
 from pyetcd.server.apply import Applier
-from pyetcd.server.budget import Budget
+from pyetcd.server.budget import StateBudget
 from pyetcd.server.interfaces import RaftNode
 from pyetcd.step_size import StepSize
 from raft import SnapshotPolicy
@@ -38,7 +38,13 @@ class MemberSnapshots(SnapshotPolicy):
     """Begins a snapshot when the log has grown enough since the last one, or fills the disk."""
 
     def __init__(
-        self, applier: Applier, node: RaftNode, budget: Budget, count: int, *, is_count_given: bool
+        self,
+        applier: Applier,
+        node: RaftNode,
+        budget: StateBudget,
+        count: int,
+        *,
+        is_count_given: bool,
     ) -> None:
         """`count` is `--snapshot-count`, the number of entries between two snapshots."""
         super().__init__(node)

@@ -42,7 +42,7 @@ from pyetcd.sim.member import SimulatedMember, WallClock, peer_url
 from pyetcd.sim.node import Directory
 from pyetcd.sim.options import Load, World
 from pyetcd.sim.request_checker import Entry, RequestChecker, Session
-from pyetcd.sim.requests import Request
+from pyetcd.sim.requests import KeyRequest
 from pyetcd.sim.v3_history import V3History
 from pyetcd.sim.v3_load import V3Load
 from pyetcd.sim.verdicts import VerdictCheck
@@ -318,8 +318,8 @@ class Probe:
         session = Session(member)
         key = f"/p/{member.process.server_id:x}"
         for request in (
-            Request("PUT", key, {"value": checker.new_value()}, ROOT),
-            Request("GET", "/p", {"quorum": "true", "recursive": "true"}, ROOT),
+            KeyRequest("PUT", key, {"value": checker.new_value()}, ROOT),
+            KeyRequest("GET", "/p", {"quorum": "true", "recursive": "true"}, ROOT),
         ):
             entry = checker.ask(request, session)
             on_answer: Callable[[Answer], None] = partial(self._check_answer, entry)

@@ -9,7 +9,7 @@ from pyetcd.server.readiness import PATIENCE_SECONDS
 from pyetcd.sim.actor import Actor
 from pyetcd.sim.member import SimulatedMember
 from pyetcd.sim.request_checker import REGISTERS, Entry, RequestChecker, Session
-from pyetcd.sim.requests import Request
+from pyetcd.sim.requests import KeyRequest
 from pyetcd.sim.wire import Answer, Call, Credential
 from raft.sim import MILLISECOND, SECOND, Unsafe, World
 
@@ -60,7 +60,7 @@ class Client(Actor):
         self._attempt += 1
         self._send(session, request)
 
-    def _send(self, session: Session, request: Request) -> None:
+    def _send(self, session: Session, request: KeyRequest) -> None:
         entry = self._checker.ask(request, session)
         attempt = self._attempt
         call = Call(
@@ -117,7 +117,7 @@ class Client(Actor):
 
     # ---------------------------------------------------------------------------- what is asked
 
-    def draw(self) -> Request:
+    def draw(self) -> KeyRequest:
         """Return a random request."""
         rng, checker = self._random, self._checker
         kinds = (self._on_register, self._on_ttl, self._on_file, self._on_queue)
@@ -125,99 +125,99 @@ class Client(Actor):
         kind = rng.choice((*kinds, *kinds, self._on_directory, self._on_hidden, *private))
         return kind(rng, str(rng.randint(1, self._world.options.keys)), checker.new_value())
 
-    def _on_register(self, rng: Random, name: str, value: str) -> Request:
+    def _on_register(self, rng: Random, name: str, value: str) -> KeyRequest:
         key = REGISTERS + name
         match rng.randrange(5):
             case 0 | 1:
-                return Request("PUT", key, {"value": value})
+                return KeyRequest("PUT", key, {"value": value})
             case 2:
-                return Request("PUT", key, {"value": value, "prevValue": self._guess(key, rng)})
+                return KeyRequest("PUT", key, {"value": value, "prevValue": self._guess(key, rng)})
             case 3:
-                return Request("GET", key, {"quorum": "true"})
+                return KeyRequest("GET", key, {"quorum": "true"})
             case _:
-                return Request("GET", key, is_local=True)
+                return KeyRequest("GET", key, is_local=True)
 
-    def _on_ttl(self, rng: Random, name: str, value: str) -> Request:
+    def _on_ttl(self, rng: Random, name: str, value: str) -> KeyRequest:
         key = TTL_KEYS + name
         ttl = str(rng.randint(1, 3))
         match rng.randrange(7):
             case 0 | 1:
-                return Request("PUT", key, {"value": value, "ttl": ttl})
+                return KeyRequest("PUT", key, {"value": value, "ttl": ttl})
             case 2:
                 fields = {"ttl": ttl, "refresh": "true"}
                 if rng.random() < 0.5:
                     fields["prevExist"] = "true"
-                return Request("PUT", key, fields)
+                return KeyRequest("PUT", key, fields)
             case 3:
-                return Request("PUT", key, {"value": value})
+                return KeyRequest("PUT", key, {"value": value})
             case 4:
-                return Request("PUT", key, {"value": value, "prevExist": "true", "ttl": ttl})
+                return KeyRequest("PUT", key, {"value": value, "prevExist": "true", "ttl": ttl})
             case 5:
-                return Request("GET", key, {"quorum": "true"})
+                return KeyRequest("GET", key, {"quorum": "true"})
             case _:
-                return Request("GET", key, is_local=True)
+                return KeyRequest("GET", key, is_local=True)
 
-    def _on_file(self, rng: Random, name: str, value: str) -> Request:
+    def _on_file(self, rng: Random, name: str, value: str) -> KeyRequest:
         key = FILES + name
         guess = self._guess(key, rng)
         at = self._checker.history.present.get(key)
         index = str(at.modified_index if at is not None and rng.random() < 0.7 else 1)
         match rng.randrange(8):
             case 0 | 1:
-                return Request("PUT", key, {"value": value, "prevExist": "false"})
+                return KeyRequest("PUT", key, {"value": value, "prevExist": "false"})
             case 2:
-                return Request("PUT", key, {"value": value, "prevExist": "true"})
+                return KeyRequest("PUT", key, {"value": value, "prevExist": "true"})
             case 3:
-                return Request("PUT", key, {"value": value, "prevIndex": index})
+                return KeyRequest("PUT", key, {"value": value, "prevIndex": index})
             case 4:
                 both = {"prevValue": guess, "prevIndex": index}
-                return Request("PUT", key, {"value": value, **both})
+                return KeyRequest("PUT", key, {"value": value, **both})
             case 5:
-                return Request("DELETE", key, {"prevValue": guess})
+                return KeyRequest("DELETE", key, {"prevValue": guess})
             case 6:
-                return Request("DELETE", key, {"prevIndex": index})
+                return KeyRequest("DELETE", key, {"prevIndex": index})
             case _:
-                return Request("DELETE", key)
+                return KeyRequest("DELETE", key)
 
-    def _on_queue(self, rng: Random, name: str, value: str) -> Request:
+    def _on_queue(self, rng: Random, name: str, value: str) -> KeyRequest:
         waiting = sorted(key for key in self._checker.history.present if key.startswith(QUEUE))
         match rng.randrange(4):
             case 0:
-                return Request("POST", QUEUE, {"value": value})
+                return KeyRequest("POST", QUEUE, {"value": value})
             case 1 | 2 if waiting:
-                return Request("DELETE", waiting[0])
+                return KeyRequest("DELETE", waiting[0])
             case _:
                 fields = {"recursive": "true", "sorted": "true"}
-                return Request("GET", QUEUE, fields, is_local=True)
+                return KeyRequest("GET", QUEUE, fields, is_local=True)
 
-    def _on_directory(self, rng: Random, name: str, value: str) -> Request:
+    def _on_directory(self, rng: Random, name: str, value: str) -> KeyRequest:
         directory = DIRECTORIES + name
         match rng.randrange(6):
             case 0 | 1 | 2:
-                return Request("PUT", f"{directory}/{rng.choice('xy')}", {"value": value})
+                return KeyRequest("PUT", f"{directory}/{rng.choice('xy')}", {"value": value})
             case 3:
-                return Request("DELETE", directory, {"recursive": "true"})
+                return KeyRequest("DELETE", directory, {"recursive": "true"})
             case 4:
                 fields = {"recursive": "true", "quorum": "true"}
-                return Request("GET", directory, fields)
+                return KeyRequest("GET", directory, fields)
             case _:
-                return Request("GET", directory, {"recursive": "true"}, is_local=True)
+                return KeyRequest("GET", directory, {"recursive": "true"}, is_local=True)
 
-    def _on_private(self, rng: Random, name: str, value: str) -> Request:
+    def _on_private(self, rng: Random, name: str, value: str) -> KeyRequest:
         key, credential = PRIVATE + name, rng.choice(self._credentials)
         match rng.randrange(5):
             case 0 | 1:
-                return Request("PUT", key, {"value": value}, credential)
+                return KeyRequest("PUT", key, {"value": value}, credential)
             case 2:
-                return Request("GET", key, {"quorum": "true"}, credential)
+                return KeyRequest("GET", key, {"quorum": "true"}, credential)
             case 3:
                 fields = {"recursive": "true"}
-                return Request("GET", PRIVATE[:-1], fields, credential, is_local=True)
+                return KeyRequest("GET", PRIVATE[:-1], fields, credential, is_local=True)
             case _:
-                return Request("GET", key, {}, credential, is_local=True)
+                return KeyRequest("GET", key, {}, credential, is_local=True)
 
-    def _on_hidden(self, rng: Random, name: str, value: str) -> Request:
-        return Request("PUT", HIDDEN + name, {"value": value})
+    def _on_hidden(self, rng: Random, name: str, value: str) -> KeyRequest:
+        return KeyRequest("PUT", HIDDEN + name, {"value": value})
 
     def _guess(self, key: str, rng: Random) -> str:
         """Return the current value of a key, or a random one."""

@@ -22,7 +22,7 @@ from pyetcd.sim.requests import (
     KEY_NOT_FOUND,
     RAFT_INTERNAL,
     UNAUTHORIZED,
-    Request,
+    KeyRequest,
 )
 from pyetcd.sim.ttl_checker import TtlChecker
 from pyetcd.sim.wire import Answer
@@ -44,7 +44,7 @@ class Session:
 class Entry:
     """A request in flight."""
 
-    request: Request
+    request: KeyRequest
     session: Session
     # The newest answered index, and the index of its member's store, when the request was sent.
     answered_index: int
@@ -63,18 +63,18 @@ class RequestChecker:
         self._ttls = TtlChecker(world)
         self._moments = count(1)
         self._values = count(1)
-        self._by_value: dict[str, Request] = {}
+        self._by_value: dict[str, KeyRequest] = {}
         self._happened_values: set[str] = set()
         self._refused_values: set[str] = set()
         # The request that was answered with each index.
-        self._owners: dict[int, Request] = {}
+        self._owners: dict[int, KeyRequest] = {}
         self._histories: dict[str, list[Operation]] = {}
 
     def new_value(self) -> str:
         """Return a unique value."""
         return str(next(self._values))
 
-    def ask(self, request: Request, session: Session) -> Entry:
+    def ask(self, request: KeyRequest, session: Session) -> Entry:
         """Add a request that is sent now."""
         if request.value:
             self._by_value[request.value] = request
@@ -215,7 +215,7 @@ class RequestChecker:
                 f"{entry.answered_index} had been answered"
             )
 
-    def _check_rights(self, request: Request, index: int) -> None:
+    def _check_rights(self, request: KeyRequest, index: int) -> None:
         rights = self.history.rights(index - 1)
         key, recursive = request.key, request.is_recursive
         if not rights.allows(request.credential, key, write=True, recursive=recursive):
@@ -232,7 +232,7 @@ class RequestChecker:
 
     # ------------------------------------------------------------------------------- registers
 
-    def _begin_operation(self, request: Request) -> Operation | None:
+    def _begin_operation(self, request: KeyRequest) -> Operation | None:
         fields = request.fields
         if request.method == "GET":
             operation = Operation(READ, next(self._moments))

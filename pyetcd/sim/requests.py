@@ -24,7 +24,7 @@ _STORE_ERRORS: Final = (KEY_NOT_FOUND, COMPARE_FAILED, NOT_FILE, KEY_EXISTS)
 
 
 @dataclass(slots=True)
-class Request:
+class KeyRequest:
     """One request on a key."""
 
     method: str

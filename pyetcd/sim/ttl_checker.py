@@ -6,7 +6,7 @@ there is a leader, the key expires soon after that.
 
 from typing import Final
 
-from pyetcd.sim.requests import Request
+from pyetcd.sim.requests import KeyRequest
 from pyetcd.v2.store import Event
 from raft.sim import SECOND, Unsafe, World
 
@@ -23,11 +23,11 @@ class TtlChecker:
         # Expired keys whose last refresh has not been answered yet.
         self._ends: dict[int, int] = {}
 
-    def asked(self, request: Request) -> None:
+    def asked(self, request: KeyRequest) -> None:
         """Note the time of a request."""
         request.asked_at = self._world.clock.now
 
-    def began(self, request: Request, etcd_index: int) -> None:
+    def began(self, request: KeyRequest, etcd_index: int) -> None:
         """Note that the request took effect at this index."""
         ttl = request.fields.get("ttl")
         if ttl is None or etcd_index in self._until:

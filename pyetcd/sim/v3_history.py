@@ -13,7 +13,7 @@ from typing import Final
 
 from pyetcd.sim.v3_rights import PRIVATE, V3Rights
 from pyetcd.v3.messages.kv import Event, EventType, KeyValue
-from pyetcd.v3.store import Change, RangeWatcher, Store
+from pyetcd.v3.store import KeyChange, RangeWatcher, Store
 from raft.sim import SECOND, Unsafe, World
 
 ALL: Final = b"\0"
@@ -78,7 +78,7 @@ class V3History:
     def observe(self, store: Store) -> None:
         """Check all changes of a member's store from now on, and those in its history."""
 
-        def take(revision: int, changes: list[Change]) -> None:
+        def take(revision: int, changes: list[KeyChange]) -> None:
             self.take([change.event(with_prev_kv=False) for change in changes])
 
         def observe_again() -> None:

@@ -61,7 +61,7 @@ class LevelsError(ValueError):
     """An invalid value of `-log-package-levels`. The message is etcd's."""
 
 
-class Stream(Protocol):
+class LogOutput(Protocol):
     """What a handler writes to."""
 
     def write(self, text: str, /) -> int:
@@ -77,7 +77,7 @@ class Stream(Protocol):
 class LineHandler(logging.Handler):
     """Writes and flushes each record as one line, followed by an indented traceback if any."""
 
-    def __init__(self, stream: Stream) -> None:
+    def __init__(self, stream: LogOutput) -> None:
         super().__init__()
         self._stream = stream
 

@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from pyetcd.http import Request, Stream, chunk, error
+from pyetcd.http import Request, StreamedResponse, chunk, error
 from pyetcd.monitoring.activity import Activity
 from pyetcd.server.server import MemberServer
 from pyetcd.system import real_time as time
@@ -31,7 +31,7 @@ class Live:
     def __init__(self, server: MemberServer, apis: Sequence[Callable[[], Activity]]) -> None:
         self._server = server
         self._apis = apis
-        self._pages: set[Stream] = set()
+        self._pages: set[StreamedResponse] = set()
         # Received messages, by sender and type.
         self._messages: Counter[tuple[int, str]] = Counter()
         # Answers to requests for votes, and changes of the role, in their order.

@@ -11,7 +11,7 @@ import logging
 
 from pyetcd.server.commands import SetVersion
 from pyetcd.server.server import MemberServer
-from pyetcd.server.waiting import Result
+from pyetcd.server.waiters import Result
 from pyetcd.system.throttled_log import ThrottledLog
 from pyetcd.v2.store import Store
 

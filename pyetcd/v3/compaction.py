@@ -19,7 +19,7 @@ from pyetcd.config import Config
 from pyetcd.scheduler import Work
 from pyetcd.server.budget import UNLIMITED
 from pyetcd.server.server import MemberServer
-from pyetcd.server.waiting import Result
+from pyetcd.server.waiters import Result
 from pyetcd.step_size import StepSize
 from pyetcd.system.throttled_log import ThrottledLog
 from pyetcd.v3.machine.commands import Compact

@@ -23,7 +23,7 @@ SWAP: Final = 2  # compare and swap
 _CHUNK_ITEMS: Final = 16
 
 
-class Request(NamedTuple):
+class RegisterWrite(NamedTuple):
     """One change of one register."""
 
     request_id: int
@@ -103,7 +103,7 @@ class Registers:
         self._answer(request.request_id, Answer(found, entry.index))
 
 
-def decode(data: bytes) -> Request:
+def decode(data: bytes) -> RegisterWrite:
     """Return the request of these bytes."""
     row: tuple[int, int, int, int, int, bytes] = msgpack.unpackb(data, use_list=False)
-    return Request(*row)
+    return RegisterWrite(*row)

@@ -18,7 +18,7 @@ from raft.sim.errors import Unsafe
 from raft.sim.linearizability import PUT, READ, SWAP, Operation, require_linearizable
 from raft.sim.operators import Operators
 from raft.sim.process import Process
-from raft.sim.registers import Answer, Registers, Request
+from raft.sim.registers import Answer, Registers, RegisterWrite
 from raft.sim.world import World
 from raft.types import CONFIG, Entry
 
@@ -79,7 +79,7 @@ class Workload:
         request_id = next(self._request_ids)
         operation = Operation(PUT, next(self._moments), value=request_id)
         try:
-            process.propose(pack(Request(request_id, PUT, 1, request_id, 0)))
+            process.propose(pack(RegisterWrite(request_id, PUT, 1, request_id, 0)))
         except ProposalDropped:
             return probe
         self._histories[1].append(operation)
@@ -164,7 +164,9 @@ class Workload:
             filling = rng.choice((bytes(size), rng.randbytes(size)))
         operation = Operation(kind, next(self._moments), value=request_id, expected=expected)
         try:
-            process.propose(pack(Request(request_id, kind, key, request_id, expected, filling)))
+            process.propose(
+                pack(RegisterWrite(request_id, kind, key, request_id, expected, filling))
+            )
         except ProposalDropped:
             self._refused.add(request_id)
             self._world.count("changes refused")

@@ -149,7 +149,7 @@ def record_bytes(payload_bytes: int) -> int:
     return _RECORD.size + payload_bytes + ALIGNMENT - payload_bytes % ALIGNMENT
 
 
-class Reader:
+class SegmentReader:
     """Reads the records of one segment, then checks the bytes after the last valid one."""
 
     def __init__(self, data: bytes, path: str) -> None:

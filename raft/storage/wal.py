@@ -12,12 +12,13 @@ What a crash can leave behind, and what `open` does about it:
    sectors. It was never acknowledged and is overwritten with zeros. A complete record counts.
 4. While segments were purged: a gap in the numbers. Segments before the gap are ignored.
 
-Anything else is damage, and `open` refuses the log: see `Reader.find_torn`. After a failed write or
-flush the log accepts no other write, because nobody knows what the disk holds. A full disk is no
-such failure: a segment has all its room from the start, so only the creation of the next segment
-can fail, and that changes nothing. `make_room` creates its file early. So the server can stop
-writing entries in time, and the terms and votes that raft must still write find room. If a batch is
-larger than the rest of the segment, the server writes its term and vote without the entries.
+Anything else is damage, and `open` refuses the log: see `SegmentReader.find_torn`. After a failed
+write or flush the log accepts no other write, because nobody knows what the disk holds. A full disk
+is no such failure: a segment has all its room from the start, so only the creation of the next
+segment can fail, and that changes nothing. `make_room` creates its file early. So the server can
+stop writing entries in time, and the terms and votes that raft must still write find room. If a
+batch is larger than the rest of the segment, the server writes its term and vote without the
+entries.
 """
 
 import logging
@@ -34,7 +35,7 @@ from raft.storage.segment import (
     ALIGNMENT,
     MAX_METADATA_BYTES,
     Head,
-    Reader,
+    SegmentReader,
     encode_head,
     encode_record,
     record_bytes,
@@ -311,7 +312,7 @@ class Wal:
 
     # ---------------------------------------------------------------------------------- loading
 
-    def _continue(self, reader: Reader, image: LogImage) -> None:
+    def _continue(self, reader: SegmentReader, image: LogImage) -> None:
         """Prepare to write at the end of the last segment."""
         torn = reader.find_torn()
         path = self._segments[-1].path
@@ -345,7 +346,7 @@ def load(
     segments: list[Segment],
     snapshot_index: int,
     decode: Callable[[memoryview], Batch] = decode_batch,
-) -> tuple[LogImage, Reader]:
+) -> tuple[LogImage, SegmentReader]:
     """Read the segments that are needed after a snapshot at `snapshot_index`. Changes nothing.
 
     Also returns the reader of the last segment, whose end is not checked yet. Raises CorruptRecord.
@@ -355,10 +356,10 @@ def load(
         if segment.base_index <= snapshot_index:
             start = at
     image: LogImage | None = None
-    reader: Reader | None = None
+    reader: SegmentReader | None = None
     for segment in segments[start:]:
         before = reader
-        reader = Reader(files.read(segment.path), str(segment.path))
+        reader = SegmentReader(files.read(segment.path), str(segment.path))
         _check_name(segment, reader)
         if before is None or image is None:
             base = reader.head.base
@@ -372,13 +373,13 @@ def load(
     return image, reader
 
 
-def _check_name(segment: Segment, reader: Reader) -> None:
+def _check_name(segment: Segment, reader: SegmentReader) -> None:
     head = reader.head
     if (head.number, head.base.index) != (segment.number, segment.base_index):
         raise CorruptRecord(reader.path, 0, "the file has the name of another one")
 
 
-def _check_follows(reader: Reader, before: Reader, image: LogImage) -> None:
+def _check_follows(reader: SegmentReader, before: SegmentReader, image: LogImage) -> None:
     """Compare the head of a segment with the end of the one before."""
     head = reader.head
     if head.records_before != before.records:
@@ -388,7 +389,7 @@ def _check_follows(reader: Reader, before: Reader, image: LogImage) -> None:
         raise CorruptRecord(reader.path, 0, "the file does not continue the one before")
 
 
-def _replay(reader: Reader, image: LogImage, decode: Callable[[memoryview], Batch]) -> None:
+def _replay(reader: SegmentReader, image: LogImage, decode: Callable[[memoryview], Batch]) -> None:
     for payload in reader.read():
         try:
             image.replay(decode(payload))

@@ -12,7 +12,7 @@ from raft.codec import OLDEST_VERSION, DecodeError, decode_envelopes, encode_env
 from raft.errors import show_id
 from raft.messages import CommandVersion, Envelope, InstallSnapshot
 from raft.transport.settings import Local
-from raft.transport.stream import Stream
+from raft.transport.stream import PeerStream
 
 log = logging.getLogger(__name__)
 
@@ -39,8 +39,8 @@ class Channel:
     def __init__(self, peer_id: int, local: Local) -> None:
         self.stats = PeerStats()
         # The only streams on which messages are sent and received.
-        self.outgoing: Stream | None = None
-        self.incoming: Stream | None = None
+        self.outgoing: PeerStream | None = None
+        self.incoming: PeerStream | None = None
         # The version of the peer protocol on the outgoing stream: the latest that both sides know.
         self.version = OLDEST_VERSION
         # What the peer has said on its last stream, or 0.
@@ -63,7 +63,7 @@ class Channel:
         self._is_stopped = True
         self.incoming = None
 
-    def begin_sending(self, stream: Stream, version: int) -> None:
+    def begin_sending(self, stream: PeerStream, version: int) -> None:
         """Send on this stream from now on, in this version of the peer protocol."""
         assert self.outgoing is None, f"a second stream to {show_id(self._peer_id)}"
         self.outgoing = stream
@@ -76,7 +76,7 @@ class Channel:
             message = CommandVersion(self._own_command_version)
             self.send([Envelope(self._member_id, self._peer_id, 1, message)])
 
-    def begin_receiving(self, stream: Stream) -> None:
+    def begin_receiving(self, stream: PeerStream) -> None:
         """Receive on this stream from now on."""
         self.incoming = stream
         self.command_version = 0
@@ -104,7 +104,7 @@ class Channel:
         self.stats.messages_sent += len(envelopes)
         self.stats.bytes_sent += len(payload)
 
-    def receive(self, stream: Stream, frames: list[bytes]) -> None:
+    def receive(self, stream: PeerStream, frames: list[bytes]) -> None:
         """Deliver the messages of frames that arrived on the stream which the peer dialed."""
         if stream is not self.incoming:
             return  # replaced by a newer stream, or the peer was removed

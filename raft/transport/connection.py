@@ -1,6 +1,6 @@
 """A connection that one task reads and writes: for handshakes and snapshots.
 
-After the handshake of a message connection, a `Stream` takes it over. A frame is a length of 4
+After the handshake of a message connection, a `PeerStream` takes it over. A frame is a length of 4
 bytes and that many bytes, as on streams.
 """
 
@@ -22,7 +22,7 @@ from raft.transport.handshake import (
     encode_answer,
 )
 from raft.transport.network import Network
-from raft.transport.stream import HEADER_BYTES, Stream
+from raft.transport.stream import HEADER_BYTES, PeerStream
 
 # Beyond this many bytes that nobody has asked for yet, the socket is not read.
 MAX_UNREAD_BYTES: Final = 256 * 1024
@@ -33,7 +33,7 @@ class Connection(asyncio.Protocol):
 
     Invariants:
       1. One task at a time waits for it.
-      2. After `give_to` it belongs to the `Stream`, and `close` does nothing.
+      2. After `give_to` it belongs to the `PeerStream`, and `close` does nothing.
     """
 
     # Set by `connection_made`, before anything else is called.
@@ -99,7 +99,7 @@ class Connection(asyncio.Protocol):
             self._changed.clear()
             await self._changed.wait()
 
-    def give_to(self, stream: Stream) -> None:
+    def give_to(self, stream: PeerStream) -> None:
         """Let `stream` have the connection, with the bytes that have arrived already."""
         self._is_given = True
         if self._end:

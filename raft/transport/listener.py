@@ -1,7 +1,7 @@
 """The peer port: accepts connections and gives each one to the part that it belongs to.
 
-A connection of another member ends up with a `Stream` or delivers a snapshot. All others, such as
-the HTTP requests of operators, go to a protocol that the user of the transport provides.
+A connection of another member ends up with a `PeerStream` or delivers a snapshot. All others, such
+as the HTTP requests of operators, go to a protocol that the user of the transport provides.
 """
 
 import asyncio
@@ -16,7 +16,7 @@ from raft.transport.connection import Connection
 from raft.transport.handshake import MAGIC, MAX_HELLO_BYTES, Hello, Refusal, accept_version
 from raft.transport.settings import Local
 from raft.transport.snapshot_server import SnapshotServer
-from raft.transport.stream import Stream
+from raft.transport.stream import PeerStream
 
 log = logging.getLogger(__name__)
 
@@ -41,7 +41,7 @@ class PeerListener:
         *,
         check_hello: Callable[[bytes], Hello],
         answer: Callable[[Hello], str],
-        accept: Callable[[Hello, str], Stream],
+        accept: Callable[[Hello, str], PeerStream],
         is_member: Callable[[int], bool],
         tls: SSLContext | None,
     ) -> None:

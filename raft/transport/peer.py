@@ -19,7 +19,7 @@ from raft.transport.dialing import race, step_timeout
 from raft.transport.handshake import Hello, read_version
 from raft.transport.settings import Local
 from raft.transport.snapshot_sender import send_snapshot
-from raft.transport.stream import Stream
+from raft.transport.stream import PeerStream
 
 log = logging.getLogger(__name__)
 
@@ -84,7 +84,7 @@ class Peer:
             self._deactivate(reason)
         channel.stop()
 
-    def accept(self, stream: Stream, hello: Hello) -> None:
+    def accept(self, stream: PeerStream, hello: Hello) -> None:
         """Receive on a stream that the peer has dialed; it replaces an older one."""
         self.own_urls = hello.peer_urls
         self.introduction = hello.text
@@ -188,7 +188,7 @@ class Peer:
             except TimeoutError:
                 pass
 
-    async def _try_urls(self) -> Stream | None:
+    async def _try_urls(self) -> PeerStream | None:
         """Dial the URLs, beginning with the last one that worked; None if all fail.
 
         They are connected concurrently, so that a dead one does not hold up the others. Only one
@@ -231,9 +231,9 @@ class Peer:
                 self._report_rejection(url, error)
             raise
 
-    def _activate(self, connection: Connection) -> Stream:
+    def _activate(self, connection: Connection) -> PeerStream:
         local = self._local
-        stream = Stream(
+        stream = PeerStream(
             on_frames=self._reject_frames,
             on_lost=self._lost_outgoing,
             max_frame_bytes=local.tuning.max_frame_bytes,
@@ -248,11 +248,11 @@ class Peer:
         local.events.on_reachable(self.peer_id)
         return stream
 
-    def _reject_frames(self, stream: Stream, frames: list[bytes]) -> None:
+    def _reject_frames(self, stream: PeerStream, frames: list[bytes]) -> None:
         # A peer sends its messages on the stream that it dials, and on this one only empty frames.
         stream.abort(f"{len(frames)} frames arrived on an outgoing stream")
 
-    def _lost_outgoing(self, stream: Stream, reason: str) -> None:
+    def _lost_outgoing(self, stream: PeerStream, reason: str) -> None:
         if stream is self.channel.outgoing:
             self._deactivate(reason)
             self.channel.report_unreachable()

@@ -13,7 +13,7 @@ from raft.errors import PeerRejected
 from raft.messages import Envelope
 from raft.transport.handshake import Hello
 from raft.transport.network import Network
-from raft.transport.stream import Stream
+from raft.transport.stream import PeerStream
 from raft.types import SnapshotMeta
 
 
@@ -138,7 +138,7 @@ class Local:
     # Starts a task, which ends at the latest when the transport stops.
     spawn: Callable[[Coroutine[None, None, None]], asyncio.Task[None]]
     # All connected streams, also those of peers that were removed.
-    streams: set[Stream]
+    streams: set[PeerStream]
     # Older versions of the peer protocol are refused.
     oldest_version: int = OLDEST_VERSION
 

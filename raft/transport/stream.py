@@ -71,7 +71,7 @@ class FrameReader:
         return frames
 
 
-class Stream(asyncio.Protocol):
+class PeerStream(asyncio.Protocol):
     """One end of a connection, from the end of its handshake to its loss.
 
     Invariants:
@@ -83,11 +83,11 @@ class Stream(asyncio.Protocol):
     def __init__(
         self,
         *,
-        on_frames: Callable[["Stream", list[bytes]], None],
-        on_lost: Callable[["Stream", str], None],
+        on_frames: Callable[["PeerStream", list[bytes]], None],
+        on_lost: Callable[["PeerStream", str], None],
         max_frame_bytes: int,
         max_silent_ticks: int,
-        streams: set["Stream"],
+        streams: set["PeerStream"],
         on_partial_frame: Callable[[], None] | None = None,
     ) -> None:
         """The stream is in `streams` while it has a connection.

@@ -22,7 +22,7 @@ from raft.transport.listener import PeerListener, ProtocolFactory
 from raft.transport.network import Network, Tcp
 from raft.transport.peer import Peer
 from raft.transport.settings import Events, Local, SnapshotFiles, Tuning
-from raft.transport.stream import Stream
+from raft.transport.stream import PeerStream
 
 log = logging.getLogger(__name__)
 
@@ -295,7 +295,7 @@ class Transport:
             f" lose writes; to get another {noun}, add it and start it with an empty directory"
         )
 
-    def _accept(self, hello: Hello, host: str) -> Stream:
+    def _accept(self, hello: Hello, host: str) -> PeerStream:
         peer = self._peers.get(hello.sender)
         if peer is None:
             self._drop_unknown_peer(host)
@@ -307,7 +307,7 @@ class Transport:
             self._add(peer)
         tuning = self._local.tuning
         on_receiving = getattr(self._local.events, "on_receiving", None)
-        stream = Stream(
+        stream = PeerStream(
             on_frames=peer.channel.receive,
             on_partial_frame=partial(on_receiving, peer.peer_id) if on_receiving else None,
             on_lost=partial(self._lost, peer),
@@ -336,7 +336,7 @@ class Transport:
         oldest = next(peer for peer in unknown if peer.host == crowded)
         self._drop_peer(oldest.peer_id, f"too many unknown servers dial from {crowded}")
 
-    def _lost(self, peer: Peer, stream: Stream, reason: str) -> None:
+    def _lost(self, peer: Peer, stream: PeerStream, reason: str) -> None:
         if stream is not peer.channel.incoming:
             return
         peer.channel.incoming = None

@@ -8,7 +8,7 @@ from typing import NamedTuple
 from raft.codec import decode_batch
 from raft.errors import CorruptRecord
 from raft.storage.filesystem import DiskFiles
-from raft.storage.segment import Reader
+from raft.storage.segment import SegmentReader
 from raft.storage.wal import list_segments
 
 
@@ -37,7 +37,7 @@ def places(data_dir: Path) -> list[Place]:
 
 def _of_segment(path: Path) -> list[Place]:
     data = path.read_bytes()
-    reader = Reader(data, str(path))
+    reader = SegmentReader(data, str(path))
     # Without the zeros at the end, which are not checked.
     found = [Place("head", path, 0, len(data[: reader.end].rstrip(b"\0")))]
     for payload in reader.read():

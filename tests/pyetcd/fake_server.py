@@ -5,11 +5,11 @@ from dataclasses import dataclass, field
 
 from pyetcd.parsers.urls import Urls
 from pyetcd.scheduler import Scheduler
-from pyetcd.server.budget import Budget
+from pyetcd.server.budget import StateBudget
 from pyetcd.server.membership import Member, Membership
 from pyetcd.server.server import ReadDone
 from pyetcd.server.traffic import Traffic
-from pyetcd.server.waiting import Client, Done
+from pyetcd.server.waiters import Client, Done
 from pyetcd.v2.store import Store
 from pyetcd.v2.users import V2Auth
 from raft import Status
@@ -62,7 +62,7 @@ class FakeNode:
 class FakeServer:
     """The leader of a cluster of two members."""
 
-    budget: Budget = field(default_factory=lambda: Budget(-1, [], float), kw_only=True)
+    budget: StateBudget = field(default_factory=lambda: StateBudget(-1, [], float), kw_only=True)
     name: str = "first"
     member_id: int = FIRST.id
     cluster_id: int = 0xC1

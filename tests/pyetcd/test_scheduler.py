@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from pyetcd.scheduler import (
     SLICE_SECONDS,
-    Reader,
+    PacedClient,
     Scheduler,
     Steps,
     Timer,
@@ -23,7 +23,7 @@ from tests.pyetcd.v3.fake_services import Timers
 
 
 class Client:
-    """Implements `pyetcd.scheduler.Client` and `Reader`."""
+    """Implements `pyetcd.scheduler.Client` and `PacedClient`."""
 
     def __init__(self, address: str = "") -> None:
         self.remote_address = address
@@ -58,7 +58,7 @@ class Loop:
         self.now += seconds
         self.turns[-1].append(name)
 
-    def steps(self, name: str, seconds: list[float], reader: Reader | None = None) -> Work:
+    def steps(self, name: str, seconds: list[float], reader: PacedClient | None = None) -> Work:
         for number, duration in enumerate(seconds):
             self.do(((name, number), duration))
             yield reader

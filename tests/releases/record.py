@@ -37,7 +37,7 @@ from pyetcd.server.commands import (
     encode,
 )
 from pyetcd.server.membership import Member, Membership, MembershipError
-from pyetcd.server.waiting import PermissionsChanged, Result
+from pyetcd.server.waiters import PermissionsChanged, Result
 from pyetcd.v2 import commands as v2
 from pyetcd.v2.state import V2State
 from pyetcd.v2.users import AuthError

@@ -27,6 +27,8 @@ CONTENTS = {
     "steps": "Steps finish",
     "tls": "Certificates TlsFiles TlsError CIPHERS client_context context_for",
     "urls": "parse_urls",
+    "bootstrap.waiting": "WaitingPorts",
+    "server.waiting": "Waiter",
     "ctl.proposals": "proposals",
     "packing": "hook_directories",
     "v3.alarms": "Alarm",

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final, Self
 
 from pyetcd.client.endpoints import Endpoints, Trace
 from pyetcd.client.errors import BadSetting, NotEtcd
-from pyetcd.client.request import Request, json_object
+from pyetcd.client.request import EndpointRequest, json_object
 from pyetcd.client.transport import OnHeader, Transport
 from pyetcd.client.v2.auth import Auth
 from pyetcd.client.v2.members import Members
@@ -107,7 +107,7 @@ class Client:
 
     async def healthy(self, url: str) -> bool:
         """Return whether the member at a client URL reports that it is healthy."""
-        answer = await self._endpoints.ask(url, Request("GET", "/health"))
+        answer = await self._endpoints.ask(url, EndpointRequest("GET", "/health"))
         health = json_object(answer.body).get("health")
         if not isinstance(health, str | bool):
             raise NotEtcd

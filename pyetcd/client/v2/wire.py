@@ -15,7 +15,7 @@ from pyetcd.client.errors import NotEtcd, Refused
 from pyetcd.client.request import (
     JSON,
     Answer,
-    Request,
+    EndpointRequest,
     error_object,
     json_object,
     plain_reason,
@@ -88,7 +88,7 @@ class User:
 
 def key_request(
     method: str, key: str, *, query: Fields = (), form: Fields | None = None, waits: bool = False
-) -> Request:
+) -> EndpointRequest:
     """Return a request on a key; the query is sorted, as etcd's own client sends it.
 
     Raises TypeError for a value that is no `str`, such as None.
@@ -97,7 +97,7 @@ def key_request(
     if query:
         target += "?" + _encode(sorted(query))
     body = _encode(form or ()).encode()
-    return Request(method, target, body, "" if form is None else FORM, waits=waits)
+    return EndpointRequest(method, target, body, "" if form is None else FORM, waits=waits)
 
 
 def _encode(fields: Fields) -> str:
@@ -107,12 +107,14 @@ def _encode(fields: Fields) -> str:
     return urlencode(fields, errors="surrogateescape")
 
 
-def json_request(method: str, path: str, value: object = None, *, secret: bool = False) -> Request:
+def json_request(
+    method: str, path: str, value: object = None, *, secret: bool = False
+) -> EndpointRequest:
     """Return a request with a JSON body, or without a body if the value is None."""
     if value is None:
-        return Request(method, quote_path(path))
+        return EndpointRequest(method, quote_path(path))
     body = json.dumps(value, separators=(",", ":"), ensure_ascii=False).encode()
-    return Request(method, quote_path(path), body, JSON, secret=secret)
+    return EndpointRequest(method, quote_path(path), body, JSON, secret=secret)
 
 
 def clean_key(key: str) -> str:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 from pyetcd.client.endpoints import NEEDS_LEADER, Endpoints
 from pyetcd.client.errors import Refused, Unavailable
 from pyetcd.client.lines import Lines
-from pyetcd.client.request import JSON, Answer, Request, json_object, reason_in, text_of
+from pyetcd.client.request import JSON, Answer, EndpointRequest, json_object, reason_in, text_of
 from pyetcd.system import real_time as time
 
 if TYPE_CHECKING:
@@ -102,7 +102,7 @@ class GatewayClient:
             answer = await self._send(request, endpoint)
         return json_object(_accepted(answer).body)
 
-    async def _send(self, request: Request, endpoint: str) -> Answer:
+    async def _send(self, request: EndpointRequest, endpoint: str) -> Answer:
         if endpoint:
             return await self._endpoints.ask(endpoint, request)
         return await self._endpoints.send(request)
@@ -148,7 +148,7 @@ class GatewayClient:
         async with self._check:
             checked_at, is_alive = self._checks.get(endpoint, (0.0, False))
             if not checked_at or time.monotonic() - checked_at > CHECK_SECONDS / 2:
-                request = Request("GET", "/version", timeout_seconds=CHECK_SECONDS)
+                request = EndpointRequest("GET", "/version", timeout_seconds=CHECK_SECONDS)
                 try:
                     await self._endpoints.ask(endpoint, request)
                     is_alive = True
@@ -198,10 +198,10 @@ async def until_answered(attempt: Callable[[], Awaitable[T]]) -> T:
         await asyncio.sleep(RETRY_SECONDS)
 
 
-def _request(path: str, fields: "Json", **options: Any) -> Request:
+def _request(path: str, fields: "Json", **options: Any) -> EndpointRequest:
     # Some methods of pyetcd are no part of etcd's API.
     path = path if path.startswith("/") else f"/v3/{path}"
-    return Request("POST", path, json.dumps(fields).encode(), JSON, **options)
+    return EndpointRequest("POST", path, json.dumps(fields).encode(), JSON, **options)
 
 
 def _accepted(answer: Answer) -> Answer:

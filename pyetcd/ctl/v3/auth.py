@@ -7,7 +7,7 @@ import click
 
 from pyetcd.authentication.open_access import V2_IS_OPEN
 from pyetcd.client.errors import ClientError, Refused
-from pyetcd.client.request import Request, json_object
+from pyetcd.client.request import EndpointRequest, json_object
 from pyetcd.client.v3.wire import prefix_end
 from pyetcd.ctl.grammar import GoGroup, arguments, string, switch
 from pyetcd.ctl.settings import Settings, ask_password, pass_settings, read_line
@@ -68,7 +68,7 @@ async def enable(cluster: ClusterClient) -> None:
 async def _is_v2_open(cluster: ClusterClient) -> bool:
     """Return whether the cluster serves the v2 API without authentication."""
     try:
-        answer = await cluster.endpoints.send(Request("GET", "/v2/auth/enable"))
+        answer = await cluster.endpoints.send(EndpointRequest("GET", "/v2/auth/enable"))
         return answer.status == 200 and json_object(answer.body).get("enabled") is False
     except ClientError:
         return False

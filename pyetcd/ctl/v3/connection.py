@@ -19,7 +19,7 @@ from pyetcd.client.errors import (
 )
 from pyetcd.client.exchange import BlockingTransport, complete
 from pyetcd.client.lines import Lines
-from pyetcd.client.request import Request, json_object
+from pyetcd.client.request import EndpointRequest, json_object
 from pyetcd.client.transport import Transport
 from pyetcd.client.v3.gateway import GatewayClient
 from pyetcd.ctl.settings import FORMATS, Failed, Settings, print_debug
@@ -151,7 +151,7 @@ class ClusterClient:
 
     async def metrics(self, url: str) -> bytes:
         """Return the metrics of one endpoint. Raises Unavailable."""
-        return (await self.endpoints.ask(url, Request("GET", "/metrics"))).body
+        return (await self.endpoints.ask(url, EndpointRequest("GET", "/metrics"))).body
 
 
 Action: TypeAlias = Callable[[ClusterClient], Awaitable[Result]]

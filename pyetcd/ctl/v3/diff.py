@@ -16,7 +16,7 @@ from pyetcd.ctl.v3.keys import PREFIX
 from pyetcd.ctl.v3.moment import EXAMPLES, NO_PAST, find_revision, not_offered, origin_text
 from pyetcd.ctl.v3.output import key_text, quoted, show
 from pyetcd.parsers.folder import as_folder
-from pyetcd.v3.messages.history import Change, CompareRequest, CompareResponse, Difference
+from pyetcd.v3.messages.history import CompareRequest, CompareResponse, Difference, HistoryEvent
 from pyetcd.v3.messages.kv import KeyValue
 from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse, ResponseHeader
 
@@ -67,7 +67,7 @@ async def _compare_moments(
 def _changed(difference: Difference, as_hex: bool) -> Iterator[str]:
     before, after = difference.before, difference.after
     key = key_text((before or after or KeyValue()).key, as_hex)
-    change = difference.change or Change()
+    change = difference.change or HistoryEvent()
     yield f"{key}  ({origin_text(change)}, revision {change.kv.mod_revision})"
     # Scripts get the lines of a value as they are stored.
     yield from value_diff(before, after, as_hex=as_hex, splits_json=sys.stdout.isatty())

@@ -10,7 +10,7 @@ import click
 
 from pyetcd.client.errors import ClientError, NotEtcd
 from pyetcd.client.exchange import complete
-from pyetcd.client.request import Request
+from pyetcd.client.request import EndpointRequest
 from pyetcd.ctl.grammar import GoCommand, arguments
 from pyetcd.ctl.settings import Failed, Settings, pass_settings
 from pyetcd.ctl.v3.connection import (
@@ -119,7 +119,7 @@ def _get(settings: Settings, url: str, path: str) -> Any:
 
     async def action() -> Any:
         async with connect_directly(settings, [url], ("", "")) as member:
-            answer = await member.endpoints.send(Request("GET", path))
+            answer = await member.endpoints.send(EndpointRequest("GET", path))
         try:
             return json.loads(answer.body)
         except ValueError:

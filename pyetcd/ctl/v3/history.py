@@ -16,7 +16,7 @@ from pyetcd.ctl.v3.moment import EXAMPLES, find_revision, not_offered, origin_te
 from pyetcd.ctl.v3.output import key_text, show, text
 from pyetcd.ctl.v3.transactions import read_each
 from pyetcd.v3.messages import rpc
-from pyetcd.v3.messages.history import Change, ChangesRequest, ChangesResponse
+from pyetcd.v3.messages.history import ChangesRequest, ChangesResponse, HistoryEvent
 from pyetcd.v3.messages.kv import Event, EventType, KeyValue
 from pyetcd.v3.messages.lease import LeaseTimeToLiveRequest, LeaseTimeToLiveResponse
 
@@ -55,7 +55,8 @@ async def history(
         if prefix or start or end or (isinstance(error, Refused) and error.status != 404):
             raise refusal from error
         found = [
-            Change(event.type, event.kv or KeyValue()) for event in await changes(cluster, key)
+            HistoryEvent(event.type, event.kv or KeyValue())
+            for event in await changes(cluster, key)
         ]
         found = found[-limit:]
     if with_diff:
@@ -65,7 +66,9 @@ async def history(
     show(cluster.settings, ChangesResponse(events=found), lines)
 
 
-async def _newest_changes(cluster: ClusterClient, request: ChangesRequest) -> AsyncIterator[Change]:
+async def _newest_changes(
+    cluster: ClusterClient, request: ChangesRequest
+) -> AsyncIterator[HistoryEvent]:
     """Yield changes, the newest first. The server returns a part of them at a time."""
     left = request.limit
     while True:
@@ -82,7 +85,7 @@ async def _newest_changes(cluster: ClusterClient, request: ChangesRequest) -> As
         request.limit = max(left, 0)
 
 
-async def _diff_lines(cluster: ClusterClient, found: list[Change]) -> AsyncIterator[str]:
+async def _diff_lines(cluster: ClusterClient, found: list[HistoryEvent]) -> AsyncIterator[str]:
     """Yield each change, followed by its differences from the previous value of its key."""
     as_hex = cluster.settings.hex
     previous: dict[bytes, KeyValue | None] = {}
@@ -103,7 +106,7 @@ async def _diff_lines(cluster: ClusterClient, found: list[Change]) -> AsyncItera
         previous[kv.key] = after
 
 
-def _line(change: Change, as_hex: bool, *, has_key: bool) -> str:
+def _line(change: HistoryEvent, as_hex: bool, *, has_key: bool) -> str:
     kv = change.kv
     key = f" {key_text(kv.key, as_hex)}" if has_key else ""
     what = f"PUT{key} {text(kv.value, as_hex)}" if kv.version else f"DELETE{key}"

@@ -13,7 +13,7 @@ from pyetcd.ctl.v3.connection import ClusterClient, bad_arguments, with_cluster
 from pyetcd.ctl.v3.output import quoted
 from pyetcd.ctl.v3.transactions import counted, parts, read_each
 from pyetcd.v3.key_files.documents import InvalidFile
-from pyetcd.v3.key_files.reading import NO_VALUES, USE_EXPORT, Reader
+from pyetcd.v3.key_files.reading import NO_VALUES, USE_EXPORT, KeyFileReader
 from pyetcd.v3.messages import rpc
 from pyetcd.v3.messages.kv import KeyValue
 
@@ -82,13 +82,13 @@ def import_(
     with_cluster(settings, action, limited=False)
 
 
-def _read(name: str, *, prefix: bytes, strip: bytes) -> Reader:
+def _read(name: str, *, prefix: bytes, strip: bytes) -> KeyFileReader:
     try:
         with click.open_file(name, "rb") as file:
             data = file.read(MAX_FILE_BYTES + 1)
         if len(data) > MAX_FILE_BYTES:
             raise InvalidFile(f"the file is larger than {MAX_FILE_BYTES >> 20} MiB; split it")
-        reader = Reader(data, prefix=prefix, strip=strip, needs_values=False)
+        reader = KeyFileReader(data, prefix=prefix, strip=strip, needs_values=False)
         reader.read()
     except (OSError, InvalidFile) as error:
         raise bad_arguments(f"cannot read {name}: {error}") from error

@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 MARKS: Final = ("<<<<<<< yours", "=======", ">>>>>>> theirs")
 
 
-class Change(NamedTuple):
+class Hunk(NamedTuple):
     """New lines instead of those from `start` to `end`."""
 
     start: int
@@ -27,7 +27,7 @@ def merge(base: str, mine: str, theirs: str) -> tuple[str, bool]:
     is_clean, done = True, 0
     while any(queues):
         start = end = min(queue[0].start for queue in queues if queue)
-        taken: list[list[Change]] = [[], []]
+        taken: list[list[Hunk]] = [[], []]
         # Two insertions at one place overlap as well, because their order is unknown. So do lines
         # after one that has lost its end.
         while more := [
@@ -58,7 +58,7 @@ def has_marks(text: str) -> bool:
     return any(line.rstrip() in (MARKS[0], MARKS[2]) for line in text.splitlines())
 
 
-def _changes(before: Sequence[str], after: Sequence[str]) -> list[Change]:
+def _changes(before: Sequence[str], after: Sequence[str]) -> list[Hunk]:
     changes = []
     for kind, start, end, new_start, new_end in SequenceMatcher(
         None, before, after, autojunk=False
@@ -68,18 +68,18 @@ def _changes(before: Sequence[str], after: Sequence[str]) -> list[Change]:
         lines = list(after[new_start:new_end])
         if end - start == len(lines):
             # Each line has a new one in its place, so these are changes of their own.
-            changes += [Change(start + n, start + n + 1, [line]) for n, line in enumerate(lines)]
+            changes += [Hunk(start + n, start + n + 1, [line]) for n, line in enumerate(lines)]
         else:
-            changes.append(Change(start, end, lines))
+            changes.append(Hunk(start, end, lines))
     return changes
 
 
-def _is_open(*changes: Change) -> bool:
+def _is_open(*changes: Hunk) -> bool:
     """Return whether the text after one of the changes continues its last line."""
     return any(each.lines and not each.lines[-1].endswith(("\n", "\r")) for each in changes)
 
 
-def _applied(original: list[str], start: int, end: int, changes: list[Change]) -> list[str]:
+def _applied(original: list[str], start: int, end: int, changes: list[Hunk]) -> list[str]:
     """Return the lines from `start` to `end` after some changes."""
     lines: list[str] = []
     for change in changes:

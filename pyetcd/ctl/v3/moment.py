@@ -10,7 +10,7 @@ from pyetcd.client.errors import NotEtcd, Refused
 from pyetcd.ctl.settings import Failed
 from pyetcd.ctl.v3.connection import ClusterClient, bad_arguments, failure
 from pyetcd.parsers.moment import parse_moment, seconds_ago, show_moment, show_with_offset
-from pyetcd.v3.messages.history import Change, MomentRequest, MomentResponse
+from pyetcd.v3.messages.history import HistoryEvent, MomentRequest, MomentResponse
 
 EXAMPLES: Final = '14:30, "yesterday 14:30", 2026-05-01T12:00, "10 minutes ago" or a revision'
 # The arguments of `not_offered` for diff and revert
@@ -87,7 +87,7 @@ def show_time(seconds: int) -> str:
     return show_moment(seconds) if seconds else "unknown time"
 
 
-def origin_text(change: Change) -> str:
+def origin_text(change: HistoryEvent) -> str:
     """Return the time of a change, and who has made it."""
     if change.lease_ended:
         return f"{show_time(change.time)}, lease ended"

@@ -18,11 +18,11 @@ from pyetcd.http.json_body import JSON_HEAD
 from pyetcd.http.long_form import decode_first, is_long
 from pyetcd.http.response import TOO_MANY_REQUESTS
 from pyetcd.scheduler import Client, Scheduler
-from pyetcd.server.budget import Budget
+from pyetcd.server.budget import StateBudget
 from pyetcd.server.commands import Command
 from pyetcd.server.proposals import ReadDone
 from pyetcd.server.sizes import text_size
-from pyetcd.server.waiting import Done, PermissionsChanged, Result
+from pyetcd.server.waiters import Done, PermissionsChanged, Result
 from pyetcd.step_size import StepSize
 from pyetcd.v2.api.authentication import Guard
 from pyetcd.v2.api.long_answer import answer_in_pieces
@@ -66,7 +66,7 @@ class Server(Protocol):
     @property
     def scheduler(self) -> Scheduler: ...
     @property
-    def budget(self) -> Budget: ...
+    def budget(self) -> StateBudget: ...
     def wall_clock(self) -> int: ...
     def cluster_time(self) -> int: ...
     def propose(

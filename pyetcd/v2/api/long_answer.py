@@ -4,7 +4,7 @@ from collections.abc import Generator, Iterator, Sequence
 from itertools import chain
 from weakref import ref
 
-from pyetcd.http import Request, Stream
+from pyetcd.http import Request, StreamedResponse
 from pyetcd.scheduler import Scheduler, in_pieces
 from pyetcd.server.readers import AddReader, PastReader, must_give_way
 
@@ -30,7 +30,7 @@ def answer_in_pieces(
 def send_pieces(
     scheduler: Scheduler,
     request: Request,
-    stream: Stream,
+    stream: StreamedResponse,
     pieces: Iterator[bytes],
     sources: Sequence[AddReader] = (),
 ) -> None:

@@ -22,7 +22,7 @@ from pyetcd.server.membership import (
     TooManyRemoved,
 )
 from pyetcd.server.server import MemberServer
-from pyetcd.server.waiting import Result
+from pyetcd.server.waiters import Result
 
 log = logging.getLogger(__name__)
 

@@ -26,7 +26,7 @@ from pyetcd.http.json_body import (
 from pyetcd.server.budget import OverBudget
 from pyetcd.server.permission_changes import PermissionChanges
 from pyetcd.server.server import MemberServer
-from pyetcd.server.waiting import PermissionsChanged, Result
+from pyetcd.server.waiters import PermissionsChanged, Result
 from pyetcd.system.logs import NOTICE
 from pyetcd.v2.api.authentication import Guard
 from pyetcd.v2.api.long_answer import answer_in_pieces

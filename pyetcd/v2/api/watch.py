@@ -16,7 +16,7 @@ from itertools import tee
 from typing import Final
 
 from pyetcd.errors import EtcdError
-from pyetcd.http import LAST_CHUNK, Request, Stream, chunk, error
+from pyetcd.http import LAST_CHUNK, Request, StreamedResponse, chunk, error
 from pyetcd.http.outbox import FOREVER, MAX_BACKLOG_BYTES
 from pyetcd.http.response import TOO_MANY_REQUESTS
 from pyetcd.scheduler import Scheduler, Work
@@ -91,7 +91,9 @@ class Watches:
             # The stream has no further events, as in etcd, which does not register this watcher.
             watch.on_event(event)
 
-    def answer(self, request: Request, stream: Stream | None, head: bytes, event: Event) -> None:
+    def answer(
+        self, request: Request, stream: StreamedResponse | None, head: bytes, event: Event
+    ) -> None:
         """Answer a poll with its event. `stream` is None if the head is not sent."""
         if not event.is_small:
             stream = stream or request.start_stream(200, head)
@@ -139,7 +141,7 @@ class _Poll:
         self._watcher: PathWatcher | None = None
         self._head = b""
         self._request: Request | None = request
-        self._stream: Stream | None = None
+        self._stream: StreamedResponse | None = None
         self._event: Event | None = None
         self.is_due = False
 
@@ -214,7 +216,7 @@ class _Stream:
     """
 
     # Set by `begin`.
-    _stream: Stream
+    _stream: StreamedResponse
 
     def __init__(self, watches: Watches, request: Request) -> None:
         self._watches = watches

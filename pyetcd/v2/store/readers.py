@@ -31,10 +31,10 @@ class Readers:
         self._entries: dict[int, _Entry] = {}
         self._size = 0
 
-    def add(self, size: int, interrupt: Interrupt) -> "Reader":
+    def add(self, size: int, interrupt: Interrupt) -> "ListingPin":
         """Count a client that begins to read nodes of this size."""
         self.enforce_limit()
-        reader = Reader(self)
+        reader = ListingPin(self)
         self._entries[id(reader)] = _Entry(self.displaced_size, size, interrupt)
         self._size += size
         return reader
@@ -54,7 +54,7 @@ class Readers:
             oldest.interrupt(KEEPS_HISTORY, math.inf)
 
 
-class Reader:
+class ListingPin:
     """Counts until `release`, or until nobody refers to this object."""
 
     def __init__(self, readers: Readers) -> None:

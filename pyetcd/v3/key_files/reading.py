@@ -1,4 +1,4 @@
-"""Turns a file into keys. The web UI and pyetcdctl both import through `Reader`."""
+"""Turns a file into keys. The web UI and pyetcdctl both import through `KeyFileReader`."""
 
 import re
 from collections.abc import Iterator
@@ -24,7 +24,7 @@ NO_VALUES: Final = "the file lists keys without values, as get --keys-only does"
 USE_EXPORT: Final = "create the file with pyetcdctl export"
 
 
-class Reader:
+class KeyFileReader:
     """Reads the keys of one file. `strip` is removed from each name, and then `prefix` is added."""
 
     def __init__(

@@ -13,10 +13,10 @@ from pyetcd.v3.machine.commands import Revert, Undo
 from pyetcd.v3.machine.permissions import KeyRanges
 from pyetcd.v3.machine.revision_times import RevisionTimes
 from pyetcd.v3.messages.history import (
-    Change,
     ChangesRequest,
     CompareRequest,
     Difference,
+    HistoryEvent,
     Outcome,
     Reverted,
     RevertResponse,
@@ -93,7 +93,7 @@ class Changes:
         self._last = min(request.max_revision or store.revision, store.revision)
         self._skipped = request.skip
         self._size = 0
-        self.found: list[Change] = []
+        self.found: list[HistoryEvent] = []
         self.more = False
 
     def steps(self) -> Iterator[None]:
@@ -137,12 +137,12 @@ class Changes:
         return True
 
 
-def describe(version: Version, times: RevisionTimes, *, keys_only: bool = False) -> Change:
+def describe(version: Version, times: RevisionTimes, *, keys_only: bool = False) -> HistoryEvent:
     """Return a change with its time and its user."""
     time, user = times.origin_of(version.mod_revision)
     kv = without_value(version) if keys_only else version
     kind = EventType.DELETE if version.is_deletion else EventType.PUT
-    return Change(kind, kv, time, user or "", user is None)
+    return HistoryEvent(kind, kv, time, user or "", user is None)
 
 
 class Comparison:

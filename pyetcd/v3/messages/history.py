@@ -49,7 +49,7 @@ class ChangesRequest(RareMessage):
     serializable: bool = field(8, bool)
 
 
-class Change(RareMessage):
+class HistoryEvent(RareMessage):
     """One change: an event as in a watch, with its time and its user."""
 
     type: int = field(1, EventType)
@@ -63,7 +63,7 @@ class ChangesResponse(RareMessage):
     """The changes, the newest first."""
 
     header: ResponseHeader | None = field(1, ResponseHeader)
-    events: list[Change] = field(2, [Change])
+    events: list[HistoryEvent] = field(2, [HistoryEvent])
     more: bool = field(3, bool)  # whether there are older ones that the cluster has kept
 
 
@@ -83,7 +83,7 @@ class Difference(RareMessage):
 
     before: KeyValue | None = field(1, KeyValue)
     after: KeyValue | None = field(2, KeyValue)
-    change: Change | None = field(3, Change)
+    change: HistoryEvent | None = field(3, HistoryEvent)
 
 
 class CompareResponse(RareMessage):

@@ -12,7 +12,7 @@ from pyetcd.authentication.passwords import VISIBLE_BYTES, Passwords, hash_and_r
 from pyetcd.config import Config
 from pyetcd.server.permission_changes import PermissionChanges
 from pyetcd.server.server import MemberServer
-from pyetcd.server.waiting import Done
+from pyetcd.server.waiters import Done
 from pyetcd.system.logs import NOTICE
 from pyetcd.v3.errors import (
     AUTH_FAILED,

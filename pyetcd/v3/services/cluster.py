@@ -5,7 +5,7 @@ from typing import Final
 
 from pyetcd.parsers.urls import UrlError, Urls, parse_urls
 from pyetcd.server import membership
-from pyetcd.server.waiting import Done, Result
+from pyetcd.server.waiters import Done, Result
 from pyetcd.v3.errors import (
     FAILED_PRECONDITION,
     INVALID_ARGUMENT,

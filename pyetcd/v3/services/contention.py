@@ -28,7 +28,7 @@ from pyetcd.v3.services.candidate_queue import CandidateQueue, CandidateQueues
 from pyetcd.v3.services.coroutines import ClientLeft, Resume, as_callback, until, until_or_cancel
 from pyetcd.v3.services.kv import KVService
 from pyetcd.v3.services.lease import LeaseService
-from pyetcd.v3.store import Change, RangeWatcher
+from pyetcd.v3.store import KeyChange, RangeWatcher
 from pyetcd.v3.transport.call import Call, UnaryMethod
 
 # Of the leases for requests without one, as in etcd
@@ -102,7 +102,7 @@ class Contention:
     def _watch_for_deletion(self, key: bytes, call: Call, resume: Resume) -> Callable[[], None]:
         """Call `resume` when the key may have been deleted; return what stops the watch."""
 
-        def on_changes(revision: int, changes: list[Change]) -> None:
+        def on_changes(revision: int, changes: list[KeyChange]) -> None:
             if any(change.is_deletion for change in changes):
                 resume()
 

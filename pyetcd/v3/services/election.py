@@ -15,7 +15,7 @@ from pyetcd.v3.services.contention import (
     replacement,
 )
 from pyetcd.v3.services.kv import KVService
-from pyetcd.v3.store import Change, RangeWatcher
+from pyetcd.v3.store import KeyChange, RangeWatcher
 from pyetcd.v3.transport.call import Call
 
 NO_LEADER_KEY: Final = (UNKNOWN, '"leader" field must be provided')
@@ -121,7 +121,7 @@ class _Observer:
             # Last, because this cancels the call of a client that reads too slowly.
             self._call.send(api.LeaderResponse(self._kv.header(), found[0]))
 
-    def _on_changes(self, revision: int, changes: list[Change]) -> None:
+    def _on_changes(self, revision: int, changes: list[KeyChange]) -> None:
         self._look_later()
 
     def _look_later(self) -> None:

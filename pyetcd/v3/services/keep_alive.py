@@ -5,7 +5,7 @@ from typing import Final, TypeAlias
 
 from pyetcd.config import Config
 from pyetcd.server.server import MemberServer
-from pyetcd.server.waiting import PermissionsChanged, Result
+from pyetcd.server.waiters import PermissionsChanged, Result
 from pyetcd.v3.errors import V3Error
 from pyetcd.v3.machine.commands import RenewLeases
 from pyetcd.v3.messages.rpc import (

@@ -32,12 +32,12 @@ class KeyFileService(WaitingService):
         import yaml
 
         from pyetcd.v3.key_files.documents import InvalidFile, excerpt
-        from pyetcd.v3.key_files.reading import Reader
+        from pyetcd.v3.key_files.reading import KeyFileReader
 
         limit = MAX_FILE_BYTES if yaml.__with_libyaml__ else _MAX_FILE_BYTES_WITHOUT_LIBYAML
         if len(request.content) > limit:
             raise _too_large(f"the file is larger than {limit >> 10} KiB")
-        reader = Reader(request.content, prefix=request.prefix, strip=request.strip_prefix)
+        reader = KeyFileReader(request.content, prefix=request.prefix, strip=request.strip_prefix)
 
         def steps() -> Iterator[None]:
             added = 0

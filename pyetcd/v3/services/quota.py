@@ -11,7 +11,7 @@ from typing import Final
 from pyetcd.config import Config
 from pyetcd.server.budget import NO_SPACE
 from pyetcd.server.server import MemberServer
-from pyetcd.server.waiting import Result
+from pyetcd.server.waiters import Result
 from pyetcd.v3.errors import RESOURCE_EXHAUSTED, V3Error
 from pyetcd.v3.machine.commands import SetAlarm
 from pyetcd.v3.machine.state import V3State

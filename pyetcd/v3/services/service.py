@@ -11,7 +11,7 @@ from pyetcd.errors import EtcdError, NotSent
 from pyetcd.server.budget import OverBudget
 from pyetcd.server.commands import Command
 from pyetcd.server.server import MemberServer
-from pyetcd.server.waiting import PermissionsChanged, Result
+from pyetcd.server.waiters import PermissionsChanged, Result
 from pyetcd.v3.errors import (
     NOT_SENT,
     OLD_AUTH_REVISION,

@@ -22,8 +22,8 @@ from pyetcd.v3.services.pagination import whole_bytes
 from pyetcd.v3.services.service import Service
 from pyetcd.v3.services.slow_readers import keep_events
 from pyetcd.v3.services.watch_events import Events, SharedResponses
-from pyetcd.v3.store import Change, RangeWatcher
-from pyetcd.v3.store.readers import Reader
+from pyetcd.v3.store import KeyChange, RangeWatcher
+from pyetcd.v3.store.readers import RevisionPin
 from pyetcd.v3.transport.call import Call
 
 # The past changes that a watch examines in one step
@@ -63,7 +63,7 @@ class Delivery:
         self._late: OrderedDict[OneWatch, None] = OrderedDict()
         self._is_catching_up = False
         # Keeps the changes that they need from being discarded, for so many more steps
-        self._history: Reader | None = None
+        self._history: RevisionPin | None = None
         self._kept_steps = 0
         self._sent_bytes = 0
         # Whether a large response is being sent. All events of the stream wait for it.
@@ -106,7 +106,7 @@ class Delivery:
     def send_large(
         self,
         watcher: RangeWatcher,
-        changes: list[Change],
+        changes: list[KeyChange],
         response: Parts,
         done: Callable[[], None],
     ) -> None:
@@ -337,7 +337,7 @@ class OneWatch:
         else:
             self._owner.end_revoked(self._id, refusal)
 
-    def _on_changes(self, revision: int, changes: list[Change]) -> None:
+    def _on_changes(self, revision: int, changes: list[KeyChange]) -> None:
         """Send some changes."""
         events = self._events
         if events.are_filtered:

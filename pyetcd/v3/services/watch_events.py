@@ -13,7 +13,7 @@ from pyetcd.v3.messages.rpc import (
 )
 from pyetcd.v3.services.pagination import listing
 from pyetcd.v3.services.service import Service
-from pyetcd.v3.store import Change
+from pyetcd.v3.store import KeyChange
 from pyetcd.v3.store.keys import PAGE_KEYS
 
 # With `fragment`, larger responses are split; as in etcd, this exceeds the largest request.
@@ -26,7 +26,7 @@ class SharedResponses:
     def __init__(self, service: Service) -> None:
         self._service = service
         # The newest changes, and the responses with them
-        self._changes: list[Change] = []
+        self._changes: list[KeyChange] = []
         self._revision = 0
         self._responses: dict[int, Encoded] = {}
 
@@ -40,7 +40,7 @@ class SharedResponses:
         return header
 
     def get(
-        self, watch_id: int, revision: int, changes: list[Change], *, with_prev_kv: bool
+        self, watch_id: int, revision: int, changes: list[KeyChange], *, with_prev_kv: bool
     ) -> Encoded:
         """Return the response that tells a watch of its changes up to `revision`."""
         if changes is not self._changes or revision != self._revision:
@@ -70,15 +70,15 @@ class Events:
         if request.fragment:
             self._fragment_bytes = max_request_bytes + _FRAGMENT_OVERHEAD_BYTES
 
-    def select(self, changes: list[Change]) -> list[Change]:
+    def select(self, changes: list[KeyChange]) -> list[KeyChange]:
         """Return the changes that pass the filters. Other watches can share the list."""
         kept = [it for it in changes if self._passes(it)]
         return kept if len(kept) < len(changes) else changes
 
-    def _passes(self, change: Change) -> bool:
+    def _passes(self, change: KeyChange) -> bool:
         return self._have_deletions if change.is_deletion else self._have_puts
 
-    def are_large(self, changes: list[Change], limit: int) -> bool:
+    def are_large(self, changes: list[KeyChange], limit: int) -> bool:
         """Return whether there are many changes, or their events exceed `limit` bytes."""
         if len(changes) > PAGE_KEYS:
             return True
@@ -87,7 +87,7 @@ class Events:
             size += self._size_of(change)
         return size > limit
 
-    def large_response(self, header: ResponseHeader, changes: list[Change]) -> Parts:
+    def large_response(self, header: ResponseHeader, changes: list[KeyChange]) -> Parts:
         """Return one response with the changes, or its fragments if the watch asks for them."""
         whole = self._in_parts(WatchResponse(header, self._id), changes)
         if not self._fragment_bytes:
@@ -96,17 +96,19 @@ class Events:
         fragments.is_short = whole.is_short
         return fragments
 
-    def _in_parts(self, first: WatchResponse, changes: list[Change]) -> Parts:
+    def _in_parts(self, first: WatchResponse, changes: list[KeyChange]) -> Parts:
         return listing("events", first, changes, self._size_of, self._part_with)
 
-    def _part_with(self, changes: list[Change]) -> Message:
-        # Not `Change.encode`, which would keep a copy of each value until the response is sent.
+    def _part_with(self, changes: list[KeyChange]) -> Message:
+        # Not `KeyChange.encode`, which would keep a copy of each value until the response is sent.
         return WatchResponse(events=[it.event(with_prev_kv=self.with_prev_kv) for it in changes])
 
-    def _size_of(self, change: Change) -> int:
+    def _size_of(self, change: KeyChange) -> int:
         return change.size if self.with_prev_kv else len(change.kv.key) + len(change.kv.value)
 
-    def _fragments(self, header: ResponseHeader, changes: list[Change]) -> Iterator[Parts | None]:
+    def _fragments(
+        self, header: ResponseHeader, changes: list[KeyChange]
+    ) -> Iterator[Parts | None]:
         """Yield several responses with the changes; the last one is without `fragment`.
 
         Yields None after each page of changes without a response.

@@ -21,6 +21,6 @@ Nothing here reads a clock or does I/O. Requests and responses are the messages 
 from pyetcd.v3.store.frozen import FrozenStore
 from pyetcd.v3.store.snapshot import CorruptSnapshot
 from pyetcd.v3.store.store import Store
-from pyetcd.v3.store.watch import Change, RangeWatcher
+from pyetcd.v3.store.watch import KeyChange, RangeWatcher
 
-__all__ = ["Store", "Change", "RangeWatcher", "FrozenStore", "CorruptSnapshot"]
+__all__ = ["Store", "KeyChange", "RangeWatcher", "FrozenStore", "CorruptSnapshot"]

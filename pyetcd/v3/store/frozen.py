@@ -6,7 +6,7 @@ from pyetcd.server.readers import Interrupt
 from pyetcd.v3.store.history import History
 from pyetcd.v3.store.keys import Keys
 from pyetcd.v3.store.leases import Leases
-from pyetcd.v3.store.readers import Reader, Readers
+from pyetcd.v3.store.readers import Readers, RevisionPin
 from pyetcd.v3.store.version import Version
 
 
@@ -31,7 +31,7 @@ class FrozenStore:
         self._leases = leases.by_id()
         self._keys = keys
         self._history = history
-        self._reader = Reader(readers, compact_revision)
+        self._reader = RevisionPin(readers, compact_revision)
 
     def ttl(self, lease: int) -> int:
         """Return the TTL of a lease in seconds."""
@@ -55,7 +55,7 @@ class FrozenStore:
         return self._history.between(self.compact_revision, self.revision)
 
     def on_interrupt(self, callback: Interrupt) -> None:
-        """See `Reader.on_interrupt`. Nothing may be read after `release`."""
+        """See `RevisionPin.on_interrupt`. Nothing may be read after `release`."""
         self._reader.on_interrupt(callback)
 
     def release(self) -> None:

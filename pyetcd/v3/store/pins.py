@@ -14,7 +14,7 @@ from operator import attrgetter, itemgetter
 from pyetcd.server.readers import KEEPS_HISTORY, Interrupt
 from pyetcd.v3.store.kept import Kept, Replaced
 from pyetcd.v3.store.keys import PAGE_KEYS, is_between
-from pyetcd.v3.store.readers import Reader, Readers
+from pyetcd.v3.store.readers import Readers, RevisionPin
 
 
 class _Claim:
@@ -31,7 +31,7 @@ class _Claim:
         self.versions: list[Replaced] = []
         self.size = 0
         # Takes its place after `Pins.retire`
-        self.reader: Reader | None = None
+        self.reader: RevisionPin | None = None
 
     def add(self, replaced: Replaced) -> None:
         heappush(self.versions, replaced)
@@ -139,7 +139,7 @@ class Pins:
         Nothing counts the old keys, so this is what makes a slow client give them up in the end.
         """
         for claim in list(self.active):
-            claim.reader = Reader(readers, claim.revision)
+            claim.reader = RevisionPin(readers, claim.revision)
             if claim.interrupt is not None:
                 claim.reader.on_interrupt(claim.interrupt)
 

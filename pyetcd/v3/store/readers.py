@@ -42,7 +42,7 @@ class Readers:
             self._counts[revision] = count
 
 
-class Reader:
+class RevisionPin:
     """Somebody who reads old versions, until `release` or until nobody refers to this object.
 
     Only revisions that were not yet compacted at its start are kept for it. Otherwise, readers that

@@ -13,7 +13,7 @@ from pyetcd.v3.store.keys import PAGE_KEYS, Keys
 from pyetcd.v3.store.large_range import LargeRange
 from pyetcd.v3.store.pins import Pin, Pins
 from pyetcd.v3.store.ranges import count_created, is_plain, read_key, read_range, size_of
-from pyetcd.v3.store.readers import Reader, Readers
+from pyetcd.v3.store.readers import Readers, RevisionPin
 from pyetcd.v3.store.version import OVERHEAD_BYTES, Version
 
 # What a transaction may read in addition to all keys: at most a tenth of a second of work
@@ -107,11 +107,11 @@ class ReadableStore:
         """Ask responses to end if they keep more than `allowed` bytes; see `Interrupt`."""
         self._pins.interrupt_largest(allowed, seconds)
 
-    def keep_history(self, first: int = -1) -> Reader:
+    def keep_history(self, first: int = -1) -> RevisionPin:
         """Keep the readable revisions from `first` on until the result is released."""
-        return Reader(self._readers, max(first, self.compact_revision))
+        return RevisionPin(self._readers, max(first, self.compact_revision))
 
-    def add_reader(self, interrupt: Interrupt) -> Reader:
+    def add_reader(self, interrupt: Interrupt) -> RevisionPin:
         """Like `keep_history`, for a client that is interrupted if memory is short."""
         reader = self.keep_history()
         reader.on_interrupt(interrupt)

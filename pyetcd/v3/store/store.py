@@ -36,11 +36,11 @@ from pyetcd.v3.store.kept import Replaced
 from pyetcd.v3.store.keys import PAGE_KEYS, Keys
 from pyetcd.v3.store.leases import NANOSECONDS, Lease, Leases
 from pyetcd.v3.store.pins import Pins
-from pyetcd.v3.store.readers import Reader
+from pyetcd.v3.store.readers import RevisionPin
 from pyetcd.v3.store.reading import ReadableStore
 from pyetcd.v3.store.snapshot import CorruptSnapshot, Decoder, encode
 from pyetcd.v3.store.version import OVERHEAD_BYTES, Version
-from pyetcd.v3.store.watch import Change, RangeWatcher
+from pyetcd.v3.store.watch import KeyChange, RangeWatcher
 from pyetcd.v3.store.watchers import Watchers
 from raft import Durations
 
@@ -75,9 +75,9 @@ class Store(ReadableStore):
         self.run_later: Callable[[Steps[None]], object] = finish
         # Keeps the changes that overdue watchers have missed, while they are being told
         self._is_dismissing = False
-        self._missed: Reader | None = None
+        self._missed: RevisionPin | None = None
         # What watchers received last, unless that was large
-        self._notified: list[Change] = []
+        self._notified: list[KeyChange] = []
         # The following numbers count since the start of this member.
         self.change_count = 0
         self.deletion_count = 0
@@ -259,7 +259,7 @@ class Store(ReadableStore):
             self._watchers.dismiss_overdue(_DISMISSED_AT_ONCE)
         self._is_dismissing, self._missed = False, None
 
-    def keep_missed_changes(self) -> Reader | None:
+    def keep_missed_changes(self) -> RevisionPin | None:
         """Keep what a watcher that has just fallen behind needs, until the result is dropped.
 
         Watchers can share the result. It is None while the store frees the changes before an
@@ -269,14 +269,14 @@ class Store(ReadableStore):
             return self._missed
         return self.keep_history()
 
-    def _changes_of(self, versions: list[Version]) -> list[Change]:
+    def _changes_of(self, versions: list[Version]) -> list[KeyChange]:
         """Return what watchers receive. Thousands that catch up at the same time share the list."""
         notified = self._notified
         if len(versions) == len(notified) and all(
             version is change.kv for version, change in zip(versions, notified, strict=True)
         ):
             return notified
-        changes = [Change(version, self._content_before(version)) for version in versions]
+        changes = [KeyChange(version, self._content_before(version)) for version in versions]
         if len(changes) <= PAGE_KEYS:
             self._notified = changes
         return changes

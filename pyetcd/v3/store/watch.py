@@ -19,7 +19,7 @@ def _raise(error: Exception) -> None:
     raise error
 
 
-class Change:
+class KeyChange:
     """One change of a key. All watchers share its encoded form."""
 
     __slots__ = ("_encoded", "_encoded_with_prev_kv", "kv", "prev_kv")
@@ -86,7 +86,7 @@ class RangeWatcher:
         key: bytes,
         range_end: bytes,
         start_revision: int,
-        on_changes: Callable[[int, list[Change]], None],
+        on_changes: Callable[[int, list[KeyChange]], None],
         on_outdated: Callable[[], None],
         is_ready: Callable[[], bool] = _always,
         on_error: Callable[[Exception], None] = _raise,
@@ -101,7 +101,7 @@ class RangeWatcher:
         # How many changes of `next_revision` the store has examined, and those that matched. The
         # watcher is notified of all of them together.
         self.examined = 0
-        self.received: list[Change] = []
+        self.received: list[KeyChange] = []
         # Called with a revision, and all matching changes since the previous call up to that
         # revision. Other watchers share the list.
         self.on_changes = on_changes

@@ -13,7 +13,7 @@ from pyetcd.step_size import StepSize
 from pyetcd.v3.store.keys import common_prefix, end_of_prefix
 from pyetcd.v3.store.prefixes import Prefixes
 from pyetcd.v3.store.version import Version
-from pyetcd.v3.store.watch import Change, RangeWatcher
+from pyetcd.v3.store.watch import KeyChange, RangeWatcher
 
 # Watchers are notified of a revision at once until they have received so many bytes: some
 # milliseconds of work. The others have to catch up.
@@ -110,7 +110,7 @@ class Watchers:
         self,
         revision: int,
         versions: list[Version],
-        changes_of: Callable[[list[Version]], list[Change]],
+        changes_of: Callable[[list[Version]], list[KeyChange]],
     ) -> None:
         """Notify watchers of the changes of one revision, which `changes_of` makes."""
         left = AT_ONCE_BYTES
@@ -124,7 +124,7 @@ class Watchers:
                     left -= size
             return
         positions, keys = in_order(versions)
-        lists: dict[tuple[int, int], tuple[list[Change], int]] = {}
+        lists: dict[tuple[int, int], tuple[list[KeyChange], int]] = {}
         for watcher, start, end in self.find_all(keys):
             shared = lists.get((start, end))
             if shared is None and left >= LISTED_BYTES * (end - start):
@@ -134,7 +134,9 @@ class Watchers:
             self._notify(watcher, revision, shared[0] if shared and left > 0 else None)
             left -= 0 if shared is None else shared[1]
 
-    def _notify(self, watcher: RangeWatcher, revision: int, changes: list[Change] | None) -> None:
+    def _notify(
+        self, watcher: RangeWatcher, revision: int, changes: list[KeyChange] | None
+    ) -> None:
         """Notify a watcher, or mark it as overdue if there is no time or it is not ready."""
         if watcher.next_revision > revision or (self.overdue and watcher in self.overdue):
             return
@@ -214,6 +216,6 @@ class Watchers:
         self._prefixes.check()
 
 
-def _size_of(changes: list[Change]) -> int:
+def _size_of(changes: list[KeyChange]) -> int:
     """Return as how many bytes each watcher counts that receives these changes."""
     return WATCHER_BYTES + sum([CHANGE_BYTES + change.size for change in changes])

@@ -15,7 +15,7 @@ from pyetcd.http.budget import BACKLOG_BYTES
 from pyetcd.http.frames import PROTOCOL_ERROR
 from pyetcd.http.hpack import Field
 from pyetcd.http.outbox import ABORTED, OPEN
-from pyetcd.http.streams import Stream, Streams
+from pyetcd.http.streams import Http2Stream, Streams
 from pyetcd.scheduler import Scheduler, Timer, Work
 from pyetcd.v3.errors import (
     CANCELED,
@@ -111,7 +111,7 @@ class GrpcServer:
 
     def open(
         self, streams: Streams, stream_id: bytes, headers: dict[bytes, bytes]
-    ) -> Stream | None:
+    ) -> Http2Stream | None:
         """Return the stream of a new call; None for requests that are not gRPC."""
         content_type = headers.get(b"content-type", b"")
         # It can continue with the format of the messages, or with parameters.
@@ -132,7 +132,7 @@ class GrpcServer:
         return UnaryCall(streams, stream_id, headers, route)
 
 
-class GrpcCall(Stream):
+class GrpcCall(Http2Stream):
     """The responses to one request; it implements `pyetcd.v3.transport.call.Call`."""
 
     __slots__ = (
@@ -154,7 +154,7 @@ class GrpcCall(Stream):
         counts: CallCounts,
         scheduler: Scheduler,
     ) -> None:
-        Stream.__init__(self, streams, stream_id, headers)
+        Http2Stream.__init__(self, streams, stream_id, headers)
         self._counts = counts
         self._scheduler = scheduler
         self._begun_at = counts.begin(headers.get(b"client-api-version", b""))

@@ -6,7 +6,7 @@ from itertools import islice
 from types import MappingProxyType
 from typing import Final
 
-from pyetcd.http import Request, Stream
+from pyetcd.http import Request, StreamedResponse
 from pyetcd.http.budget import Account
 from pyetcd.http.outbox import UNREAD_SECONDS
 from pyetcd.scheduler import Scheduler, Timer, Work
@@ -66,7 +66,7 @@ class HttpCall:
         self._scheduler = scheduler
         self.patience_seconds = UNREAD_SECONDS
         # A response in pieces, and the messages of a method that sends a stream of them
-        self._stream: Stream | None = None
+        self._stream: StreamedResponse | None = None
         self._lines: JsonLines | None = None
         self._receiver: Receiver | None = None
         self._cancel: Callable[[], None] | None = None
@@ -270,7 +270,7 @@ class HttpCall:
         self._counts.end(code, self._begun_at)
         return True
 
-    def _start_stream(self, status: int) -> Stream:
+    def _start_stream(self, status: int) -> StreamedResponse:
         if self._stream is None:
             self._stream = self._request.start_stream(status, _JSON_HEAD, self._on_disconnect)
             self._stream.is_finite = self._request.is_finite

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable
 from itertools import chain
 from typing import Final
 
-from pyetcd.http import Request, Stream, chunk
+from pyetcd.http import Request, StreamedResponse, chunk
 from pyetcd.http.budget import WINDOW_BYTES
 from pyetcd.scheduler import Scheduler, Work
 from pyetcd.step_size import StepSize
@@ -32,7 +32,7 @@ class JsonLines:
     def __init__(
         self,
         request: Request,
-        stream: Stream,
+        stream: StreamedResponse,
         response: type[Message],
         scheduler: Scheduler,
         counts: CallCounts,

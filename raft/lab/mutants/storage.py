@@ -12,7 +12,7 @@ from raft.messages import Envelope, InstallSnapshot
 from raft.storage import segment
 from raft.storage.disk import DiskStorage
 from raft.storage.filesystem import Files, NoRoom
-from raft.storage.segment import Reader
+from raft.storage.segment import SegmentReader
 from raft.storage.snapshots import Snapshots
 from raft.storage.wal import Wal
 from raft.types import SnapshotMeta
@@ -61,8 +61,8 @@ def purge_the_log_before_the_snapshot_is_durable(
     return begin_snapshot(disk, meta)
 
 
-@replaces(RAFT, Reader, "find_torn")
-def discard_damaged_records(find_torn: Any, reader: Reader) -> Any:
+@replaces(RAFT, SegmentReader, "find_torn")
+def discard_damaged_records(find_torn: Any, reader: SegmentReader) -> Any:
     """Recovery discards only a torn last write, and rejects any other corruption."""
     try:
         return find_torn(reader)

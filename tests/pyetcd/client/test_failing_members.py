@@ -13,7 +13,7 @@ import pytest_asyncio
 from pyetcd.client import AsyncClient, Refused, Unavailable, v2
 from pyetcd.client.endpoints import Endpoints, Ranked
 from pyetcd.client.exchange import BlockingTransport, complete
-from pyetcd.client.request import Request
+from pyetcd.client.request import EndpointRequest
 from tests.pyetcd.client.v2.fake_member import FakeMember, event
 
 HEADER = {"header": {"revision": "7"}}
@@ -77,7 +77,7 @@ def test_write_of_pyetcdctl_leaves_a_member_that_hangs(hanging: str) -> None:
         transport = BlockingTransport(lambda: None, connect_seconds=1, total_seconds=5)  # type: ignore[arg-type, return-value]
         urls = Ranked([hanging, f"http://127.0.0.1:{server.server_port}"])
         endpoints = Endpoints(urls, transport=transport)
-        answer = complete(endpoints.send(Request("POST", "/v3/kv/put", b"body")))
+        answer = complete(endpoints.send(EndpointRequest("POST", "/v3/kv/put", b"body")))
         complete(endpoints.close())
         thread.join()
     assert answer.body == b"body"

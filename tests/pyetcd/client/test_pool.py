@@ -10,7 +10,7 @@ import pytest_asyncio
 from pyetcd.client.connections import Connections
 from pyetcd.client.errors import Closed
 from pyetcd.client.exchange import BlockingTransport, complete
-from pyetcd.client.request import Answer, Request
+from pyetcd.client.request import Answer, EndpointRequest
 from pyetcd.client.transport import NoAnswer, Transport
 from tests.raft.transport.members import until
 
@@ -40,7 +40,7 @@ class Peer:
             writer.close()
 
     def ask(self, **options: Any) -> asyncio.Future[tuple[Answer, str]]:
-        request = Request("GET", "/", **options)
+        request = EndpointRequest("GET", "/", **options)
         exchange = self.transport.exchange(self.url, f"{self.url}/", request, {}, None)
         return asyncio.ensure_future(self._run(exchange))
 

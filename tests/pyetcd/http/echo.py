@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from pyetcd.http.streams import Stream, Streams
+from pyetcd.http.streams import Http2Stream, Streams
 
 HEAD: Final = ((b":status", b"200"), (b"content-type", b"text/plain"))
 TRAILERS: Final = ((b"result", b"0"),)
@@ -15,12 +15,12 @@ class Application:
         self.opened: list[Echo] = []
         self.started: list[Echo] = []
 
-    def open(self, streams: Streams, stream_id: bytes, headers: dict[bytes, bytes]) -> Stream:
+    def open(self, streams: Streams, stream_id: bytes, headers: dict[bytes, bytes]) -> Http2Stream:
         """Create a stream."""
         return Echo(self, streams, stream_id, headers)
 
 
-class Echo(Stream):
+class Echo(Http2Stream):
     """Repeats the body as often as the header `repeat` says.
 
     With the header `later`, it answers when the test calls `respond`.

@@ -1,7 +1,7 @@
 """Handlers that answer when the test calls them."""
 
 from pyetcd.http.request import Request
-from pyetcd.http.response import Stream
+from pyetcd.http.response import StreamedResponse
 from tests.http import Wire
 
 
@@ -28,7 +28,7 @@ class Streaming:
     """Answers each request with a stream."""
 
     def __init__(self) -> None:
-        self.streams: list[Stream] = []
+        self.streams: list[StreamedResponse] = []
         self.gone: list[int] = []
 
     def __call__(self, got: Request) -> None:

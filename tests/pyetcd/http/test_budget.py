@@ -3,7 +3,7 @@
 import pytest
 
 from pyetcd.http import Limits, Request
-from pyetcd.http.budget import CONNECTION_BYTES, STALLED_SECONDS, Budget
+from pyetcd.http.budget import CONNECTION_BYTES, STALLED_SECONDS, ConnectionBudget
 from pyetcd.http.reservation import Reservation
 from tests.http import Wire, request
 from tests.pyetcd.http.handlers import Later, Streaming
@@ -18,7 +18,7 @@ def fill(client: Client, size: int = 10_000) -> None:
 
 
 def test_greedy_connection_gets_three_quarters_and_the_log_names_it_once(caplog) -> None:
-    budget = Budget(10 * MB)
+    budget = ConnectionBudget(10 * MB)
     greedy = Client(budget)
     fill(greedy)
     fill(greedy)
@@ -32,7 +32,7 @@ def test_greedy_connection_gets_three_quarters_and_the_log_names_it_once(caplog)
 
 
 def test_greedy_host_with_many_connections_displaces_only_itself(caplog) -> None:
-    budget = Budget(10 * MB)
+    budget = ConnectionBudget(10 * MB)
     other = Client(budget, "10.0.0.2:1")
     assert other.account.admit(2 * MB)
     for port in range(300):
@@ -46,7 +46,7 @@ def test_greedy_host_with_many_connections_displaces_only_itself(caplog) -> None
 
 
 def test_last_eighth_is_denied_to_whichever_host_currently_holds_the_most() -> None:
-    budget = Budget(10 * MB)
+    budget = ConnectionBudget(10 * MB)
     first, second = (Client(budget, f"10.0.0.{host}:1").account for host in (1, 2))
     first.charge(4 * MB)
     second.charge(3 * MB)
@@ -59,7 +59,7 @@ def test_last_eighth_is_denied_to_whichever_host_currently_holds_the_most() -> N
 
 
 def test_closed_account_counts_towards_nothing() -> None:
-    budget = Budget()
+    budget = ConnectionBudget()
     outbox = Recorded(Client(budget).account)
     outbox.hold(100)
     outbox.write_data(b"data")
@@ -69,7 +69,7 @@ def test_closed_account_counts_towards_nothing() -> None:
     assert (budget.used, budget.unsent, budget.accounts) == (0, 0, {})
 
 
-def stream_with(budget: Budget, size: int) -> Recorded:
+def stream_with(budget: ConnectionBudget, size: int) -> Recorded:
     """Return a stream with unread data, on a new connection."""
     stream = Recorded(Client(budget).account)
     stream.write_large(bytes(size))
@@ -77,7 +77,7 @@ def stream_with(budget: Budget, size: int) -> Recorded:
 
 
 def test_window_shrinks_to_one_piece_during_each_congestion() -> None:
-    budget = Budget(16 * MB)
+    budget = ConnectionBudget(16 * MB)
     idle, busy = stream_with(budget, 0), stream_with(budget, 1)
     for _ in range(2):
         other = stream_with(budget, 3_500_000)
@@ -88,14 +88,14 @@ def test_window_shrinks_to_one_piece_during_each_congestion() -> None:
 
 
 def test_stalled_streams_are_kept_while_nobody_needs_their_memory() -> None:
-    budget = Budget(10 * MB)
+    budget = ConnectionBudget(10 * MB)
     streams = [stream_with(budget, MB) for _ in range(8)]
     streams[0].pass_seconds(10 * STALLED_SECONDS)
     assert not any(it.is_closed for it in streams)
 
 
 def test_longest_stalled_stream_is_reset_in_each_shortage(caplog) -> None:
-    budget = Budget(10 * MB)
+    budget = ConnectionBudget(10 * MB)
     reading = stream_with(budget, 7 * MB)
     bystander = Recorded(reading.account)
     for count in (1, 2):
@@ -117,7 +117,7 @@ def test_longest_stalled_stream_is_reset_in_each_shortage(caplog) -> None:
 
 
 def test_refusal_frees_the_stalled_streams_of_that_connection_only() -> None:
-    budget = Budget(10 * MB)
+    budget = ConnectionBudget(10 * MB)
     own, other = stream_with(budget, MB), stream_with(budget, MB)
     own.pass_seconds(STALLED_SECONDS)
     assert not own.account.admit(7 * MB)
@@ -131,7 +131,7 @@ def test_refusal_frees_the_stalled_streams_of_that_connection_only() -> None:
 
 @pytest.mark.parametrize("limit", [6_500_000, 5 * MB], ids=["at the next tick", "at once"])
 def test_stuck_connection_is_closed_before_a_larger_one_that_reads(limit: int) -> None:
-    budget = Budget(10 * MB)
+    budget = ConnectionBudget(10 * MB)
     stuck, reading = Client(budget, "10.0.0.2:1"), Client(budget)
     stuck.account.count_socket(2 * MB)
     for second in range(STALLED_SECONDS + 1):
@@ -144,7 +144,7 @@ def test_stuck_connection_is_closed_before_a_larger_one_that_reads(limit: int) -
 
 
 def test_reservations_take_turns_whatever_their_size() -> None:
-    budget = Budget(10 * MB)
+    budget = ConnectionBudget(10 * MB)
     streams = [stream_with(budget, 0) for _ in range(4)]
     sizes = (MB, MB, 50 * MB, 50 * MB)
     first, second, *huge = [
@@ -161,7 +161,7 @@ def test_reservations_take_turns_whatever_their_size() -> None:
 
 
 def test_each_kind_of_response_leaves_room_for_the_next_in_each_congestion() -> None:
-    budget = Budget(10 * MB)
+    budget = ConnectionBudget(10 * MB)
     greedy, lister, getter = (
         stream_with(budget, 600_000),
         stream_with(budget, 0),
@@ -181,7 +181,7 @@ def test_each_kind_of_response_leaves_room_for_the_next_in_each_congestion() -> 
 
 
 def test_buffers_that_a_reservation_covers_are_charged_once() -> None:
-    stream = stream_with(Budget(), 0)
+    stream = stream_with(ConnectionBudget(), 0)
     reservation = Reservation(stream.account, 0, stream)
     assert reservation.has_room
     reserved = stream.account.used
@@ -193,7 +193,7 @@ def test_buffers_that_a_reservation_covers_are_charged_once() -> None:
 
 
 def test_waiting_reservation_displaces_a_stalled_holder() -> None:
-    budget = Budget(10 * MB)
+    budget = ConnectionBudget(10 * MB)
     stalled, waiting = stream_with(budget, 1), stream_with(budget, 0)
     held, wanted = (Reservation(it.account, 4 * MB, it) for it in (stalled, waiting))
     assert held.has_room

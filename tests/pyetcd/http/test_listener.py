@@ -20,7 +20,7 @@ from pyetcd.http import (
     Listener,
     ListenError,
     Request,
-    Stream,
+    StreamedResponse,
     bind_tcp,
     bind_unix,
 )
@@ -150,7 +150,7 @@ def test_close_ends_streams_and_waits_for_answers(
     async def main() -> None:
         started = asyncio.Event()
         kept: list[Request] = []
-        streams: list[Stream] = []
+        streams: list[StreamedResponse] = []
 
         def handler(got: Request) -> None:
             if got.path == b"/stream":
@@ -277,7 +277,7 @@ def test_real_transport_reports_buffer_of_slow_client(
 ) -> None:
     async def main() -> None:
         started, gone = asyncio.Event(), asyncio.Event()
-        streams: list[Stream] = []
+        streams: list[StreamedResponse] = []
 
         def handler(got: Request) -> None:
             streams.append(got.start_stream(200, b"", gone.set))

@@ -4,7 +4,13 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from pyetcd.http.budget import CONNECTION_BYTES, STALLED_SECONDS, WINDOW_BYTES, Account, Budget
+from pyetcd.http.budget import (
+    CONNECTION_BYTES,
+    STALLED_SECONDS,
+    WINDOW_BYTES,
+    Account,
+    ConnectionBudget,
+)
 from pyetcd.http.outbox import (
     ABORTED,
     DELIVERED,
@@ -19,7 +25,7 @@ from pyetcd.http.outbox import (
 class Client:
     """The connection of an account."""
 
-    def __init__(self, budget: Budget, address: str = "10.0.0.1:1") -> None:
+    def __init__(self, budget: ConnectionBudget, address: str = "10.0.0.1:1") -> None:
         self.remote_address = address
         self.is_aborted = False
         self.account = Account(budget, self, is_secure=False)
@@ -32,7 +38,7 @@ class Recorded(Outbox):
     """A stream whose client receives data when it calls `read`, or while it `is_writable`."""
 
     def __init__(self, account: Account | None = None) -> None:
-        super().__init__(account or Client(Budget()).account)
+        super().__init__(account or Client(ConnectionBudget()).account)
         self.received = b""
         self.status = ""
         self.endings: list[str] = []
@@ -131,7 +137,7 @@ def test_data_never_overtakes_what_is_queued() -> None:
 
 @pytest.mark.parametrize("is_ending", [False, True])
 def test_held_memory_is_charged_until_it_is_released_once(is_ending: bool) -> None:
-    outbox = Recorded(Client(Budget(1_000_000)).account)
+    outbox = Recorded(Client(ConnectionBudget(1_000_000)).account)
     budget = outbox.account.budget
     outbox.write_data(b"x")
     if is_ending:

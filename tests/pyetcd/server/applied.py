@@ -3,7 +3,7 @@
 from pyetcd.server.apply import Applier
 from pyetcd.server.commands import AddMember, Command, RemoveMember, Sync, config_change, encode
 from pyetcd.server.membership import Member, Membership
-from pyetcd.server.waiting import Done, Proposal, Result
+from pyetcd.server.waiters import Done, Proposal, Result
 from pyetcd.v2.state import V2State
 from pyetcd.v2.store import Event, Store
 from raft import CONFIG, NORMAL, Configuration, Entry, Rejected, SnapshotMeta, encode_change

@@ -33,7 +33,7 @@ from pyetcd.server.membership import (
     Membership,
     PeerUrlExists,
 )
-from pyetcd.server.waiting import PermissionsChanged
+from pyetcd.server.waiters import PermissionsChanged
 from pyetcd.v2.commands import (
     AuthCommand,
     CompareAndSwap,

@@ -237,7 +237,7 @@ def test_concurrent_writes_do_not_overshoot_the_history_budget():
 
 def test_readers_get_their_time_again_after_the_slack_was_used_up():
     state = SimpleNamespace(size=0, history_size=0)
-    limits = budget.Budget(1 << 30, [state], clock=lambda: 0.0)
+    limits = budget.StateBudget(1 << 30, [state], clock=lambda: 0.0)
     state.history_size = limits.history_allowance + 1
     limits.waiting = 1
     for _ in range(2):

@@ -9,10 +9,10 @@ from pyetcd.server.commands import (
     AddMember,
     BadCommand,
     Command,
+    ProposedCommand,
     Publish,
     RemoveMember,
     ReportDigest,
-    Request,
     SetVersion,
     Sync,
     UpdateMember,
@@ -72,7 +72,7 @@ ONE_OF_EACH: list[Command] = [
 @pytest.mark.parametrize("command", ONE_OF_EACH, ids=lambda command: type(command).__name__)
 def test_decoded_command_equals_the_encoded_one(command: Command) -> None:
     decoded = decode(encode(2**64 - 1, command, 7))
-    assert decoded == Request(2**64 - 1, command, 7)
+    assert decoded == ProposedCommand(2**64 - 1, command, 7)
     assert type(decoded.command) is type(command)
 
 

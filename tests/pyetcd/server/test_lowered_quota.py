@@ -1,7 +1,7 @@
 """A member that lowers its quota to fit its memory can still overwrite the keys that it has."""
 
 from pyetcd.config import parse
-from pyetcd.http.budget import Budget as ConnectionBudget
+from pyetcd.http.budget import ConnectionBudget
 from pyetcd.server import memory_guard
 from pyetcd.v3.compaction import AutoCompaction
 from pyetcd.v3.errors import NO_SPACE

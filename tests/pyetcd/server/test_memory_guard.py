@@ -3,7 +3,7 @@ import logging
 import pytest
 
 from pyetcd.config import parse
-from pyetcd.http.budget import Budget as ConnectionBudget
+from pyetcd.http.budget import ConnectionBudget
 from pyetcd.server import memory_guard
 from pyetcd.server.memory_guard import MemoryGuard
 from pyetcd.sim.member import SimulatedMember

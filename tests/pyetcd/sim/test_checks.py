@@ -5,7 +5,7 @@ import json
 import pytest
 
 from pyetcd.sim.history import History, Version
-from pyetcd.sim.requests import Request
+from pyetcd.sim.requests import KeyRequest
 from pyetcd.sim.rights import Rights, hash_of
 from pyetcd.sim.watchers import Wanted, Watch
 from pyetcd.sim.wire import Answer
@@ -101,27 +101,29 @@ def test_key_that_expires_early_is_unsafe() -> None:
 @pytest.mark.parametrize(
     ("request_", "document", "index"),
     [
-        (Request("GET", "/a"), {"errorCode": 100, "cause": "/a", "index": 3}, 3),
-        (Request("PUT", "/c"), {"errorCode": 100, "cause": "/c", "index": 3}, 3),
+        (KeyRequest("GET", "/a"), {"errorCode": 100, "cause": "/a", "index": 3}, 3),
+        (KeyRequest("PUT", "/c"), {"errorCode": 100, "cause": "/c", "index": 3}, 3),
         (
-            Request("PUT", "/a", {"prevValue": "3", "value": "9"}),
+            KeyRequest("PUT", "/a", {"prevValue": "3", "value": "9"}),
             {"errorCode": 101, "cause": "[3 != 3]", "index": 3},
             3,
         ),
         (
-            Request("PUT", "/a", {"prevValue": "1", "value": "9"}),
+            KeyRequest("PUT", "/a", {"prevValue": "1", "value": "9"}),
             {"errorCode": 101, "cause": "[1 != 2]", "index": 3},
             3,
         ),
         (
-            Request("PUT", "/a", {"prevExist": "false", "value": "9"}),
+            KeyRequest("PUT", "/a", {"prevExist": "false", "value": "9"}),
             {"errorCode": 105, "cause": "/a", "index": 0},
             0,
         ),
-        (Request("GET", "/x"), {"errorCode": 100, "cause": "/x", "index": 3}, 2),
+        (KeyRequest("GET", "/x"), {"errorCode": 100, "cause": "/x", "index": 3}, 2),
     ],
 )
-def test_wrong_error_is_unsafe(request_: Request, document: dict[str, object], index: int) -> None:
+def test_wrong_error_is_unsafe(
+    request_: KeyRequest, document: dict[str, object], index: int
+) -> None:
     with pytest.raises(Unsafe, match="is answered"):
         request_.check_error(answer(404, index, document), learned(filled()))
 
@@ -129,16 +131,16 @@ def test_wrong_error_is_unsafe(request_: Request, document: dict[str, object], i
 def test_right_error_is_accepted() -> None:
     history = learned(filled())
     missing = {"errorCode": 100, "cause": "/b", "index": 3}
-    assert Request("GET", "/b").check_error(answer(404, 3, missing), history) == 100
+    assert KeyRequest("GET", "/b").check_error(answer(404, 3, missing), history) == 100
     failed = {"errorCode": 101, "cause": "[1 != 3]", "index": 3}
-    swap = Request("PUT", "/a", {"prevValue": "1", "value": "9"})
+    swap = KeyRequest("PUT", "/a", {"prevValue": "1", "value": "9"})
     assert swap.check_error(answer(412, 3, failed), history) == 101
 
 
 @pytest.mark.parametrize("index", [1, 2, 4])
 def test_read_with_a_wrong_index_is_unsafe(index: int) -> None:
     node = {"key": "/a", "value": "3", "createdIndex": 3, "modifiedIndex": 3}
-    read, history = Request("GET", "/a"), learned(filled())
+    read, history = KeyRequest("GET", "/a"), learned(filled())
     read.check_read(answer(200, 3, {"node": node}), history)
     shown = {**node, "value": "1"} if index == 4 else node
     with pytest.raises(Unsafe, match="shows"):
@@ -148,17 +150,17 @@ def test_read_with_a_wrong_index_is_unsafe(index: int) -> None:
 @pytest.mark.parametrize(
     ("request_", "problem"),
     [
-        (Request("PUT", "/b", {"value": "3"}), "the key was to be"),
-        (Request("PUT", "/a", {"value": "3", "prevExist": "true"}), "it was to be update"),
-        (Request("PUT", "/a", {"value": "4"}), "the value is"),
-        (Request("PUT", "/a", {"value": "3", "ttl": "1"}), "it expires at None"),
-        (Request("PUT", "/a", {"refresh": "true"}), "taken for a refresh"),
+        (KeyRequest("PUT", "/b", {"value": "3"}), "the key was to be"),
+        (KeyRequest("PUT", "/a", {"value": "3", "prevExist": "true"}), "it was to be update"),
+        (KeyRequest("PUT", "/a", {"value": "4"}), "the value is"),
+        (KeyRequest("PUT", "/a", {"value": "3", "ttl": "1"}), "it expires at None"),
+        (KeyRequest("PUT", "/a", {"refresh": "true"}), "taken for a refresh"),
     ],
 )
-def test_event_that_differs_from_its_request_is_unsafe(request_: Request, problem: str) -> None:
+def test_event_that_differs_from_its_request_is_unsafe(request_: KeyRequest, problem: str) -> None:
     event = learned(filled()).events[3]
     assert event is not None
-    Request("PUT", "/a", {"value": "3"}).check_event(event)
+    KeyRequest("PUT", "/a", {"value": "3"}).check_event(event)
     with pytest.raises(Unsafe, match=problem):
         request_.check_event(event)
 

@@ -14,7 +14,7 @@ import grpc
 import pytest
 
 from pyetcd.http import Request
-from pyetcd.http.streams import Stream
+from pyetcd.http.streams import Http2Stream
 from pyetcd.testing import Server
 from pyetcd.v3.messages import Message
 from pyetcd.v3.messages.lease import LeaseGrantRequest, LeaseRevokeRequest
@@ -44,7 +44,7 @@ def connect(server: Server) -> grpc.Channel:
 
 def assert_freed() -> None:
     def is_freed() -> bool:
-        return not any(issubclass(type(it), Request | Stream) for it in gc.get_objects())
+        return not any(issubclass(type(it), Request | Http2Stream) for it in gc.get_objects())
 
     wait_for(is_freed, 60, "requests to be freed")
 

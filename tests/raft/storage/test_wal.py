@@ -16,7 +16,7 @@ from raft.codec import Batch, encode_batch, pack
 from raft.errors import CorruptRecord
 from raft.storage.filesystem import DiskFiles, NoRoom
 from raft.storage.recovery import LogImage
-from raft.storage.segment import MAGIC, SECTOR, Reader, encode_record
+from raft.storage.segment import MAGIC, SECTOR, SegmentReader, encode_record
 from raft.storage.wal import Wal, list_segments
 from raft.types import NO_HARD_STATE, NORMAL, Configuration, Entry, HardState, SnapshotMeta
 from tests.raft.storage.crash_files import UnflushedFiles
@@ -48,7 +48,7 @@ def written(directory: Path, *sizes: int) -> tuple[Path, list[int]]:
         wal.write(Batch(None, entries(at, 1, size), HardState(1, 1, at - 1)))
     wal.close()
     (path,) = directory.glob("*.wal")
-    reader = Reader(path.read_bytes(), str(path))
+    reader = SegmentReader(path.read_bytes(), str(path))
     offsets = [reader.end]
     for _ in reader.read():
         offsets.append(reader.end)
@@ -225,7 +225,7 @@ def test_damage_in_earlier_segment_is_refused(tmp_path: Path) -> None:
     wal.close()
     path = list_segments(DiskFiles(), tmp_path)[0].path
     good = path.read_bytes()
-    reader = Reader(good, str(path))
+    reader = SegmentReader(good, str(path))
     offsets = [reader.end for _ in reader.read()]
     path.write_bytes(good[: offsets[-1]] + bytes(len(good) - offsets[-1]))
     with pytest.raises(CorruptRecord, match="only 6 of 7 records are left"):
@@ -272,7 +272,7 @@ def test_valid_record_with_impossible_content_is_refused(
 ) -> None:
     path, offsets = written(tmp_path, 30)
     data = bytearray(path.read_bytes())
-    salt = Reader(bytes(data), str(path)).head.salt
+    salt = SegmentReader(bytes(data), str(path)).head.salt
     record = encode_record(salt, 1, payload)
     data[offsets[-1] : offsets[-1] + len(record)] = record
     path.write_bytes(data)
@@ -346,7 +346,7 @@ def test_damaged_last_record_of_any_size_is_refused(tmp_path: Path) -> None:
 def test_misplaced_record_is_refused(tmp_path: Path) -> None:
     path, offsets = written(tmp_path, 30)
     good = path.read_bytes()
-    salt = Reader(good, str(path)).head.salt
+    salt = SegmentReader(good, str(path)).head.salt
     for record in (encode_record(salt, 5, b"x"), encode_record(salt, 1, bytes(SEGMENT))[:64]):
         path.write_bytes(
             good[: offsets[-1]] + record + bytes(len(good) - offsets[-1] - len(record))

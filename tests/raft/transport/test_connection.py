@@ -11,7 +11,7 @@ from raft.errors import PeerRejected
 from raft.transport.connection import Connection, dial
 from raft.transport.handshake import MAGIC
 from raft.transport.network import Tcp
-from raft.transport.stream import Stream
+from raft.transport.stream import PeerStream
 from tests.raft.transport.conftest import Run
 from tests.raft.transport.members import answer, frame, hello, read_hello, stranger, until
 
@@ -107,7 +107,7 @@ def test_connection_lost_before_give_to_reports_a_lost_stream(run: Run) -> None:
             connection = await call(url)
             await until(lambda: connection._end)
             lost: list[str] = []
-            stream = Stream(
+            stream = PeerStream(
                 on_frames=lambda *_: None,
                 on_lost=lambda _, reason: lost.append(reason),
                 max_frame_bytes=100,

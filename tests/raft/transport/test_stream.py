@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raft.transport.stream import FrameError, FrameReader, Stream
+from raft.transport.stream import FrameError, FrameReader, PeerStream
 from tests.raft.transport.conftest import Run
 from tests.raft.transport.members import frame
 
@@ -92,9 +92,9 @@ class Fixture:
     def __init__(self) -> None:
         self.frames: list[bytes] = []
         self.lost: list[str] = []
-        self.streams: set[Stream] = set()
+        self.streams: set[PeerStream] = set()
         self.transport = FakeTransport()
-        self.stream = Stream(
+        self.stream = PeerStream(
             on_frames=lambda _, frames: self.frames.extend(frames),
             on_lost=lambda _, reason: self.lost.append(reason),
             max_frame_bytes=MAX,
@@ -210,7 +210,7 @@ def test_stream_reset_by_the_peer_can_be_closed(run: Run) -> None:
 
     async def scenario() -> None:
         lost: list[str] = []
-        stream = Stream(
+        stream = PeerStream(
             on_frames=lambda *_: None,
             on_lost=lambda _, reason: lost.append(reason),
             max_frame_bytes=MAX,

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 from click.shell_completion import get_completion_class
 
-from pyetcd.client.request import Request
+from pyetcd.client.request import EndpointRequest
 from pyetcd.ctl.main import pyetcdctl, run
 from pyetcd.ctl.other_api import v3_command
 from pyetcd.ctl.shell import in_quotes, quote
@@ -84,7 +84,7 @@ def test_variables_of_a_new_member_hold_its_name(capfd) -> None:
 def test_suggested_commands_hold_the_name() -> None:
     for name in TEXT_NAMES:
         assert printed(f"{PRINT} {v3_command('get', name)}")[-1] == name
-        curl = Request("POST", f"/{name} ", name.encode()).curl("http://h", name)
+        curl = EndpointRequest("POST", f"/{name} ", name.encode()).curl("http://h", name)
         assert printed(f"{PRINT} {curl}")[4:6] == [name, f"http://h/{name} "]
 
 

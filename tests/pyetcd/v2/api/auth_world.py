@@ -9,10 +9,10 @@ from pyetcd.authentication.passwords import Requester
 from pyetcd.errors import RaftInternal
 from pyetcd.http import Request, Route, Router
 from pyetcd.scheduler import Scheduler
-from pyetcd.server.budget import Budget
+from pyetcd.server.budget import StateBudget
 from pyetcd.server.commands import Command, encode
 from pyetcd.server.proposals import ReadDone
-from pyetcd.server.waiting import Client, Done
+from pyetcd.server.waiters import Client, Done
 from pyetcd.v2.api.authentication import Guard
 from pyetcd.v2.api.keys import Keys
 from pyetcd.v2.api.users import ROLES, USERS, Accounts
@@ -72,7 +72,7 @@ class AuthWorld:
         # What the event loop would call in its next requester.
         self.soon: list[Callable[[], object]] = []
         self.scheduler = Scheduler(self.call_later, float)
-        self.budget = Budget(-1, [], float)
+        self.budget = StateBudget(-1, [], float)
         # The targets of requests that the handler for root has received.
         self.passed: list[bytes] = []
         keys, accounts = Keys(self, self.store, self.guard), Accounts(self, self.guard)

@@ -9,11 +9,11 @@ from pyetcd.authentication.passwords import Bcrypt
 from pyetcd.http import Route, Router
 from pyetcd.scheduler import Scheduler
 from pyetcd.server.apply import Applier
-from pyetcd.server.budget import Budget
+from pyetcd.server.budget import StateBudget
 from pyetcd.server.commands import Command, encode
 from pyetcd.server.membership import Membership
 from pyetcd.server.proposals import ReadDone
-from pyetcd.server.waiting import Client, Done
+from pyetcd.server.waiters import Client, Done
 from pyetcd.v2.api.authentication import Guard
 from pyetcd.v2.api.keys import PREFIX, Keys
 from pyetcd.v2.state import V2State
@@ -50,7 +50,7 @@ class DirectServer:
         self.timers: list[tuple[float, Callable[[], object]]] = []
         # Requests take no time, unless a test says otherwise.
         self.scheduler = Scheduler(self.call_later, float)
-        self.budget = Budget(-1, [], float)
+        self.budget = StateBudget(-1, [], float)
 
     @property
     def raft_index(self) -> int:

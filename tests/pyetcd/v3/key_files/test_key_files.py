@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from pyetcd.v3.key_files import documents
 from pyetcd.v3.key_files.documents import InvalidFile, Node, parse
-from pyetcd.v3.key_files.reading import Reader
+from pyetcd.v3.key_files.reading import KeyFileReader
 from pyetcd.v3.key_files.writing import to_text
 from pyetcd.v3.messages.kv import KeyValue
 
@@ -19,7 +19,7 @@ seeded = settings(derandomize=True, deadline=None, max_examples=100, database=No
 
 def read(content: str | bytes, **options: bytes) -> dict[str, str]:
     data = content.encode() if isinstance(content, str) else content
-    return {kv.key.decode(): kv.value.decode() for kv in Reader(data, **options).read()}
+    return {kv.key.decode(): kv.value.decode() for kv in KeyFileReader(data, **options).read()}
 
 
 @pytest.mark.parametrize(
@@ -118,7 +118,7 @@ leases = st.sampled_from([0, 0, 0, 7, -(2**63)])
 @example(keys={b"header": (b"\xff", 0), b"kvs": (b"[]", 0)})
 def test_any_keys_survive_export_and_import(keys, as_yaml: bool) -> None:
     kvs = [KeyValue(key, value=value, lease=lease) for key, (value, lease) in keys.items()]
-    assert Reader(to_text(kvs, as_yaml=as_yaml).encode()).read() == kvs
+    assert KeyFileReader(to_text(kvs, as_yaml=as_yaml).encode()).read() == kvs
 
 
 @pytest.mark.slow
@@ -126,7 +126,7 @@ def test_any_keys_survive_export_and_import(keys, as_yaml: bool) -> None:
 @given(start=st.sampled_from([b"", b"a: ", b"{", b"kvs:\n- ", b"a:\n  base64: "]), rest=data)
 def test_any_bytes_are_read_or_refused(start: bytes, rest: bytes) -> None:
     with suppress(InvalidFile):
-        assert all(kv.key for kv in Reader(start + rest).read())
+        assert all(kv.key for kv in KeyFileReader(start + rest).read())
 
 
 def plain(node: Node) -> object:
@@ -168,13 +168,13 @@ def test_json_is_parsed_as_by_the_standard_library_after_any_typo() -> None:
 @pytest.mark.parametrize("loader", [documents._LOADER, yaml.BaseLoader])
 def test_comment_that_looks_like_a_value_is_reported(monkeypatch, loader, content, warning) -> None:
     monkeypatch.setattr(documents, "_LOADER", loader)
-    reader = Reader(content.encode())
+    reader = KeyFileReader(content.encode())
     reader.read()
     assert [warning in it for it in reader.warnings] == [True] * bool(warning)
 
 
 def test_warnings_are_limited() -> None:
-    reader = Reader("".join(f"k{it}: #fff\n" for it in range(50)).encode())
+    reader = KeyFileReader("".join(f"k{it}: #fff\n" for it in range(50)).encode())
     reader.read()
     assert reader.warnings[20:] == ["further warnings are not shown"]
 

@@ -5,7 +5,7 @@ from dataclasses import replace
 from typing import Any
 
 from pyetcd.config import parse
-from pyetcd.http.budget import WINDOW_BYTES, Budget
+from pyetcd.http.budget import WINDOW_BYTES, ConnectionBudget
 from pyetcd.http.outbox import UNREAD_SECONDS
 from pyetcd.server.budget import UNLIMITED
 from pyetcd.sim.member import SimulatedMember, SlowPasswords
@@ -39,7 +39,7 @@ class RecordedCall:
     def __init__(
         self, response: type[Message], metadata: dict[str, str], common_name: str = ""
     ) -> None:
-        self.account = Connection(Budget()).account
+        self.account = Connection(ConnectionBudget()).account
         self.common_name = common_name
         self.messages: list[Any] = []
         # None while the call is open

@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from pyetcd.http.budget import CONNECTION_BYTES, WINDOW_BYTES, Budget
+from pyetcd.http.budget import CONNECTION_BYTES, WINDOW_BYTES, ConnectionBudget
 from pyetcd.scheduler import finish
 from pyetcd.v3.errors import NO_LEADER, UNAVAILABLE
 from pyetcd.v3.messages.election import LeaderRequest
@@ -196,7 +196,7 @@ def test_watches_take_turns_with_a_revision_that_exceeds_the_budget():
     for number in range(4 * HISTORY_LIMIT):
         client.store.put(PutRequest(b"a%d" % number))
     client.store.delete_range(DeleteRangeRequest(b"a", b"b"))
-    budget, held = Budget(400_000), []
+    budget, held = ConnectionBudget(400_000), []
     streams = [client.open("Watch.Watch") for _ in range(3)]
     for call, requests in streams:
         call.account = Connection(budget).account

@@ -7,7 +7,7 @@ import pytest
 
 from pyetcd.v3.errors import V3Error
 from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest, RequestOp, TxnRequest
-from pyetcd.v3.store import Change, RangeWatcher, Store
+from pyetcd.v3.store import KeyChange, RangeWatcher, Store
 from pyetcd.v3.store.watchers import AT_ONCE_BYTES, LISTED_BYTES
 
 
@@ -20,7 +20,7 @@ class Client:
         self.watcher = RangeWatcher(b"a", range_end, start_revision, self.receive, lambda: None)
         assert store.watch(self.watcher, 100)
 
-    def receive(self, revision: int, changes: list[Change]) -> None:
+    def receive(self, revision: int, changes: list[KeyChange]) -> None:
         self.received.append((revision, [change.kv.key for change in changes]))
 
 
@@ -81,9 +81,9 @@ def test_watcher_removed_by_another_one_receives_nothing() -> None:
     store.check()
 
 
-def past_changes(store: Store) -> list[list[Change]]:
+def past_changes(store: Store) -> list[list[KeyChange]]:
     """Return what a watcher receives in each call."""
-    received: list[list[Change]] = []
+    received: list[list[KeyChange]] = []
     watcher = RangeWatcher(
         b"a", b"\0", 2, lambda _, changes: received.append(changes), lambda: None
     )
@@ -177,7 +177,7 @@ def test_watchers_receive_their_part_of_a_large_deletion(many: int) -> None:
     received: dict[bytes, list[bytes]] = {}
     for key, end in ranges:
 
-        def receive(revision: int, changes: list[Change], key: bytes = key) -> None:
+        def receive(revision: int, changes: list[KeyChange], key: bytes = key) -> None:
             assert revision == store.revision
             assert all(it.is_deletion and it.prev_kv is not None for it in changes)
             received[key] = [it.kv.key for it in changes]
@@ -207,7 +207,7 @@ def test_watchers_share_encoded_events() -> None:
 def test_thousands_of_changes_reach_thousands_of_watchers_in_few_steps() -> None:
     """Watchers of the same changes share a list, and there are not too many lists."""
     store = Store()
-    lists: list[list[Change]] = []
+    lists: list[list[KeyChange]] = []
     late: list[int] = []
     ends = [b"l"] * 2000 + [b"k%04d" % number for number in range(2000)]
     for number, end in enumerate(ends):
@@ -236,7 +236,7 @@ def test_watchers_of_a_very_large_revision_catch_up() -> None:
     outdated: list[RangeWatcher] = []
     for name, end in (("all", b"l"), ("one", b"")):
 
-        def receive(_: int, changes: list[Change], name: str = name) -> None:
+        def receive(_: int, changes: list[KeyChange], name: str = name) -> None:
             received[name] += [it.kv.key for it in changes]
 
         watcher = RangeWatcher(keys[0], end, store.revision + 1, receive, lambda: None)

@@ -8,7 +8,7 @@ from pyetcd.scheduler import Client
 from pyetcd.server.commands import Command
 
 if TYPE_CHECKING:
-    from pyetcd.server.budget import Budget
+    from pyetcd.server.budget import StateBudget
 
 # The result of `ApiState.execute`; None or a MembershipError for a change of the members;
 # PermissionsChanged; or an EtcdError if the cluster did not answer in time.
@@ -102,7 +102,7 @@ class Proposal(Waiter):
         Waiter.__init__(self, done, on_bug, sweep, client, command)
         self.command = command
         self.auth_revision = auth_revision
-        # As in `commands.Request`
+        # As in `commands.ProposedCommand`
         self.user = user
         # Raft's kind of the entry
         self.kind = kind
@@ -113,7 +113,7 @@ class Proposal(Waiter):
         # The term in which it was proposed last
         self.term = 0
         # The budget in which it holds `reserved` bytes until it is answered
-        self.budget: Budget | None = None
+        self.budget: StateBudget | None = None
         self.reserved = 0
 
     def answer(self, result: Result) -> None:

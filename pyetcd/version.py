@@ -7,7 +7,7 @@ from typing import Final
 
 from pyetcd import errors
 
-VERSION: Final = "1.2.0"
+VERSION: Final = "1.3.0"
 
 # "etcdserver" at `/version`.
 ETCD_VERSION: Final = "3.6.14"

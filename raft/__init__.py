@@ -80,7 +80,7 @@ from typing import TYPE_CHECKING
 
 from raft.assertions import keep_assertions
 
-# Before the imports that it affects.
+# This must run before the imports that it affects.
 keep_assertions(__name__)
 
 from raft.consensus.config import CoreConfig
@@ -150,7 +150,7 @@ from raft.types import (
 )
 
 __all__ = [
-    # The library.
+    # The high-level API.
     "Server",
     "BlockingServer",
     "Application",
@@ -161,7 +161,7 @@ __all__ = [
     "ServerStatus",
     "PeerStatus",
     "force_new_cluster",
-    # Its parts.
+    # Lower-level components.
     "Node",
     "Leadership",
     "PeerEvents",
@@ -174,7 +174,7 @@ __all__ = [
     "StorageConfig",
     "MemoryFiles",
     "bootstrap",
-    # What passes between them.
+    # Values that the components exchange.
     "Entry",
     "NOOP",
     "NORMAL",
@@ -240,8 +240,8 @@ __all__ = [
     "BOUNDS",
 ]
 
-if not TYPE_CHECKING:  # Otherwise type checkers would accept any name.
-    # Names of release 0.1, and what replaces them
+if not TYPE_CHECKING:  # Otherwise, type checkers would accept any name.
+    # Names that were removed after release 0.1, and their replacements.
     _MOVED = {
         "Compacted": "raft.RaftError",
         "Driver": "raft.runtime.driver.Driver",

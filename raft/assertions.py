@@ -17,7 +17,7 @@ log = logging.getLogger(__name__)
 
 
 def keep_assertions(package: str) -> None:
-    """Load the modules of `package` that are imported from now on as if `-O` were not set."""
+    """Make future imports of the modules in `package` behave as if `-O` were not set."""
     if not sys.flags.optimize:
         return
     source = Path(sys.modules[package].__file__ or "")
@@ -32,7 +32,7 @@ def keep_assertions(package: str) -> None:
 
 
 class _Finder:
-    """Lets the other finders locate a module, and replaces its loader."""
+    """An import hook that lets the other finders locate a module, then replaces its loader."""
 
     def __init__(self, package: str) -> None:
         self._prefix = f"{package}."
@@ -51,7 +51,7 @@ class _Finder:
 
 
 class _Loader(SourceFileLoader):
-    """Compiles without optimization, and shares the bytecode cache of unoptimized programs."""
+    """A loader that compiles without optimization and uses the unoptimized bytecode cache."""
 
     def source_to_code(self, data: Any, path: Any, *_: Any, **__: Any) -> CodeType:  # type: ignore[override]
         code: CodeType = compile(data, path, "exec", dont_inherit=True, optimize=0)

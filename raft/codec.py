@@ -49,13 +49,13 @@ from raft.types import (
     SnapshotMeta,
 )
 
-# The versions of the peer protocol that this release speaks. Two servers use the latest one that
-# both know, which is also the first byte of each frame. Every new message or field needs a new
-# version. Releases that speak only version 2 drop the whole frame and the connection if they do not
-# know a part of it. Later ones ignore that part.
+# The peer protocol versions that this release supports. Two servers use the newest version they
+# have in common, and send it as the first byte of each frame. Every new message or field needs a
+# new version: releases that only support version 2 drop the frame and the connection if they do not
+# recognize part of it, whereas later releases skip that part.
 OLDEST_VERSION: Final = 2
 NEWEST_VERSION: Final = 4
-# Larger than any valid frame, because the core limits the entries of a message to a few MiB.
+# Larger than any valid frame, because the core limits each message to a few MiB of entries.
 MAX_FRAME_BYTES: Final = 256 * 1024 * 1024
 MAX_SERVERS: Final = 1024
 _MAX_INTEGER: Final = 2**64 - 1
@@ -63,7 +63,7 @@ _ENTRY_KINDS: Final = {NOOP, NORMAL, CONFIG}
 
 
 class DecodeError(RaftError):
-    """The bytes are malformed; the text says how."""
+    """The input is malformed. The message describes the problem."""
 
 
 class Batch(NamedTuple):
@@ -78,16 +78,16 @@ class Batch(NamedTuple):
 
 
 def encode_envelopes(envelopes: list[Envelope], version: int = OLDEST_VERSION) -> bytes:
-    """Encode messages as one frame, without the messages and fields that `version` lacks.
+    """Encode messages as one frame, omitting any messages and fields that `version` lacks.
 
-    Returns b"" if no message is left.
+    Returns b"" if that leaves no messages.
     """
     known = _KNOWN[version]
     rows = [_row(envelope, known) for envelope in envelopes if type(envelope.message) in known]
     if not rows:
         return b""
     packer = msgpack.Packer(default=_entry_row, autoreset=False)
-    # A small number is one byte in msgpack, too. So no copy of a large frame is needed.
+    # msgpack encodes the version as a single byte, so the frame needn't be copied to prepend it.
     packer.pack(version)
     packer.pack(rows)
     frame: bytes = packer.bytes()
@@ -121,7 +121,7 @@ def _row(envelope: Envelope, known: "_Known") -> tuple[object, ...]:
 
 
 def _envelope(row: object) -> Envelope | None:
-    """Return None for a message that only later releases know."""
+    """Decode one envelope, or return None if its message type is from a later release."""
     if type(row) is not tuple or len(row) < 4:
         raise DecodeError("an envelope is not an array of four or more")
     layout = _BY_TAG.get(_positive(row[0]))
@@ -132,7 +132,7 @@ def _envelope(row: object) -> Envelope | None:
     if len(fields) < required:
         name = layout.kind.__name__
         raise DecodeError(f"{name} has {len(fields)} fields, not {required}")
-    # Not strict: later releases have more fields, and earlier ones lack those with a default.
+    # Not strict, because later releases add fields and earlier ones omit those that have defaults.
     message = layout.kind(*[check(it) for check, it in zip(layout.checks, fields, strict=False)])
     envelope = Envelope(_positive(row[1]), _positive(row[2]), _positive(row[3]), message)
     if layout.check_all is not None:
@@ -183,19 +183,19 @@ def decode_hard_state(row: object) -> HardState:
 
 def pack(value: object) -> bytes:
     """Encode integers, strings, None, entries, and tuples or lists of these as msgpack."""
-    # Not a shared `msgpack.Packer`, because the event loop and the disk thread encode in parallel.
+    # A shared `msgpack.Packer` is unsafe here: the event loop and disk thread encode concurrently.
     packed: bytes = msgpack.packb(value, default=_entry_row)
     return packed
 
 
 def _entry_row(entry: object) -> tuple[int, int, int, bytes, int]:
-    # msgpack also passes integers of more than 64 bits.
+    # msgpack also calls this hook for integers that do not fit in 64 bits.
     assert isinstance(entry, Entry), f"{entry!r:.40} cannot be encoded"
     return (entry.index, entry.term, entry.kind, entry.data, entry.time)
 
 
 def _reject_object(*_: object) -> None:
-    # Rejected while decoding, because a forged frame could create an object for each of its bytes.
+    # Fail during decoding, because a forged frame could otherwise allocate one object per byte.
     raise ValueError("a map or an extension, of which this format has none")
 
 
@@ -214,7 +214,7 @@ def unpack(data: bytes | memoryview) -> object:
 
 
 def natural(value: object) -> int:
-    """Check an unsigned 64-bit integer."""
+    """Validate and return an unsigned 64-bit integer."""
     if type(value) is not int or not 0 <= value <= _MAX_INTEGER:
         raise DecodeError(f"not a natural number: {value!r:.40}")
     return value
@@ -263,7 +263,7 @@ def _entry(row: object) -> Entry:
     _positive(raft_index)
     _positive(term)
     if natural(kind) not in _ENTRY_KINDS:
-        # Without it, this server would get another state than the others.
+        # Skipping the entry would make this server's state diverge from its peers'.
         raise DecodeError(
             f"entry {raft_index} is of the unknown kind {kind}. Perhaps a later release has "
             "written it: install the one that the other servers run"
@@ -343,17 +343,17 @@ def _check_append_reject(_: Envelope, message: AppendReject) -> None:
 
 
 class _Layout(NamedTuple):
-    """A class of messages, which is encoded as [tag, sender, recipient, term, *fields]."""
+    """The wire format of one message type: [tag, sender, recipient, term, *fields]."""
 
     tag: int
     kind: type[Any]
-    # Each one checks the value of a field and returns it.
+    # One validator per field, which returns the checked value.
     checks: tuple[Callable[[object], object], ...]
-    # Checks the rules between the fields.
+    # Validates constraints that span several fields.
     check_all: Callable[[Envelope, Any], None] | None = None
-    # The version of the protocol that has added the message.
+    # The protocol version that introduced the message.
     since: int = OLDEST_VERSION
-    # The versions that have added its last fields, in order. These fields have defaults.
+    # The protocol versions that introduced its trailing fields, in order. These all have defaults.
     added: tuple[int, ...] = ()
 
 
@@ -380,12 +380,12 @@ _LAYOUTS: Final = (
 )
 _BY_TAG: Final = {layout.tag: layout for layout in _LAYOUTS}
 
-# The tag and the names of the fields of each class.
+# Maps each message class to its tag and field names.
 _Known: TypeAlias = dict[type[Any], tuple[int, list[str]]]
 
 
 def _find_known(version: int) -> _Known:
-    """Return the messages and fields that a server with this version of the protocol knows."""
+    """Return the messages and fields that exist in the given protocol version."""
     known: _Known = {}
     for layout in _LAYOUTS:
         if layout.since <= version:

@@ -24,7 +24,7 @@ class Durations:
     __slots__ = ("bounds", "counts", "total_seconds")
 
     def __init__(self, bounds: tuple[float, ...] = BOUNDS) -> None:
-        """`bounds` has the upper bounds of the buckets in seconds, in order."""
+        """Create a histogram with the given upper bucket bounds, in seconds and ascending order."""
         self.bounds = bounds
         self.counts = [0] * (len(bounds) + 1)
         self.total_seconds = 0.0
@@ -37,21 +37,21 @@ class Durations:
 
 @dataclass(slots=True)
 class DiskDurations:
-    """The durations of disk operations, and the size of the writes."""
+    """Latency histograms for disk operations, and the number of bytes written."""
 
-    # Writes to the log, until they are durable.
+    # The time it takes for a log write to become durable.
     writes: Durations = field(default_factory=Durations)
-    # Whole snapshots, and the part of that time for encoding the state.
+    # The total time to save a snapshot, and the part of it spent encoding the state.
     snapshots: Durations = field(default_factory=Durations)
     encodings: Durations = field(default_factory=Durations)
-    # The end of each snapshot, until it is durable.
+    # The time it takes to make a fully written snapshot durable.
     commits: Durations = field(default_factory=Durations)
-    # The size of all entries that were written to the log.
+    # The total size of the entries written to the log.
     written_bytes: int = 0
     _latest_writes: deque[float] = field(default_factory=deque)
 
     def add_write(self, seconds: float) -> None:
-        """Add the duration of a write to the log."""
+        """Record the latency of a log write."""
         self.writes.add(seconds)
         self._latest_writes.append(seconds)
         if len(self._latest_writes) > _LATEST_WRITES:
@@ -59,6 +59,6 @@ class DiskDurations:
 
     @property
     def write_seconds(self) -> float:
-        """The median of the last five writes, which ignores outliers but follows a change."""
+        """The median latency of the last five writes, which ignores outliers but tracks trends."""
         longest = sorted(self._latest_writes.copy(), reverse=True)
         return longest[_LATEST_WRITES // 2] if len(longest) > _LATEST_WRITES // 2 else 0.0

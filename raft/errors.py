@@ -7,17 +7,17 @@ Malformed data raises `CorruptRecord` if it comes from the disk, and `PeerReject
 
 
 def show_id(server_id: int) -> str:
-    """Return an ID as people write it. The large random IDs of etcd are hexadecimal."""
+    """Format an ID for display. Large IDs, such as etcd's random ones, are shown in hexadecimal."""
     return str(server_id) if server_id < 1 << 32 else f"{server_id:x}"
 
 
 def noun_for(server_id: int) -> str:
-    """Return what users call this server: those of etcd, with its large IDs, say "member"."""
+    """Return "member" for a large, etcd-style ID, and "server" for any other."""
     return "server" if server_id < 1 << 32 else "member"
 
 
 def name_server(server_id: int) -> str:
-    """Return the noun and the ID, for example "server 3"."""
+    """Return a server's display name, such as "server 3"."""
     return f"{noun_for(server_id)} {show_id(server_id)}"
 
 
@@ -81,7 +81,7 @@ class UnrecognizedLog(UnknownFormat):
 
 
 def describe_format(magic: bytes, expected: bytes) -> str:
-    """Explain why a file does not begin with `expected`, whose last byte is the format version."""
+    """Explain why a file's magic bytes differ from `expected`, which ends in the format version."""
     if magic[:-1] != expected[:-1]:
         return "was written by another program"
     return (

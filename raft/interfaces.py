@@ -17,16 +17,16 @@ from raft.types import NO_HARD_STATE, Configuration, Entry, HardState, SnapshotM
 
 @dataclass(slots=True)
 class Write:
-    """One atomic write to the disk, and the messages to send when it is durable.
+    """One atomic disk write, and the messages to send once it is durable.
 
-    Storage writes `snapshot`, `entries` and `hard_state`, in this order. A write that changes
+    Storage writes `snapshot`, `entries` and `hard_state`, in that order. A write that changes
     nothing is a probe, which must reach the disk but must not take up space.
     """
 
     hard_state: HardState
-    # Consecutive entries. They replace existing entries from the first index on.
+    # Consecutive entries, which replace any existing entries at or after the first one's index.
     entries: list[Entry]
-    # If present, the log starts again after this snapshot, whose file is already durable.
+    # If set, the log restarts after this snapshot, whose file is already durable.
     snapshot: SnapshotMeta | None
     # Votes and acknowledgements. Those addressed to the server itself go back to `Core.step`,
     # because a leader counts its own disk like any other (thesis 10.2.1).
@@ -34,7 +34,7 @@ class Write:
 
 
 class ReadState(NamedTuple):
-    """The reads of `context` may be served when the entry `read_index` is applied."""
+    """Permission to serve the reads for `context` once entry `read_index` has been applied."""
 
     context: int
     read_index: int
@@ -50,16 +50,16 @@ class Rejected(NamedTuple):
 
 @dataclass(slots=True)
 class Ready:
-    """What the driver must do now. Empty lists and None mean that there is nothing to do."""
+    """A batch of work for the driver. Empty lists and None mean that there is nothing to do."""
 
-    # Send these at once, without waiting for `write`.
+    # Send these immediately, without waiting for `write`.
     messages: list[Envelope]
     reads: list[ReadState]
     rejected: list[Rejected]
     # Make this durable, then call `Core.written`. None while an earlier write is in progress.
     write: Write | None = None
-    # Apply these committed entries in order, then call `Core.applied`. They are durable here,
-    # except while the disk is full or slow.
+    # Apply these committed entries in order, then call `Core.applied`. They are already durable on
+    # this server, unless its disk is full or slow.
     committed: list[Entry] = field(default_factory=list)
     # Restore the state machine from this snapshot, which is durable, then call `Core.applied`.
     restore: SnapshotMeta | None = None
@@ -78,18 +78,18 @@ class Recovered:
     hard_state: HardState = NO_HARD_STATE
     # The newest readable snapshot. Restore the state machine from it before the first `Ready`.
     snapshot: SnapshotMeta | None = None
-    # All entries after `snapshot`, consecutive. The last ones may not be committed.
+    # The consecutive entries that follow `snapshot`. The last ones may be uncommitted.
     entries: list[Entry] = field(default_factory=list)
 
 
 class Storage(Protocol):
-    """The disk. It calls the callbacks later, never before the method returns."""
+    """The interface to the disk. Callbacks always run after the method has returned."""
 
     def write(self, write: Write, done: Callable[[], None]) -> None:
         """Make `write` durable, then call `done`.
 
-        The driver starts one write at a time. If the disk has no room for it, the storage calls
-        `Driver.write_refused` instead. Any other failure ends the server.
+        The driver starts one write at a time. If the disk is full, the storage calls
+        `Driver.write_refused` instead. Any other failure stops the server.
         """
 
     def save_snapshot(
@@ -99,9 +99,9 @@ class Storage(Protocol):
         done: Callable[[], None],
         given_up: Callable[[], None],
     ) -> None:
-        """Make a snapshot of this server durable, then call `done`.
+        """Durably save a snapshot of this server's state, then call `done`.
 
-        Calls `given_up` instead if the disk has no room for it.
+        Calls `given_up` instead if the disk is full.
         """
 
     def read_snapshot(self, meta: SnapshotMeta) -> Iterator[bytes]:
@@ -112,7 +112,7 @@ class Transport(Protocol):
     """The interface to the network, which is allowed to lose messages."""
 
     def send(self, envelopes: list[Envelope]) -> None:
-        """Send each message to its recipient, without blocking and without raising errors."""
+        """Send each message to its recipient, without blocking or raising."""
 
 
 class StateMachine(Protocol):
@@ -120,23 +120,23 @@ class StateMachine(Protocol):
 
     It must be deterministic: the same calls produce the same state on every server.
 
-    A state machine with a large state can also have `restore_in_steps`, with the arguments of
-    `restore`. It returns an iterator that does the same in short steps. The server does other work
-    between two of them, but applies no entry and calls no `capture` until the last one.
+    A state machine with a large state may also define `restore_in_steps`, which takes the same
+    arguments as `restore` and returns an iterator that restores in short steps. The server does
+    other work between steps, but does not call `apply` or `capture` until the last one is done.
     """
 
     def apply(self, entries: list[Entry]) -> int | None:
-        """Apply committed entries in order. Their kind is NORMAL or NOOP.
+        """Apply committed NORMAL and NOOP entries in order.
 
-        If this takes long, apply at least one, and return how many are applied. Then the others
-        follow after other work.
+        To avoid blocking for too long, this may stop after at least one entry and return the number
+        applied. The remaining entries are passed again after other work has run.
         """
 
     def apply_config(self, entry: Entry, change: ConfigChange) -> bool:
         """Accept a committed configuration change, or return False to cancel it on every server."""
 
     def configured(self, configuration: Configuration) -> None:
-        """Receive the configuration in force: at the start, and after each change or restore."""
+        """Receive the current configuration, at startup and after each change or restore."""
 
     def capture(self) -> Iterator[bytes]:
         """Return the current state in chunks.
@@ -146,7 +146,7 @@ class StateMachine(Protocol):
         """
 
     def restore(self, meta: SnapshotMeta, chunks: Iterable[bytes]) -> None:
-        """Replace the whole state by a captured one. Raises CorruptRecord if it is malformed."""
+        """Replace the entire state with a snapshot. Raises CorruptRecord if it is malformed."""
 
     def reject(self, rejected: Rejected) -> None:
-        """Learn that a proposal of this server is in no log."""
+        """Handle the rejection of a proposal from this server, which is not in any log."""

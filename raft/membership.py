@@ -24,7 +24,7 @@ import msgpack
 from raft.errors import RaftError
 from raft.types import Configuration
 
-# The kinds of changes. A change that is already in force has no effect.
+# The kinds of change. A change that is already in effect does nothing.
 ADD_VOTER: Final = 1  # also promotes a learner
 ADD_LEARNER: Final = 2  # also demotes a voter
 REMOVE: Final = 3
@@ -44,11 +44,11 @@ class ConfigChange(NamedTuple):
     """The content of a CONFIG entry."""
 
     changes: tuple[Change, ...]  # empty to leave a joint configuration
-    context: bytes = b""  # for the state machine, which Raft does not read
+    context: bytes = b""  # application data, which is opaque to Raft
 
 
 class ImpossibleChange(RaftError, ValueError):
-    """The current configuration does not allow this change; the text says why."""
+    """The current configuration does not allow the change. The message says why."""
 
 
 def encode_change(change: ConfigChange) -> bytes:
@@ -58,7 +58,7 @@ def encode_change(change: ConfigChange) -> bytes:
 
 
 def decode_change(data: bytes) -> ConfigChange:
-    """Decode a change. Raises ValueError for anything that `encode_change` does not return."""
+    """Decode the output of `encode_change`. Raises ValueError for any other input."""
     try:
         decoded: object = msgpack.unpackb(data, use_list=False)
     except (ValueError, TypeError, OverflowError, RecursionError) as error:
@@ -90,13 +90,13 @@ def apply_change(configuration: Configuration, change: ConfigChange) -> Configur
 
 
 def check(configuration: Configuration) -> None:
-    """Assert the invariants of the module docstring."""
+    """Assert the invariants listed in the module docstring."""
     fault = find_fault(configuration)
     assert not fault, f"{fault} in {configuration}"
 
 
 def find_fault(configuration: Configuration) -> str:
-    """Describe the first invariant that does not hold; return "" if all hold."""
+    """Describe the first violated invariant, or return "" if they all hold."""
     for ids in configuration:
         if list(ids) != sorted(set(ids)) or not all(1 <= it <= _MAX_ID for it in ids):
             return f"ids out of order or range: {ids}"
@@ -117,7 +117,7 @@ def _leave_joint(configuration: Configuration) -> Configuration:
 
 def _change_servers(configuration: Configuration, change: ConfigChange) -> Configuration:
     voters = set(configuration.voters)
-    # For the first change of a cluster this is empty, so the result is not joint.
+    # A cluster has no voters before its first change, so that change is never joint.
     outgoing = configuration.voters if len(change.changes) > 1 else ()
     learners = set(configuration.learners)
     learners_next: set[int] = set()
@@ -127,8 +127,8 @@ def _change_servers(configuration: Configuration, change: ConfigChange) -> Confi
         if kind == ADD_VOTER:
             voters.add(server_id)
         elif kind == ADD_LEARNER:
-            # An old voter counts until the cluster leaves the joint configuration, so it cannot be
-            # a learner before that.
+            # An outgoing voter keeps its vote until the cluster leaves the joint configuration, so
+            # it cannot become a learner before then.
             (learners_next if server_id in outgoing else learners).add(server_id)
     return Configuration(
         voters=tuple(sorted(voters)),

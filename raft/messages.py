@@ -1,15 +1,15 @@
 """The Raft protocol: one class for each message that servers exchange.
 
 A message travels in an `Envelope` with its sender, recipient and term. The network may lose,
-repeat, delay and reorder messages. Nothing changes a message after it was sent.
+duplicate, delay and reorder messages. A message is never modified after it has been sent.
 raft/transport/protocol.md describes the encoding.
 
-The rules on terms apply to all messages (thesis 3.3). A server that receives a higher term first
+The same term rules apply to all messages (thesis 3.3). A server that receives a higher term first
 becomes a follower in that term, and then handles the message. A server that receives a lower term
 replies with its own term, or ignores the message. The only exceptions are `PreVote` and a granted
 `PreVoteResponse`.
 
-`Append` and its answers replicate the log; begin reading there.
+Start reading at `Append` and its responses, which replicate the log.
 """
 
 from dataclasses import dataclass
@@ -56,8 +56,8 @@ class Vote:
 
     last_index: int  # >= 0; the last entry of the candidate's log
     last_term: int  # >= 0
-    # The leader has asked the sender to take over (thesis 3.10). So the recipient may vote although
-    # it has heard from the leader recently (thesis 4.2.3).
+    # True if the leader asked the sender to take over (thesis 3.10), in which case the recipient
+    # may vote even if it has recently heard from the leader (thesis 4.2.3).
     transfer: bool
 
 
@@ -82,7 +82,7 @@ class VoteResponse:
 
 @dataclass(slots=True)
 class TimeoutNow:
-    """The leader asks the recipient to start an election at once and take over (thesis 3.10)."""
+    """Tells the recipient to take over by starting an election immediately (thesis 3.10)."""
 
 
 # -------------------------------------------------------------------------------- replication
@@ -102,8 +102,8 @@ class Append:
     entries: list[Entry]  # consecutive; the first has the index prev_index + 1
 
 
-# A follower with a full disk keeps new entries in memory, and tells the leader so with this
-# `match_index`. It promises nothing. So the leader sends the next entries, but counts none.
+# A follower with a full disk keeps new entries in memory, and reports this special `match_index`.
+# It acknowledges nothing: the leader keeps sending entries, but does not count them as replicated.
 DISK_FULL: Final = 0
 
 
@@ -116,10 +116,10 @@ class AppendResponse:
 
 @dataclass(slots=True)
 class Received:
-    """A follower with a slow disk has the entries up to `last_index` in memory.
+    """Reports that a follower with a slow disk holds the entries up to `last_index` in memory.
 
-    This promises nothing, so it never counts towards a commit. It lets the leader send further
-    entries and its commit index without waiting for the `AppendResponse`.
+    This is not an acknowledgement, so it never counts towards a commit. It lets the leader send
+    further entries and its commit index without waiting for the `AppendResponse`.
     """
 
     last_index: int  # >= 1
@@ -127,10 +127,10 @@ class Received:
 
 @dataclass(slots=True)
 class AppendReject:
-    """The follower's log does not contain the `prev` entry of an `Append`.
+    """Reports that the follower's log does not contain the `prev` entry of an `Append`.
 
-    The hint is the follower's last entry that is not after `prev`, by index and by term. No later
-    entry can match. So the leader skips a whole term with each attempt (thesis 3.5, last
+    The hint is the follower's last entry whose index and term are both at most those of `prev`. No
+    later entry can match, so the leader can skip a whole term per attempt (thesis 3.5, last
     paragraph).
     """
 
@@ -139,18 +139,18 @@ class AppendReject:
     hint_term: int  # >= 0; 0 only together with hint_index 0
 
 
-# A follower sends this while a large message holds up the heartbeats behind it. Every log contains
-# the entry 0, so leaders of all releases take it as a sign of life and nothing else. After a
-# `HeartbeatResponse`, they would send the large message again.
+# A follower sends this while a large message is holding up heartbeats. Every log contains entry 0,
+# so leaders of every release treat it purely as a liveness signal, whereas a `HeartbeatResponse`
+# would make them resend the large message.
 STILL_RECEIVING: Final = AppendReject(0, 0, 0)
 
 
 @dataclass(slots=True)
 class CommitTo:
-    """Raises the follower's commit index when there is no new entry to send.
+    """Advances the follower's commit index when there are no new entries to send.
 
-    The leader sends it only for entries that this follower has acknowledged in this term. There is
-    no answer, which saves one message for each commit compared with an empty `Append`.
+    The leader sends it only for entries that this follower has acknowledged in this term. Unlike an
+    empty `Append`, it needs no response, which saves one message per commit.
     """
 
     commit: int  # >= 1
@@ -158,11 +158,11 @@ class CommitTo:
 
 @dataclass(slots=True)
 class InstallSnapshot:
-    """Replaces the follower's log and state, because the leader no longer has the entries it needs.
+    """Replaces the follower's log and state when the leader no longer has the entries it needs.
 
-    The state is too large for a message. The transport first copies the snapshot file that `meta`
-    identifies to the follower's disk. The follower's core receives this message when the file is
-    complete, verified and durable (thesis chapter 5). It answers with `AppendResponse`.
+    The state is too large for a message, so the transport first copies the snapshot file identified
+    by `meta` to the follower's disk. The follower's core receives this message once the file is
+    complete, verified and durable (thesis chapter 5), and replies with `AppendResponse`.
     """
 
     meta: SnapshotMeta
@@ -172,14 +172,14 @@ class InstallSnapshot:
 class Heartbeat:
     """Shows that the leader is alive (thesis 3.4), and confirms reads (thesis 6.4)."""
 
-    commit: int  # >= 0; the leader's commit index, but at most what the recipient has acknowledged
+    commit: int  # >= 0; the leader's commit index, capped at what the recipient has acknowledged
     read_round: int  # >= 0; see `raft.consensus.linearizable_reads`; 0 before the first read
     can_commit: bool = True  # whether a quorum is making entries durable; only for monitoring
 
 
 @dataclass(slots=True)
 class HeartbeatResponse:
-    """Answers `Heartbeat`: the sender still follows the leader of this term."""
+    """The response to `Heartbeat`, confirming that the sender still follows this term's leader."""
 
     read_round: int  # >= 0; copied from the heartbeat
     disk_stalled: bool = False  # see `raft.consensus.lag`
@@ -190,10 +190,10 @@ class HeartbeatResponse:
 
 @dataclass(slots=True)
 class Propose:
-    """A follower forwards proposals to the leader (thesis 6.2).
+    """Forwards proposals from a follower to the leader (thesis 6.2).
 
-    If the network delivers the message twice, the log contains the proposals twice, and the state
-    machine must recognise the repetition. `raft.transport` never repeats a message.
+    If the network delivers the message twice, the proposals are appended twice, and the state
+    machine must detect the duplicates. `raft.transport` never duplicates a message.
     """
 
     proposals: list[tuple[int, bytes]]  # (kind, data); kind is NORMAL or CONFIG
@@ -201,26 +201,25 @@ class Propose:
 
 @dataclass(slots=True)
 class ProposeReject:
-    """Returns proposals that the sender has not appended to its log.
+    """Returns proposals that the sender did not append to its log.
 
-    The proposals are returned completely, so that the proposer can find the requests they belong
-    to.
+    The proposals are sent back in full so that the proposer can match them to their requests.
     """
 
-    reason: str  # not empty; an explanation for people
+    reason: str  # a non-empty, human-readable explanation
     proposals: list[tuple[int, bytes]]
 
 
 @dataclass(slots=True)
 class ReadIndex:
-    """A follower asks the leader for a commit index that its reads may rely on (thesis 6.4)."""
+    """Asks the leader for a commit index at which a follower can serve reads (thesis 6.4)."""
 
-    context: int  # >= 1; identifies the request; the follower never uses it again
+    context: int  # >= 1; a request ID that the follower never reuses
 
 
 @dataclass(slots=True)
 class ReadIndexResponse:
-    """The follower may serve the reads of `context` when it has applied the entry `read_index`."""
+    """Allows the follower to serve the reads for `context` once it has applied `read_index`."""
 
     context: int  # >= 1
     read_index: int  # >= 1
@@ -231,12 +230,12 @@ class ReadIndexResponse:
 
 @dataclass(slots=True)
 class CommandVersion:
-    """Tells the recipient which commands the state machine of the sender understands.
+    """Tells the recipient which commands the sender's state machine understands.
 
-    It is the first message of a connection. The transport receives it, so consensus never does.
+    This is the first message on a connection. The transport handles it, so the core never sees it.
     """
 
-    version: int  # >= 1; the latest version of the commands; the program defines the versions
+    version: int  # >= 1; the newest supported command version, as defined by the application
 
 
 Message: TypeAlias = (

@@ -1,5 +1,4 @@
-"""The values that Raft keeps on disk: log entries, terms and votes, configurations, snapshot
-metadata.
+"""The values that Raft persists: log entries, terms, votes, configurations and snapshot metadata.
 
 Log indexes and terms start at 1, and 0 means "none". Server IDs are positive 64-bit integers, and 0
 means "no server". All values are immutable by convention and compare by value. All except `Entry`
@@ -26,7 +25,7 @@ CONFIG: Final = 2  # `data` is an encoded `raft.membership.ConfigChange`
 class EntryID(NamedTuple):
     """Identifies an entry: equal IDs mean equal entries in all logs (thesis 3.5, Log Matching)."""
 
-    # The field hides the method `tuple.index`, which no caller needs here.
+    # This field shadows the `tuple.index` method, which no caller needs.
     index: int  # type: ignore[assignment]  # >= 0; 0 is the position before the first entry
     term: int  # >= 0; 0 only together with index 0
 
@@ -34,19 +33,19 @@ class EntryID(NamedTuple):
         return f"{self.index}@{self.term}"
 
 
-# Not a tuple, because the garbage collector would visit each of the 100,000 entries of a log.
+# Not a tuple, because the garbage collector would then traverse all 100,000 entries of a log.
 @mypyc_attr(acyclic=True)
 @dataclass(slots=True, init=False)
 class Entry:
-    """One entry of the log."""
+    """A log entry."""
 
     index: int  # >= 1
     term: int  # >= 1; the term of the leader that created the entry
     kind: int  # NOOP, NORMAL or CONFIG
     data: bytes
-    time: int  # >= 0; the cluster time of the append, see `raft.consensus.cluster_time`
+    time: int  # >= 0; the cluster time when it was appended, see `raft.consensus.cluster_time`
 
-    # Written out, because mypyc does not compile the `__init__` that `dataclass` generates.
+    # Written by hand, because mypyc does not compile the `__init__` that `dataclass` generates.
     def __init__(self, index: int, term: int, kind: int, data: bytes, time: int = 0) -> None:
         self.index = index
         self.term = term
@@ -56,10 +55,10 @@ class Entry:
 
 
 class HardState(NamedTuple):
-    """What a server must remember after a crash, apart from its log (thesis figure 3.1)."""
+    """The state, other than the log, that must survive a crash (thesis figure 3.1)."""
 
     term: int  # the latest term that the server has seen; 0 before the first
-    vote: int  # the server that received its vote in `term`; 0 for none
+    vote: int  # the server that this one voted for in `term`, or 0
     commit: int  # the highest index known to be committed; may be out of date after a crash
 
 
@@ -70,8 +69,8 @@ class Configuration(NamedTuple):
     """
 
     voters: tuple[int, ...] = ()
-    # The voters of the old configuration. Not empty means that this configuration is joint: a
-    # decision needs a majority of both sets of voters (thesis 4.3).
+    # The voters of the old configuration. If there are any, this is a joint configuration, in which
+    # a decision needs a majority of both sets of voters (thesis 4.3).
     voters_outgoing: tuple[int, ...] = ()
     # Learners receive the log, but do not vote or count towards a commit (thesis 4.2.1).
     learners: tuple[int, ...] = ()
@@ -80,7 +79,7 @@ class Configuration(NamedTuple):
 
     @property
     def servers(self) -> tuple[int, ...]:
-        """All servers that receive the log, sorted so that messages leave in a fixed order."""
+        """All servers that receive the log, sorted so that messages are sent in a fixed order."""
         return tuple(sorted({*self.voters, *self.voters_outgoing, *self.learners}))
 
     def __str__(self) -> str:
@@ -102,12 +101,12 @@ class SnapshotMeta(NamedTuple):
 
     @property
     def id(self) -> EntryID:
-        """The last entry that the snapshot replaces."""
+        """The last entry that the snapshot covers."""
         return EntryID(self.index, self.term)
 
 
-# The highest cluster time, more than 200 years. Without a limit, a forged entry near 2^64 would
-# make the next leader write times that do not fit into 64 bits, and no server could start again.
+# The maximum cluster time, which is over 200 years. Without a limit, a forged time near 2^64 would
+# make the next leader write timestamps that overflow 64 bits, and no server could restart.
 LAST_TIME: Final = (1 << 63) - 1
 NO_ENTRY: Final = EntryID(0, 0)
 NO_HARD_STATE: Final = HardState(0, 0, 0)

@@ -1,9 +1,9 @@
-"""The candidate: one attempt to win an election (thesis 3.4).
+"""The candidate role: one attempt to win an election (thesis 3.4).
 
 With pre-votes, an attempt has two steps (thesis 9.6). The server first asks whether the others
 would vote for it, and starts the election in a new term only if a quorum agrees.
 
-`Elections` has already handled the term of each message, and it answers vote requests.
+`Elections` checks the term of each message before it gets here, and responds to vote requests.
 """
 
 from dataclasses import dataclass, field
@@ -48,11 +48,12 @@ from raft.messages import (
 
 @dataclass(slots=True, eq=False, repr=False)
 class Candidate:
-    """A server that asks for votes, or for pre-votes.
+    """A server that is requesting votes or pre-votes.
 
     Invariants:
-      1. `votes` has only answers to this attempt, one for each server.
-      2. The votes decide neither a victory nor a defeat, because either one ends the role.
+
+    1. `votes` holds only responses to this attempt, at most one per server.
+    2. The election is still undecided, because the server changes role as soon as it wins or loses.
     """
 
     state: State
@@ -60,7 +61,7 @@ class Candidate:
     timeout_ticks: int
     elapsed_ticks: int = 0
     votes: dict[int, bool] = field(default_factory=dict)  # True for a granted vote
-    # Of its log lines: lower after an attempt without success, because there can be thousands.
+    # The log level is lowered after a failed attempt, because there can be thousands of retries.
     log_level: int = INFO
 
     def request_votes(self, *, transfer: bool) -> Transition | None:
@@ -71,7 +72,7 @@ class Candidate:
         last_term = log.term(last_index)
         for voter in sorted({*configuration.voters, *configuration.voters_outgoing} - {own}):
             if self.pre_vote:
-                # The term of the possible election, which no server has entered (thesis 9.6).
+                # A pre-vote carries the proposed term, which no server has entered (thesis 9.6).
                 message = PreVote(last_index, last_term)
                 state.messages.append(Envelope(own, voter, state.term + 1, message))
             else:
@@ -85,7 +86,7 @@ class Candidate:
         return None
 
     def tick(self) -> Transition | None:
-        """Advance the time by one tick. Start another attempt after an election timeout."""
+        """Advance the clock by one tick, and start another attempt after an election timeout."""
         self.elapsed_ticks += 1
         if self.elapsed_ticks < self.timeout_ticks:
             return None
@@ -99,8 +100,8 @@ class Candidate:
                 if not self.pre_vote:
                     return self._count(envelope.sender, granted=granted)
             case PreVoteResponse(granted=granted):
-                # Ignore the answers to earlier attempts. A granted pre-vote has the term of the
-                # possible election.
+                # Ignore responses to earlier attempts. A granted pre-vote carries the term of the
+                # proposed election.
                 asked_term = state.term + 1 if granted else state.term
                 if self.pre_vote and envelope.term == asked_term:
                     return self._count(envelope.sender, granted=granted)
@@ -110,10 +111,10 @@ class Candidate:
             case Propose(proposals=proposals):
                 state.send(envelope.sender, ProposeReject(NOT_LEADER, proposals))
             case ReadIndexResponse(context=context, read_index=read_index):
-                # The answer to a request from before the election. It is still correct.
+                # This responds to a request made before the election, but is still valid.
                 state.reads.append(ReadState(context, read_index))
             case TimeoutNow() | ReadIndex():
-                pass  # the sender repeats these
+                pass  # the sender will retry
             case AppendResponse() | Received() | AppendReject() | HeartbeatResponse():
                 pass  # only a leader receives these
             case PreVote() | Vote() | ProposeReject() | CommandVersion():
@@ -123,20 +124,20 @@ class Candidate:
         return None
 
     def propose(self, _data: bytes) -> None:
-        """Raise ProposalDropped."""
+        """Raise ProposalDropped, because there is no leader."""
         raise ProposalDropped(NO_LEADER)
 
     def propose_config(self, _data: bytes) -> None:
-        """Raise ProposalDropped."""
+        """Raise ProposalDropped, because there is no leader."""
         raise ProposalDropped(NO_LEADER)
 
     def read_index(self, _context: int) -> None:
-        """Raise ProposalDropped."""
+        """Raise ProposalDropped, because there is no leader."""
         raise ProposalDropped(NO_LEADER)
 
     def _count(self, voter: int, *, granted: bool) -> Transition | None:
         state = self.state
-        # The network may repeat an answer, so only the first answer of each voter counts.
+        # The network may duplicate responses, so only the first one from each voter counts.
         self.votes.setdefault(voter, granted)
         answers = self.votes.values()
         state.logger.log(
@@ -155,8 +156,8 @@ class Candidate:
                 return StepDown("the election is lost")
             case VoteResult.PENDING:
                 if not granted:
-                    # The missing voters may be down. The one that refuses may have voted for
-                    # another candidate, or not have noticed yet that the leader has failed.
+                    # Retry soon: the remaining voters may be down, and this one may have voted for
+                    # another candidate or not yet have noticed that the leader failed.
                     retry_ticks = self.elapsed_ticks + state.draw_retry()
                     self.timeout_ticks = min(self.timeout_ticks, retry_ticks)
                 return None

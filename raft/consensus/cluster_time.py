@@ -1,9 +1,8 @@
-"""Cluster time: the nanoseconds for which the cluster has had a leader.
+"""Cluster time: the total time, in nanoseconds, for which the cluster has had a leader.
 
-The leader stamps each entry with the cluster time. It continues from the last stamp in its log, and
-adds the time that its own monotonic clock has measured since then. So cluster time never runs
-faster than real time, and it does not depend on wall clocks. It stands still while there is no
-leader.
+The leader stamps each entry with the cluster time. It starts from the last timestamp in its log and
+adds the time elapsed on its own monotonic clock. As a result, cluster time never runs faster than
+real time, does not depend on wall clocks, and stands still while there is no leader.
 """
 
 from collections.abc import Callable
@@ -12,27 +11,28 @@ from raft.types import LAST_TIME
 
 
 class ClusterTime:
-    """The cluster time of one leader.
+    """A leader's clock for cluster time.
 
     Invariants:
-      1. It never decreases, even if the clock does, and never advances by more than the clock.
+
+    1. It never decreases, even if the underlying clock does, and never runs faster than that clock.
     """
 
     __slots__ = ("_clock", "_longest_step", "_now", "_read_at")
 
     def __init__(self, last_stamp: int, clock: Callable[[], int], longest_step: int) -> None:
-        """`clock` counts monotonic nanoseconds. One `advance` adds at most `longest_step`."""
+        """`clock` returns monotonic nanoseconds. Each `advance` adds at most `longest_step`."""
         self._clock = clock
         self._longest_step = longest_step
         self._now = last_stamp
         self._read_at = clock()
 
     def advance(self) -> int:
-        """Add the time since the last call, and return the cluster time.
+        """Add the time elapsed since the last call, and return the cluster time.
 
-        The leader calls this at every tick, so a longer gap means that its process was suspended.
-        Only a part of that gap counts. Otherwise all keys with a TTL could expire at once, before
-        their clients, which may have been suspended too, can refresh them.
+        The leader calls this on every tick, so a longer gap means that its process was suspended.
+        Only part of such a gap counts. Otherwise, all keys with a TTL could expire at once, before
+        their clients, which may have been suspended too, could refresh them.
         """
         moment = self._clock()
         step = min(max(moment - self._read_at, 0), self._longest_step)

@@ -1,4 +1,4 @@
-"""The settings of one server."""
+"""Settings for the consensus core."""
 
 from dataclasses import dataclass
 
@@ -16,43 +16,43 @@ class CoreConfig:
     server_id: int
 
     # A follower starts an election if it has not heard from the leader for this many ticks. The
-    # exact time is random, up to twice as long, so that two followers rarely start at the same
-    # time. Lower values replace a failed leader sooner. But if they are lower than the delays of
-    # the network and of the disks, healthy leaders are replaced, and writes wait for each election.
+    # actual timeout is randomized, up to twice this value, so that followers rarely start together.
+    # Lower values speed up failover, but if the timeout drops below network and disk latency,
+    # healthy leaders are deposed and writes stall during each election.
     election_ticks: int
 
-    # The number of ticks between two heartbeats of the leader. It must be less than election_ticks,
-    # and a tenth of it is a good value, so that a few lost heartbeats cause no election.
+    # The leader's heartbeat interval. It must be less than election_ticks. A tenth of that is a
+    # good choice, because a few lost heartbeats then do not trigger an election.
     heartbeat_ticks: int
 
     # The interval, in seconds, at which the program calls `Core.tick`.
     tick_seconds: float = 0.1
 
-    # The size of the entries in one message. Larger messages copy a long log to a follower faster,
-    # but they delay the heartbeats behind them. A single larger entry is still sent.
+    # The maximum size of the entries in one message. Larger messages let a follower catch up
+    # faster, but delay the heartbeats behind them. A single entry above the limit is still sent.
     max_append_bytes: int = 1 << 20
 
-    # How much the leader sends to a follower before it waits for acknowledgements. Higher values
-    # keep a distant follower busy, but use more memory and network when it does not answer. Nothing
-    # else happens on the event loop while all of it is sent to a follower that returns.
+    # Limits on the unacknowledged data in flight to one follower. Higher values keep a distant
+    # follower busy, but use more memory and bandwidth when it is unresponsive. They also block the
+    # event loop for longer when a follower reconnects and is sent a full window at once.
     max_inflight_messages: int = 256
     max_inflight_bytes: int = 4 << 20
 
-    # The leader rejects new proposals while the uncommitted entries would exceed this size. This
-    # limits its memory while it cannot reach a majority.
+    # The leader rejects proposals that would take the uncommitted entries above this size, which
+    # bounds its memory use while it cannot reach a quorum.
     max_uncommitted_bytes: int = 64 << 20
 
-    # The size of the entries that the state machine applies at once. Nothing else happens on the
-    # event loop during that time, unless the state machine stops earlier.
+    # The maximum size of the entries applied in one batch. The event loop is blocked for the whole
+    # batch, unless the state machine stops early.
     max_apply_bytes: int = 1 << 20
 
-    # Ask for votes without a new term first (thesis 9.6). Without this, a server that was
-    # disconnected forces an election when it returns.
+    # Hold a pre-vote before incrementing the term (thesis 9.6). Without this, a partitioned server
+    # forces an election when it reconnects.
     pre_vote: bool = True
 
-    # A leader steps down if no majority answers for election_ticks, and servers that hear a leader
-    # ignore candidates (thesis 6.2, 4.2.3). Without this, clients can wait for a disconnected
-    # leader, and a removed server can force elections.
+    # A leader steps down if no quorum responds for election_ticks, and servers that are hearing
+    # from a leader ignore candidates (thesis 6.2, 4.2.3). Without this, clients can get stuck on a
+    # partitioned leader, and a removed server can force elections.
     check_quorum: bool = True
 
     # Test an idle disk once per second, with a write that stores nothing. Without this, a disk that
@@ -60,7 +60,7 @@ class CoreConfig:
     probe_disk: bool = False
 
     def ticks_in(self, seconds: float) -> int:
-        """Return the number of ticks that is closest to a duration, but at least one."""
+        """Convert a duration to the nearest whole number of ticks, with a minimum of one."""
         return max(1, round(seconds / self.tick_seconds))
 
     @property

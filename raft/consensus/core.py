@@ -1,13 +1,13 @@
 """The core: one Raft server as a state machine, without I/O.
 
-The driver passes ticks, messages and proposals to the core. Then it calls `ready()`, carries out
-the result, and reports what is done with `written()` and `applied()`.
+The driver passes ticks, messages and proposals to the core. It then calls `ready()`, carries out
+the work that it returns, and reports completion with `written()` and `applied()`.
 
-`Elections` has the role of this server, which handles the messages. This module decides what to
-write before which message, and when to apply an entry.
+`Elections` holds the server's current role, which handles the messages. This module decides what
+must be written before each message is sent, and when to apply an entry.
 
-`raft.codec` has checked each message by itself. The core logs and ignores messages that contradict
-its own state, because they come from other servers. It asserts that the driver calls it correctly.
+`raft.codec` validates each message in isolation. The core logs and ignores messages that contradict
+its own state, since they come from other servers, but asserts that the driver calls it correctly.
 """
 
 import logging
@@ -29,7 +29,7 @@ from raft.messages import AppendResponse, Envelope, VoteResponse
 from raft.types import CONFIG, Configuration, Entry, HardState, SnapshotMeta
 
 
-# The simulation has a subclass, which runs uncompiled.
+# The simulation defines an uncompiled subclass.
 @mypyc_attr(allow_interpreted_subclasses=True)
 class Core:
     """The Raft algorithm for one server, without any I/O.
@@ -78,17 +78,17 @@ class Core:
         # The write in progress.
         self._writing: Write | None = None
         self._writing_ticks = 0
-        # The ticks since the last write. They are only counted towards a probe of the disk.
+        # Ticks since the last write, counted only while the disk is eligible for probing.
         self._idle_ticks = 0
         self._commit_lag = Lag()
         # A durable snapshot for the next `Ready`.
         self._restore: SnapshotMeta | None = None
-        # The last entry in the state machine. It differs from the log's applied index only while a
-        # snapshot is being restored.
+        # The last entry applied to the state machine. It differs from the log's applied index only
+        # while a snapshot is being restored.
         self.applied_index = self.log.applied_index
         # The last entry that a `Ready` has passed to the state machine.
         self._applying_index = self.applied_index
-        # The last applied entry that has changed the configuration.
+        # The index of the last applied configuration change.
         self._config_index = 0
         # The size of the evicted entries that no snapshot contains.
         self._evicted_bytes = 0
@@ -117,7 +117,7 @@ class Core:
 
     @property
     def transferred_by(self) -> int:
-        """The leader that asked this server to take over in the current term; 0 for none."""
+        """The leader that asked this server to take over in the current term, or 0."""
         state = self._state
         return state.transferred_by if state.transfer_term == state.term else 0
 
@@ -158,7 +158,7 @@ class Core:
             return role.can_commit()
         if isinstance(role, Follower) and role.elapsed_ticks > role.timeout_ticks:
             return False  # The leader is gone, but this server cannot start an election.
-        # A leader of an earlier release does not say so, but its entries stay uncommitted.
+        # Leaders of earlier releases don't report a stall, so also watch for uncommitted entries.
         is_overdue = self._commit_lag.ticks > state.config.ticks_in(OVERDUE_SECONDS)
         return state.leader != 0 and state.can_commit and not is_overdue
 
@@ -203,12 +203,12 @@ class Core:
     # ----------------------------------------------------------------------------------- inputs
 
     def tick(self) -> None:
-        """Advance the time by one tick."""
+        """Advance the clock by one tick."""
         state, log = self._state, self.log
         if self._writing is not None:
             self._tick_write()
         elif state.config.probe_disk and state.leader and not log.disk_full:
-            # Not without a leader, because votes would have to wait for the probe.
+            # Don't probe while there is no leader, because votes would queue behind the probe.
             self._idle_ticks += 1
         self._commit_lag.tick(log.commit_index, log.last_index)
         self._elections.tick()
@@ -224,7 +224,7 @@ class Core:
                 role.report_received()
 
     def _end_write(self) -> None:
-        """Judge the disk by the write that has just ended."""
+        """Update the disk's health from the latency of the write that just finished."""
         state, ticks = self._state, self._writing_ticks
         self.log.disk_is_slow = ticks > 1
         state.disk_stalled = ticks > 1 and ticks > state.config.ticks_in(STALL_SECONDS)
@@ -333,7 +333,7 @@ class Core:
             if self._needs_write():
                 ready.write = self._writing = self._make_write()
             elif state.messages_after_write:
-                # The state that they report is already on disk.
+                # The state that these messages report is already on disk.
                 ready.messages += state.take_messages_after_write()
             elif self._needs_probe():
                 ready.write = self._writing = Write(self._hard_state, [], None, [])
@@ -412,7 +412,7 @@ class Core:
             try:
                 state.configuration = apply_change(state.configuration, change)
             except ImpossibleChange as error:
-                # No correct leader appends such a change. Every server ignores it.
+                # A correct leader never appends such a change, and every server ignores it.
                 state.logger.error("ignored the configuration change %d: %s", entry.index, error)
         state.logger.info("%x switched to configuration %s", self.server_id, state.configuration)
         if isinstance(self._elections.role, Leader):
@@ -482,14 +482,14 @@ class Core:
         assert meta.index > self.snapshot_index, f"{meta} is older than {self._state.snapshot}"
         base_index = self.log.base.index
         if base_index > meta.index:
-            # The sizes of single evicted entries are unknown.
+            # The sizes of individual evicted entries are unknown, so prorate the total.
             self._evicted_bytes *= base_index - meta.index
             self._evicted_bytes //= base_index - self.snapshot_index
         self._state.snapshot = meta
         self._continue_after(meta)
 
     def _continue_after(self, snapshot: SnapshotMeta) -> None:
-        """If the disk had no room for some entries of a snapshot, continue the log after it."""
+        """Restart the log after a snapshot that covers entries which did not fit on the disk."""
         if snapshot.index > self.log.writing_index:
             self._state.unwritten_snapshot = snapshot
             self.log.skip_to(snapshot.index)
@@ -499,7 +499,7 @@ class Core:
     def _needs_write(self) -> bool:
         """Return whether there is anything to write.
 
-        A new commit index alone can wait, because a server learns it again after a crash.
+        A new commit index alone does not need a write, because it can be relearned after a crash.
         """
         state, hard_state, log = self._state, self._hard_state, self.log
         return (
@@ -507,8 +507,8 @@ class Core:
             or state.term != hard_state.term
             or state.vote != hard_state.vote
             or state.unwritten_snapshot is not None
-            # The exception is the commit index of a configuration change. A server that forgets it
-            # asks for votes of removed servers, which may no longer run.
+            # The exception is the commit of a configuration change. A server that forgot it would
+            # request votes from removed servers, which may no longer be running.
             or min(self._config_index, log.writing_index) > hard_state.commit
         )
 

@@ -1,7 +1,7 @@
-"""The term, the vote and the role of one server, and everything that changes them.
+"""A server's term, vote and role, and everything that changes them.
 
-This module has the rules on terms and votes (thesis 3.3, 3.4). `Elections` is the only place that
-changes the role. The roles handle all other messages, and ask for a change by a `Transition`.
+This module implements the rules for terms and votes (thesis 3.3, 3.4). Only `Elections` changes the
+role. The roles handle all other messages, and request a change by returning a `Transition`.
 """
 
 from logging import DEBUG, INFO
@@ -43,16 +43,16 @@ from raft.messages import (
 )
 from raft.types import EntryID
 
-# A server ignores messages whose term is higher than its own by more than this. Otherwise one
-# forged message with the highest 64-bit term would make all further elections impossible. With one
-# election per second, a cluster reaches this number after 136 years.
+# A server ignores messages whose term exceeds its own by more than this. Otherwise, one forged
+# message with the maximum 64-bit term would make all further elections impossible. At one election
+# per second, a cluster would take 136 years to advance this far.
 MAX_TERM_JUMP: Final = 1 << 32
 
 Role: TypeAlias = Follower | Candidate | Leader
 
 
 class Elections:
-    """Decides which role this server has, and who gets its vote."""
+    """Manages this server's role and decides which candidate gets its vote."""
 
     __slots__ = ("_log", "_server_id", "_state", "role")
 
@@ -79,19 +79,19 @@ class Elections:
     # ----------------------------------------------------------------------------------- inputs
 
     def tick(self) -> None:
-        """Advance the time by one tick."""
+        """Advance the clock by one tick."""
         self._change_role(self.role.tick())
 
     def step(self, envelope: Envelope) -> None:
         """Handle a message for this server."""
         state, message = self._state, envelope.message
-        # These messages contain facts that are true in every term.
+        # These messages carry information that is valid regardless of their term.
         if isinstance(message, ProposeReject):
             state.rejected += [
                 Rejected(kind, data, message.reason) for kind, data in message.proposals
             ]
         elif isinstance(message, CommandVersion):
-            return  # for the transport
+            return  # the transport handles this
         elif isinstance(message, (VoteResponse, PreVoteResponse)):
             self._learn_commit(envelope.sender, EntryID(message.commit_index, message.commit_term))
         if envelope.term != state.term and not self._match_term(envelope):
@@ -111,22 +111,22 @@ class Elections:
             self._change_role(Campaign(pre_vote=self._state.config.pre_vote))
 
     def lose_room(self) -> None:
-        """End an election that relies on entries for which the disk has no room.
+        """Abandon a campaign that relies on entries which do not fit on the disk.
 
-        As a leader, this server could not write its no-op after these entries.
+        If this server won, it would be unable to write its no-op after those entries.
         """
         if isinstance(self.role, Candidate) and self._log.last_index > self._log.writable_index:
-            # The vote requests name these entries.
+            # The pending vote requests refer to those entries.
             self._state.messages_after_write.clear()
             self._change_role(StepDown("its disk has no space for its log"))
 
     # --------------------------------------------------------------------------- terms and votes
 
     def _match_term(self, envelope: Envelope) -> bool:
-        """Apply the rules on terms; return whether to handle the message.
+        """Apply the term rules, and return whether the message should be handled.
 
-        A term has at most one leader. So a higher term proves that a newer election has begun, and
-        a message with a lower term comes from a server that does not know it (thesis 3.3).
+        A term has at most one leader. A higher term therefore proves that a newer election has
+        begun, and a lower term means that the sender is unaware of that election (thesis 3.3).
         """
         if envelope.term < self._state.term:
             self._answer_lower_term(envelope)
@@ -143,7 +143,7 @@ class Elections:
             return False
         match message:
             case PreVote() | PreVoteResponse(granted=True):
-                return True  # the term of a possible election
+                return True  # these carry a proposed term, not a real one
             case Vote(transfer=False) if self._hears_leader():
                 self._state.logger.info(
                     "%x [term: %d] ignored a vote request from %x for term %d: leader %x is alive",
@@ -170,7 +170,7 @@ class Elections:
         return True
 
     def _answer_lower_term(self, envelope: Envelope) -> None:
-        """Tell a server with a lower term about the current one, if it waits for an answer."""
+        """Send the current term to a server with a stale one, if its message expects a response."""
         state, sender = self._state, envelope.sender
         match envelope.message:
             case Append() | CommitTo() | Heartbeat() | InstallSnapshot():
@@ -201,27 +201,27 @@ class Elections:
     def _learn_commit(self, voter: int, entry_id: EntryID) -> None:
         """Commit up to an entry that `voter` knows to be committed, if this log contains it.
 
-        All entries before it are the same too (thesis 3.5, Log Matching).
+        All preceding entries must then match as well (thesis 3.5, Log Matching).
         """
         log, state = self._log, self._state
         if isinstance(self.role, Leader) or not log.matches(*entry_id):
-            return  # a leader commits the entries of earlier terms with one of its own term
+            return  # a leader commits earlier terms' entries only through one of its own term
         if not log.commit_to(entry_id.index):
             return
         state.logger.info(
             "%x learned from %x that %s is committed", self._server_id, voter, entry_id
         )
         if isinstance(self.role, Candidate):
-            # The committed entries may change the configuration. Then the votes so far were counted
-            # by an outdated configuration.
+            # The newly committed entries may change the configuration, in which case the votes so
+            # far were counted against an outdated one.
             reason = state.reason_not_to_campaign()
             self._change_role(StepDown(reason) if reason else None)
 
     def _hears_leader(self) -> bool:
         """Return whether this server has heard from a leader recently.
 
-        If so, it refuses other candidates. Otherwise a server that was removed or cut off could
-        replace a working leader (thesis 4.2.3, 6.2).
+        If so, it rejects other candidates. Otherwise, a removed or partitioned server could depose
+        a healthy leader (thesis 4.2.3, 6.2).
         """
         config = self._state.config
         # Without check_quorum, a disconnected leader never steps down, so its followers must be
@@ -236,8 +236,8 @@ class Elections:
         state = self._state
         is_vote = isinstance(message, Vote)
         if is_vote:
-            # A server votes once in a term, so that two candidates cannot both have a majority
-            # (thesis 3.4). When it knows the term's leader, the election is over.
+            # A server votes at most once per term, so that two candidates cannot both win a
+            # majority (thesis 3.4). Once it knows the term's leader, the election is over.
             granted = state.vote == candidate or (state.vote == 0 and state.leader == 0)
         else:
             granted = term > state.term and not self._hears_leader()
@@ -267,14 +267,14 @@ class Elections:
             state.send_after_write(candidate, VoteResponse(True, *commit_id))
             self._wait_for_candidate(candidate)
         else:
-            # This does not reset the election timeout, because the sender may fail to win.
+            # Granting a pre-vote does not reset the election timeout, because the sender may lose.
             response = PreVoteResponse(True, *commit_id)
             state.messages.append(Envelope(self._server_id, candidate, term, response))
 
     def _replace_candidate(self) -> None:
-        """Campaign soon, because this server can win and the candidate perhaps cannot."""
+        """Campaign soon, because this server's log is more up to date than the candidate's."""
         role, state = self.role, self._state
-        # Not `_hears_leader`, which is never true without `check_quorum`.
+        # `_hears_leader` is no use here, because it is always false without `check_quorum`.
         if isinstance(role, Follower) and (
             state.leader == 0 or role.elapsed_ticks >= state.config.election_ticks
         ):
@@ -309,7 +309,7 @@ class Elections:
                     self._become_leader()
                     return
                 case Campaign(pre_vote=pre_vote, transfer=transfer):
-                    # The only voter wins each step at once.
+                    # A sole voter wins each round immediately, hence the loop.
                     transition = self._become_candidate(pre_vote=pre_vote, transfer=transfer)
                 case unreachable:
                     assert_never(unreachable)
@@ -324,7 +324,7 @@ class Elections:
     def _follow(self, leader: int) -> None:
         """Follow the leader of this term."""
         if isinstance(self.role, Follower):
-            # `_replace_candidate` can have shortened it to less than a heartbeat.
+            # `_replace_candidate` may have cut the timeout to less than a heartbeat interval.
             self.role.timeout_ticks = self._state.draw_timeout()
             self._state.set_leader(leader)
         else:
@@ -337,7 +337,7 @@ class Elections:
             state.logger.warning(
                 "%x cannot campaign at term %d: %s", self._server_id, state.term, reason
             )
-            # A candidate steps down as soon as it must not campaign, see `_learn_commit`.
+            # A candidate steps down as soon as it becomes ineligible; see `_learn_commit`.
             assert isinstance(self.role, Follower), f"{self.role_name} cannot campaign: {reason}"
             return None
         if not pre_vote:

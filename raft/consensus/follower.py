@@ -1,8 +1,8 @@
-"""The follower: copies the leader's log, and starts an election if the leader fails (thesis 3.4).
+"""The follower role: copies the leader's log, and campaigns if the leader fails (thesis 3.4).
 
 Learners and servers outside the configuration are followers too, but they never start elections.
 
-`Elections` has already handled the term of each message, and it answers vote requests.
+`Elections` checks the term of each message before it gets here, and responds to vote requests.
 """
 
 from dataclasses import dataclass
@@ -43,58 +43,59 @@ from raft.messages import (
 )
 from raft.types import CONFIG, NORMAL
 
-# How long each follower gives the previous one to win an election after the leader has failed.
+# When the leader fails, followers campaign one after another, this many ticks apart.
 LOST_LEADER_TICKS: Final = 2
 
 
 @dataclass(slots=True, eq=False, repr=False)
 class Follower:
-    """A server that follows the leader, or waits for one.
+    """A server that follows the leader, or is waiting for one.
 
     Invariants:
-      1. Only messages of `state.leader` change the log.
-      2. The entries that it acknowledges equal the leader's, and are on disk.
+
+    1. Only messages from `state.leader` change the log.
+    2. The entries that it acknowledges match the leader's, and are on disk.
     """
 
     state: State
     timeout_ticks: int
-    # The ticks since the last message of the leader, or since the last granted vote.
+    # Ticks since this server last heard from the leader or granted a vote.
     elapsed_ticks: int = 0
-    # The log in memory is known to equal the leader's up to this index.
+    # The in-memory log is known to match the leader's up to this index.
     received_index: int = 0
 
     def tick(self) -> Transition | None:
-        """Advance the time by one tick. Start an election after an election timeout."""
+        """Advance the clock by one tick, and start an election after an election timeout."""
         state = self.state
         self.elapsed_ticks += 1
-        # The only voter does not wait, because no other server can be the leader.
+        # A sole voter does not need to wait, because no other server can be the leader.
         may_campaign = state.is_only_voter or self.elapsed_ticks >= self.timeout_ticks
         if not may_campaign or state.reason_not_to_campaign():
             return None
         return Campaign(pre_vote=state.config.pre_vote and not state.is_only_voter)
 
     def campaign_soon(self) -> None:
-        """Shorten the election timeout, for each follower to a different value."""
+        """Shorten the election timeout, staggering it so that followers don't campaign together."""
         state = self.state
         voters = sorted({*state.configuration.voters, *state.configuration.voters_outgoing})
         others = [voter for voter in voters if voter != state.expected_leader]
         own = state.config.server_id
         rank = others.index(own) if own in others else len(others)
-        # From now on this server counts as one that does not hear the leader, so it grants votes.
+        # Treat the leader as silent from now on, so that this server grants votes.
         self.elapsed_ticks = max(self.elapsed_ticks, state.config.election_ticks)
         self.timeout_ticks = self.elapsed_ticks + 1 + rank * LOST_LEADER_TICKS
 
     def receiving(self, sender: int) -> None:
-        """Treat a part of a message from the leader like a heartbeat, if one is overdue."""
+        """Treat a partial message from the leader as a heartbeat, if one is overdue."""
         state = self.state
         if sender == state.leader and self.elapsed_ticks >= state.config.heartbeat_ticks:
             self.elapsed_ticks = 0
             state.send(sender, STILL_RECEIVING)
 
     def report_received(self) -> None:
-        """Tell the leader not to wait for a slow disk, so that clients of this server need not.
+        """Tell the leader not to wait for this server's slow disk, so that local clients needn't.
 
-        A disk that falls too far behind holds the leader back again, which limits the memory.
+        If the disk falls too far behind, backpressure applies again, which bounds memory use.
         """
         state, log = self.state, self.state.log
         if log.disk_is_slow and self.received_index > log.stable_index and state.leader:
@@ -113,7 +114,7 @@ class Follower:
             case ReadIndexResponse(context=context, read_index=read_index):
                 self.state.reads.append(ReadState(context, read_index))
             case ReadIndex():
-                pass  # the sender repeats the request
+                pass  # the sender will retry
             case AppendResponse() | Received() | AppendReject() | HeartbeatResponse():
                 pass  # only a leader receives these
             case PreVoteResponse() | VoteResponse():
@@ -181,7 +182,7 @@ class Follower:
         prev_index, prev_term, entries = message.prev_index, message.prev_term, message.entries
         last_new_index = prev_index + len(entries)
         if prev_index < log.commit_index:
-            # Committed entries are the same in both logs (thesis 3.6.3), and may be compacted here.
+            # Committed entries match in both logs (thesis 3.6.3), and may already be compacted.
             entries = entries[log.commit_index - prev_index :]
             last_new_index = max(last_new_index, log.commit_index)
         elif not log.matches(prev_index, prev_term):
@@ -203,7 +204,7 @@ class Follower:
                 leader,
             )
             return
-        # Later entries of this log may differ from the leader's, so do not commit them.
+        # Later entries in this log may differ from the leader's, so do not commit them.
         log.commit_to(min(message.commit, last_new_index))
         state.acknowledge(leader, last_new_index)
         self.received_index = max(self.received_index, last_new_index)
@@ -215,7 +216,7 @@ class Follower:
     def _commit_to(self, leader: int, commit: int) -> None:
         """Commit entries that this server has acknowledged in this term.
 
-        Raises LogLost if an earlier run has acknowledged them and they are missing.
+        Raises LogLost if they were acknowledged before a restart and are now missing.
         """
         state, log = self.state, self.state.log
         if commit > log.last_index:
@@ -238,7 +239,7 @@ class Follower:
                 "%x ignored a malformed snapshot from %x", state.config.server_id, leader
             )
         elif meta.index <= log.commit_index:
-            # An outdated snapshot. Restoring it would undo applied entries.
+            # The snapshot is stale, and restoring it would undo applied entries.
             state.acknowledge(leader, log.commit_index)
         elif state.restoring is not None:
             state.logger.info(
@@ -249,7 +250,7 @@ class Follower:
                 state.restoring.id,
             )
         elif log.matches(meta.index, meta.term):
-            # The log contains all entries of the snapshot, so they only need to be applied.
+            # The log already has every entry that the snapshot covers, so just commit them.
             log.commit_to(meta.index)
             state.acknowledge(leader, meta.index)
         else:
@@ -261,7 +262,8 @@ class Follower:
                 meta.index,
                 meta.term,
             )
-            # Remove the whole log, because later entries conflict with the snapshot (thesis 5).
+            # Discard the whole log, because any later entries conflict with the snapshot (thesis
+            # 5).
             log.restore(meta.id, meta.time)
             state.configuration = meta.configuration
             state.restoring = state.unwritten_snapshot = meta
@@ -270,7 +272,7 @@ class Follower:
     def _campaign_for_transfer(self, leader: int) -> Transition | None:
         state = self.state
         if state.log.disk_full:
-            return None  # the leader asks another voter
+            return None  # the leader will ask another voter
         reason = state.reason_not_to_campaign()
         if reason:
             state.logger.info(
@@ -281,5 +283,5 @@ class Follower:
             )
             return None
         state.transferred_by, state.transfer_term = leader, state.term + 1
-        # Without pre-votes, because the others still hear the leader and would refuse them.
+        # Skip the pre-vote, which the others would reject because they still hear from the leader.
         return Campaign(pre_vote=False, transfer=True)

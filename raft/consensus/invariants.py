@@ -48,12 +48,12 @@ _NEXT_ROLES: Final = {
 
 
 class Moment(NamedTuple):
-    """The state of a core at one moment, without its role's own state and its waiting messages.
+    """An observation of a core's state, excluding role-specific state and queued messages.
 
-    All values are immutable. So if two moments are equal, the second needs no check.
+    All fields are immutable, so a moment that equals the previous one does not need to be checked.
     """
 
-    is_checked: bool  # False if the moment was only observed, so that it differs from checked ones
+    is_checked: bool  # False for moments from `observe`, so that they never equal a checked one
     # These change rarely; see _SLOW_FIELDS.
     term: int
     vote: int
@@ -70,8 +70,8 @@ class Moment(NamedTuple):
     last_entry: Entry | None
     commit_index: int
     commit_term: int
-    applied_index: int  # the log's
-    restored_index: int  # the core's
+    applied_index: int  # according to the log
+    restored_index: int  # the core's applied index
     applying_index: int
     stable_index: int
     writing_index: int
@@ -82,7 +82,7 @@ class Moment(NamedTuple):
     unwritten_snapshot: SnapshotMeta | None
     evicted_index: int
     restore: SnapshotMeta | None
-    match_indexes: Mapping[int, int]  # a leader's
+    match_indexes: Mapping[int, int]  # empty except on a leader
 
     @property
     def last_id(self) -> EntryID:
@@ -106,7 +106,7 @@ def observe(core: Core) -> Moment:
 
 
 def check(before: Moment | None, core: Core) -> Moment:
-    """Assert all invariants. Return the current moment, which is `before` for the next call."""
+    """Assert all invariants, and return the moment to pass as `before` on the next call."""
     fields = _observe(core, is_checked=True)
     is_same = fields == before
     if before is None or not is_same:
@@ -133,11 +133,11 @@ def check(before: Moment | None, core: Core) -> Moment:
 
 
 def _observe(core: Core, *, is_checked: bool) -> tuple[object, ...]:
-    """Return the fields of a `Moment`, in their order."""
+    """Return the fields of a `Moment` as a plain tuple."""
     state, log, role = core._state, core.log, core._elections.role
     snapshot, entries = state.snapshot, log._entries
     base, commit_index = log.base, log.commit_index
-    # Not with `log.term`, because the log is not checked yet.
+    # Avoid `log.term`, because the log has not been checked yet.
     position = commit_index - base.index - 1
     if 0 <= position < len(entries):
         commit_term = entries[position].term
@@ -217,7 +217,7 @@ def _check_shared(core: Core, now: Moment) -> None:
 
 @lru_cache(maxsize=256)
 def _check_configuration(configuration: Configuration) -> None:
-    """Assert the invariants of a configuration, once for each value."""
+    """Assert the invariants of a configuration, caching the result."""
     check_configuration(configuration)
 
 
@@ -291,7 +291,7 @@ def _check_progress(core: Core, leader: Leader) -> None:
 
 
 def _check_step(before: Moment, after: Moment) -> None:
-    """Assert invariants 10, 12, 13 and the term in 9."""
+    """Assert invariants 10, 12 and 13, and the part of invariant 9 about the term."""
     assert before.term <= after.term, f"term {before.term} -> {after.term}"
     assert after.role in _NEXT_ROLES[before.role], f"{before.role} became {after.role}"
     if after.term == before.term:

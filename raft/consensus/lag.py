@@ -16,7 +16,7 @@ PROBE_SECONDS: Final = 1.0
 
 
 class Lag:
-    """The time that an index takes to reach the place where the log ended."""
+    """Measures how long an index takes to catch up with a previous end of the log."""
 
     __slots__ = ("_previous_ticks", "_target_index", "_waited_ticks")
 
@@ -27,11 +27,11 @@ class Lag:
 
     @property
     def ticks(self) -> int:
-        """The longer of the current wait and the previous one, so that a lasting lag is steady."""
+        """The longer of the current and previous waits, so that persistent lag reads as steady."""
         return max(self._waited_ticks, self._previous_ticks)
 
     def tick(self, raft_index: int, last_index: int) -> None:
-        """Advance the time by one tick, given the index and the current end of the log."""
+        """Advance the clock by one tick, given the tracked index and the current end of the log."""
         if raft_index >= min(self._target_index, last_index):
             self._previous_ticks, self._waited_ticks = self._waited_ticks, 0
             self._target_index = last_index

@@ -1,12 +1,12 @@
-"""The leader: appends entries, and commits what a quorum has (thesis 3.5, 3.6).
+"""The leader role: appends entries, and commits those that reach a quorum (thesis 3.5, 3.6).
 
-The methods that handle messages and proposals only change the state. Then `flush` lets `Replicator`
-send each follower everything it needs, so that many proposals share one message.
+The message and proposal handlers only update state. `flush` then has `Replicator` send each
+follower everything it needs, so that many proposals are batched into one message.
 
-The leader writes its own log in parallel with its followers (thesis 10.2.1). It counts its own disk
-when `Core` returns its AppendResponse after the write.
+The leader writes its own log in parallel with its followers (thesis 10.2.1). Its own disk counts
+towards the quorum once `Core` hands back its AppendResponse after the write.
 
-`Elections` has already handled the term of each message, and it answers vote requests.
+`Elections` checks the term of each message before it gets here, and responds to vote requests.
 """
 
 from typing import Final, assert_never
@@ -59,8 +59,8 @@ from raft.messages import (
 from raft.types import CONFIG, NOOP, NORMAL, Entry
 
 _LEAVE_JOINT: Final = encode_change(ConfigChange(()))
-# A learner can become a voter if it lacks at most this many entries. The newest ones are always in
-# flight.
+# A learner can be promoted if it is at most this many entries behind. Some lag must be allowed,
+# because the newest entries are always in flight.
 MAX_LEARNER_LAG: Final = 1_000
 
 
@@ -68,10 +68,11 @@ class Leader:
     """The only server that may append to the log in this term.
 
     Invariants:
-      1. `progress` has exactly the servers of the configuration.
-      2. A configuration change is appended only when the entry at `pending_config_index` is
-         applied.
-      3. `deferred_reads` is empty once an entry of this term is committed.
+
+    1. `progress` contains exactly the servers in the configuration.
+    2. A configuration change is appended only after the entry at `pending_config_index` has been
+       applied.
+    3. `deferred_reads` is empty once an entry from this term is committed.
     """
 
     __slots__ = (
@@ -92,53 +93,53 @@ class Leader:
     )
 
     def __init__(self, state: State) -> None:
-        """Append a no-op, because the entries of earlier terms commit only with one of this term.
+        """Append a no-op, since entries from earlier terms commit only with one from this term.
 
-        Without it, reads and entries of earlier terms would wait for the next proposal (thesis
+        Without it, those entries and all reads would have to wait for the next proposal (thesis
         3.6.2, 6.4).
         """
         self.state = state
         self._replicator = Replicator(state)
         state.log_is_complete = True
         log = state.log
-        # Sorted by ID, so that messages leave in the same order in each run.
+        # Sorted by ID, so that messages are sent in a deterministic order.
         self.progress = {
             server_id: self._new_progress(log.last_index + 1)
             for server_id in state.configuration.servers
         }
         self.noop_index = log.last_index + 1
-        # The last configuration change, or the no-op. All changes of earlier leaders come before
-        # the no-op. The no-op must be committed first, because otherwise two leaders could commit
-        # different changes with quorums that do not overlap (thesis 4.1, corrected on the mailing
-        # list raft-dev in 2015).
+        # The index of the last configuration change, or of the no-op, which follows all changes by
+        # earlier leaders. The no-op must commit first, because otherwise two leaders could commit
+        # different changes with quorums that do not overlap (thesis 4.1, as corrected on the
+        # raft-dev mailing list in 2015).
         self.pending_config_index = self.noop_index
         self._time = ClusterTime(log.last_time, state.clock, state.config.election_nanoseconds)
         self._append_entry(NOOP, b"")
         self.uncommitted_bytes = log.size_since(log.commit_index)
         self.reads = ReadQueue()
-        # The requester and context of reads that wait for a commit in this term (thesis 6.4).
+        # (requester, context) of each read that is waiting for a commit in this term (thesis 6.4).
         self.deferred_reads: list[tuple[int, int]] = []
         self.leadership_transfer = LeadershipTransfer(state)
         self._ticks = 0
         # Whether `flush` may have anything to send.
         self.needs_flush = True
-        # Followers that answered a heartbeat but lack entries. They receive an Append even without
-        # new entries, because its rejection shows whether earlier messages were lost.
+        # Followers that responded to a heartbeat but are missing entries. They are sent an Append
+        # even if there is nothing new, because a rejection reveals that earlier messages were lost.
         self._append_due: set[int] = set()
-        # Whether the disk of a follower may be full.
+        # Whether any follower's disk may be full.
         self._lacks_room = False
 
     def cluster_time(self) -> int:
-        """Return the cluster time of this moment."""
+        """Return the current cluster time."""
         return self._time.advance()
 
     # ------------------------------------------------------------------------------- inputs
 
     def tick(self) -> Transition | None:
-        """Advance the time by one tick.
+        """Advance the clock by one tick.
 
-        Step down if no quorum answers, so that clients do not wait for a leader that was cut off
-        (thesis 6.2).
+        The leader steps down if no quorum responds, so that clients are not left waiting for a
+        partitioned leader (thesis 6.2).
         """
         config = self.state.config
         self._ticks += 1
@@ -180,7 +181,7 @@ class Leader:
             case ReadIndex(context=context):
                 self._add_read(sender, context)
             case Append() | CommitTo() | Heartbeat() | InstallSnapshot():
-                # Impossible without a bug, because a term has one leader (thesis 3.4).
+                # This indicates a bug, because a term has at most one leader (thesis 3.4).
                 self.state.logger.error(
                     "%x ignored a message from %x, which also claims to be the leader of term %d",
                     self.state.config.server_id,
@@ -232,29 +233,29 @@ class Leader:
             self.leadership_transfer.matched(transferee, self.progress[transferee].match_index)
 
     def unreachable(self, server_id: int) -> None:
-        """Handle the loss of messages to this server."""
+        """Handle a report that messages to the given server are being lost."""
         progress = self.progress.get(server_id)
         if progress is not None and progress.state is ProgressState.REPLICATE:
             progress.become_probe()
             self.needs_flush = True
 
     def reachable(self, server_id: int) -> None:
-        """Send a heartbeat at once to a server that can be reached again.
+        """Send an immediate heartbeat to a server that has become reachable again.
 
-        Its answer shows which entries it lacks.
+        Its response prompts the leader to find out which entries it is missing.
         """
         progress = self.progress.get(server_id)
         if progress is not None:
             self._replicator.send_heartbeat(server_id, progress, self.reads.round)
 
     def receiving(self, server_id: int) -> None:
-        """Count a server as active, because its responses wait behind the data that it sends."""
+        """Mark a server as active, because its responses may be queued behind a large message."""
         progress = self.progress.get(server_id)
         if progress is not None:
             progress.heard()
 
     def active_match_indexes(self) -> list[int]:
-        """Return how far the logs of the responsive followers are known to match."""
+        """Return the match indexes of the responsive followers."""
         return [progress.match_index for progress in self._active_followers()]
 
     def has_follower_before(self, raft_index: int) -> bool:
@@ -269,16 +270,16 @@ class Leader:
         ]
 
     def snapshot_reported(self, server_id: int, *, delivered: bool) -> None:
-        """Handle the result of sending a snapshot to this server."""
+        """Handle the result of sending a snapshot to the given server."""
         progress = self.progress.get(server_id)
         if progress is not None:
             progress.snapshot_reported(delivered=delivered)
 
     def applied(self) -> None:
-        """Leave a joint configuration when it is applied.
+        """Start leaving a joint configuration once it has been applied.
 
-        Until then, each decision also needs a majority of the old voters, which may be about to
-        stop (thesis 4.3).
+        Until the cluster leaves it, each decision also needs a majority of the old voters, which
+        may be about to shut down (thesis 4.3).
         """
         state = self.state
         if state.configuration.voters_outgoing:
@@ -289,7 +290,7 @@ class Leader:
                 self.needs_flush = True
 
     def configured(self) -> None:
-        """Handle a change of the configuration."""
+        """Handle a configuration change."""
         state = self.state
         known = self.progress
         self.progress = {}
@@ -297,13 +298,13 @@ class Leader:
             progress = known.get(server_id)
             if progress is None:
                 progress = self._new_progress(state.log.last_index + 1)
-                # It counts as active at first, so that it has time to respond.
+                # Treat a new server as active at first, so that it has time to respond.
                 progress.heard()
             self.progress[server_id] = progress
         for server_id in sorted(known.keys() - self.progress.keys() - {state.config.server_id}):
             self._replicator.notify_removed(server_id, known[server_id])
         self.leadership_transfer.configured()
-        # Entries and reads may have a quorum in the new configuration.
+        # Pending entries and reads may already have a quorum in the new configuration.
         self._advance_commit()
         self._confirm_reads()
         self.needs_flush = True
@@ -346,13 +347,13 @@ class Leader:
         self.needs_flush = False
         if self.reads.needs_heartbeat:
             self._send_heartbeats()
-            self._confirm_reads()  # a single server needs no answers
+            self._confirm_reads()  # a single server does not need to wait for responses
         own = self.state.config.server_id
-        # Followers with the same progress share one object.
+        # Followers with the same next index share one Append object.
         shared: dict[int, Append] = {}
         for server_id, progress in self.progress.items():
             if server_id != own and not progress.paused:
-                # A probe is useful without entries, because its answer shows where the logs agree.
+                # Even an empty probe is useful, because the response shows where the logs match.
                 is_due = progress.state is ProgressState.PROBE or server_id in self._append_due
                 self._replicator.send_log(server_id, progress, shared, is_due=is_due)
         self._append_due.clear()
@@ -378,7 +379,7 @@ class Leader:
     def _has_caught_up(self, server_id: int) -> bool:
         """Return whether a server has nearly the whole log.
 
-        A voter without it could delay all commits until it has (thesis 4.2.1).
+        A voter that is far behind could stall all commits until it catches up (thesis 4.2.1).
         """
         progress = self.progress[server_id]
         is_near = self.state.log.last_index - progress.match_index <= MAX_LEARNER_LAG
@@ -393,7 +394,7 @@ class Leader:
         state = self.state
         before = self.uncommitted_bytes
         after = before + len(data) + ENTRY_OVERHEAD
-        # One proposal is always accepted, or a very large one would never be.
+        # Always allow one uncommitted proposal, or an oversized one could never be accepted.
         if after > state.config.max_uncommitted_bytes and before > 0:
             raise ProposalDropped(LOG_FULL)
         self.uncommitted_bytes = after
@@ -481,7 +482,7 @@ class Leader:
             self.needs_flush = True
 
     def _check_room(self) -> None:
-        """Raise ProposalDropped if the proposals of clients cannot be committed or written."""
+        """Raise ProposalDropped if full disks prevent proposals from being written or committed."""
         state = self.state
         writers = {
             server_id
@@ -497,10 +498,11 @@ class Leader:
             raise ProposalDropped(MOVING)
 
     def _is_blocked(self) -> bool:
-        """Return whether full disks block the no-op, but another server could commit its own.
+        """Return whether full disks block this leader's no-op, but would not block another's.
 
-        A quorum has no room for some entries before the no-op, so they are not committed. A server
-        without them can lead if a quorum votes for it, and a quorum has all of its entries.
+        In that case, a quorum has no space for some entries before the no-op, so those entries are
+        uncommitted. A server without them can take over if it can win a quorum of votes and all of
+        its own entries are already on a quorum.
         """
         configuration, servers = self.state.configuration, self.progress.items()
         if self.state.log.commit_index >= self.noop_index:
@@ -545,11 +547,12 @@ class Leader:
         return self.progress[server_id].match_index
 
     def _advance_commit(self) -> None:
-        """Commit the entries that a quorum has, if they include one of this term.
+        """Commit the entries stored on a quorum, provided that they include one from this term.
 
-        An entry of an earlier term can be on a quorum, and still be replaced. Another server may
-        have a last entry with a later term, win the next election, and send its own log. When a
-        quorum has an entry of this term, no such server can win (thesis 3.6.2, figure 3.7).
+        An entry from an earlier term can be on a quorum and still be overwritten: another server
+        whose last entry has a later term could win the next election and replicate its own log.
+        Once a quorum has an entry from this term, no such server can win (thesis 3.6.2, figure
+        3.7).
         """
         state = self.state
         log = state.log
@@ -565,7 +568,7 @@ class Leader:
     def _add_read(self, requester: int, context: int) -> None:
         commit_index = self.state.log.commit_index
         if commit_index < self.noop_index:
-            # More entries of earlier terms may be committed than this leader knows (thesis 6.4).
+            # The commit index may be stale until an entry from this term commits (thesis 6.4).
             self.deferred_reads.append((requester, context))
         else:
             self.reads.add(requester, context, commit_index)

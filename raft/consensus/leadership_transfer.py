@@ -1,10 +1,10 @@
 """Transfers leadership to another voter (thesis 3.10, 4.2.2).
 
-There are two cases. An operator names the next leader. Or the leader must leave, because it is no
-longer a voter or its disk is full, and any other voter may take over.
+There are two cases: either an operator names the next leader, or the leader must step aside because
+it is no longer a voter or its disk is full, and any other voter may take over.
 
-The leader only asks the other voter to start an election. It becomes a follower when it sees the
-higher term of that election.
+The leader only asks the other voter to start an election. It becomes a follower when it sees that
+election's higher term.
 """
 
 from collections.abc import Mapping
@@ -16,29 +16,30 @@ from raft.messages import TimeoutNow
 
 
 class LeadershipTransfer:
-    """The leadership transfers of one leader.
+    """A leader's state for transferring leadership.
 
     Invariants:
-      1. The transferee is 0 or another voter.
-      2. `leaving` is true exactly while the leader is not a voter.
+
+    1. The transferee is 0 or another voter.
+    2. `leaving` is true if and only if the leader is not a voter.
     """
 
     __slots__ = ("_end_tick", "_requests", "leaving", "state", "transferee")
 
     def __init__(self, state: State) -> None:
         self.state = state
-        # The next leader that an operator has named; 0 for none.
+        # The successor that an operator has named, or 0.
         self.transferee = 0
-        # The leader is no longer a voter. It continues to lead, without counting itself, until
-        # another server is elected.
+        # Whether the leader is no longer a voter. If so, it keeps leading, without counting itself
+        # towards a quorum, until another server is elected.
         self.leaving = False
-        # The tick at which the current transfer is cancelled.
+        # The tick at which the current transfer times out.
         self._end_tick = 0
         # How many voters `find_successor` has asked.
         self._requests = 0
 
     def reason_to_reject(self) -> str:
-        """Explain why the leader rejects proposals at the moment; return "" if it accepts them."""
+        """Return why the leader is currently rejecting proposals, or "" if it accepts them."""
         if self.transferee:
             return TRANSFERRING
         return LEAVING if self.leaving else ""
@@ -64,12 +65,12 @@ class LeadershipTransfer:
         return True
 
     def tick(self, tick: int) -> None:
-        """Cancel a transfer that takes too long, because the leader rejects proposals during it."""
+        """Cancel a transfer that has timed out, because proposals are rejected while it lasts."""
         if self.transferee and tick >= self._end_tick:
             self._cancel("it takes too long")
 
     def matched(self, server_id: int, match_index: int) -> None:
-        """Ask the transferee to start an election if it has the whole log and so can win."""
+        """Ask the transferee to start an election once it has the whole log and can win."""
         state = self.state
         if server_id == self.transferee and match_index == state.log.last_index:
             state.logger.info(
@@ -80,12 +81,12 @@ class LeadershipTransfer:
             state.send(server_id, TimeoutNow())
 
     def configured(self) -> None:
-        """Handle a change of the configuration."""
+        """Handle a configuration change."""
         state = self.state
         if not state.is_voter and not self.leaving:
             # The leader must not step down before it has a successor. The remaining voters may not
-            # know that the change is committed. Then they need votes of removed servers, which
-            # refuse if their logs are longer (thesis 4.2.2).
+            # know that the change is committed, in which case they would need votes from removed
+            # servers, which deny them if their own logs are longer (thesis 4.2.2).
             state.logger.info("%x is no longer a voter", state.config.server_id)
             self.leaving = True
         if self.transferee and self.transferee not in state.configuration.voters:
@@ -106,7 +107,7 @@ class LeadershipTransfer:
             and progress[voter].match_index == state.log.last_index
         ]
         if candidates:
-            # Another one each time, because a voter may be unable to campaign.
+            # Rotate through the candidates, because one of them may be unable to campaign.
             state.send(candidates[self._requests % len(candidates)], TimeoutNow())
             self._requests += 1
 

@@ -6,8 +6,8 @@ heartbeats in rounds:
 
 1. A read arrives. It waits for the next round, because the heartbeats of the current round were
    sent before the read began.
-2. The leader begins a round and sends its number with the heartbeats. The answers repeat it.
-3. When a quorum has answered, the leader confirms all reads that waited for this round.
+2. The leader begins a round and includes its number in the heartbeats. The responses echo it.
+3. Once a quorum has responded, the leader confirms all reads that were waiting for this round.
 """
 
 from collections import deque
@@ -18,7 +18,7 @@ from raft.types import Configuration
 
 
 class ConfirmedRead(NamedTuple):
-    """The server `requester` may serve the reads of `context` when it has applied `read_index`."""
+    """Permission for `requester` to serve the reads for `context` once it applies `read_index`."""
 
     requester: int
     context: int
@@ -26,14 +26,15 @@ class ConfirmedRead(NamedTuple):
 
 
 class ReadQueue:
-    """The unconfirmed reads of one leader in one term.
+    """A leader's unconfirmed reads in one term.
 
-    The leader adds no read before it has committed an entry of its own term. Until then, its commit
-    index may lack entries that the previous leader has committed (thesis 6.4).
+    The leader adds reads only after it has committed an entry from its own term. Until then, its
+    commit index may not cover everything that the previous leader committed (thesis 6.4).
 
     Invariants:
-      1. The reads are sorted by the round that they wait for, which is at most `round` + 1.
-      2. No server has answered a round that has not begun.
+
+    1. The reads are sorted by the round that they are waiting for, which is at most `round` + 1.
+    2. No server has acknowledged a round that has not begun.
     """
 
     __slots__ = ("_answered", "_reads", "round")
@@ -41,9 +42,9 @@ class ReadQueue:
     def __init__(self) -> None:
         # The current round; 0 before the first.
         self.round = 0
-        # Each read with the round that confirms it, in the order of arrival.
+        # (round that confirms the read, read), in order of arrival.
         self._reads: deque[tuple[int, ConfirmedRead]] = deque()
-        # The latest round that each server has answered.
+        # The latest round that each server has acknowledged.
         self._answered: dict[int, int] = {}
 
     @property
@@ -61,14 +62,14 @@ class ReadQueue:
         self._reads.append((self.round + 1, ConfirmedRead(requester, context, commit_index)))
 
     def begin_round(self) -> int:
-        """Return the round for the next heartbeats, which is a new one if a read waits for it."""
+        """Return the round for the next heartbeats, starting a new one if a read needs it."""
         if self.needs_heartbeat:
             self.round += 1
         return self.round
 
     def acknowledged(self, server: int, read_round: int) -> None:
-        """Record that `server` has answered a heartbeat of `read_round`."""
-        # Ignore a round that has not begun, because it cannot be the answer to a heartbeat.
+        """Record that `server` has responded to a heartbeat from `read_round`."""
+        # Ignore rounds that have not begun, because no real heartbeat carried them.
         if self._answered.get(server, 0) < read_round <= self.round:
             self._answered[server] = read_round
 
@@ -78,7 +79,7 @@ class ReadQueue:
             return []
 
         def answered_round(server: int) -> int:
-            # The leader needs no heartbeat to itself, so a single server confirms reads at once.
+            # The leader counts itself without a heartbeat, so a lone server confirms reads at once.
             return self.round + 1 if server == own_id else self._answered.get(server, 0)
 
         confirmed_round = joint_committed_index(configuration, answered_round)

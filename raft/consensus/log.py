@@ -1,18 +1,18 @@
-"""The log in memory: the entries that no snapshot replaces yet, and how far each of them is.
+"""The in-memory log: the entries that have not been compacted, and the indexes that track them.
 
     base        the entry before the first one in memory; older entries are compacted
     applied     applied to the state machine
     committed   on a majority of the servers, so it will never change
     stable      durable on this server's disk
-    writing     durable, or in the write that is in progress
+    writing     durable, or part of the write in progress
     last        the end of the log
 
 The log does no I/O. Its owner writes the entries that `unwritten()` returns, and reports the result
 with `mark_stable()`.
 
-While the disk is full, new proposals stay in memory only. The server still applies them when they
-are committed, but it never acknowledges them, and they do not count in its votes. So the cluster
-can lose them with this server, like everything that a stopped server has not received.
+While the disk is full, new proposals are kept only in memory. The server still applies them once
+they are committed, but it never acknowledges them and ignores them when voting. Losing them in a
+crash is therefore harmless: to the cluster, it is as if this server had never received them.
 """
 
 from array import array
@@ -23,8 +23,8 @@ from typing import Final
 
 from raft.types import NO_ENTRY, NORMAL, Entry, EntryID
 
-# The size of an entry without its data, so that the byte limits also bound the number of empty
-# entries. It is about the size of the other fields in a message.
+# The size of an entry excluding its data, which makes the byte limits bound the number of empty
+# entries too. It approximates the encoded size of the other fields.
 ENTRY_OVERHEAD: Final = 24
 _UNLIMITED: Final = 1 << 62
 
@@ -67,7 +67,7 @@ class Log:
         commit_index: int,
         applied_index: int,
     ) -> None:
-        # The entry before the first one in memory. NO_ENTRY if no entry was compacted.
+        # The entry before the first one in memory, or NO_ENTRY if nothing has been compacted.
         self.base = base
         self.base_time = base_time
         self.last_index = base.index
@@ -76,15 +76,15 @@ class Log:
         self.commit_index = commit_index
         self.applied_index = applied_index
         self._entries: list[Entry] = []
-        # The total size of the entries up to each position, starting with base. So the size of a
-        # range is a difference, and a bisection finds how many entries fit into a message. An array
-        # needs a fifth of the memory of a list.
+        # Cumulative entry sizes, starting at base. The size of a range is then a subtraction, and a
+        # binary search finds how many entries fit in a message. An array uses a fifth of the memory
+        # of a list.
         self._byte_ends = array("q", [0])
         for entry in entries:
             self.append(entry)
         self.stable_index = self.last_index
         self.writing_index = self.last_index
-        # While the disk is full, it has no room for proposals after this entry.
+        # While the disk is full, proposals after this index are not written.
         self.room_index = _UNLIMITED
         # Whether the write in progress, or the one before it, has taken longer than a tick.
         self.disk_is_slow = False
@@ -108,7 +108,7 @@ class Log:
         return EntryID(self.commit_index, self.term(self.commit_index))
 
     def term(self, raft_index: int) -> int:
-        """Return the term of an entry from `base` on, or 0 beyond the end."""
+        """Return the term of an entry at or after `base`, or 0 if it is past the end of the log."""
         position = raft_index - self.base.index - 1
         if position >= 0:
             return self._entries[position].term if raft_index <= self.last_index else 0
@@ -116,35 +116,35 @@ class Log:
         return self.base.term
 
     def time(self, raft_index: int) -> int:
-        """Return the cluster time of an entry from `base` to the end."""
+        """Return the cluster time of an entry between `base` and the end of the log."""
         position = raft_index - self.base.index - 1
         assert -1 <= position < len(self._entries), f"no time of {raft_index} after {self.base}"
         return self._entries[position].time if position >= 0 else self.base_time
 
     def matches(self, raft_index: int, term: int) -> bool:
-        """Return whether the log contains this entry. False before `base`."""
+        """Return whether the log contains this entry, which is never true before `base`."""
         if not self.base.index <= raft_index <= self.last_index:
             return False
         return self.term(raft_index) == term
 
     @property
     def disk_full(self) -> bool:
-        """Whether the disk has no room for new proposals."""
+        """Whether the disk has no space for new proposals."""
         return self.room_index != _UNLIMITED
 
     @property
     def has_gap(self) -> bool:
-        """Whether the disk lacks entries that have left the memory.
+        """Whether entries were dropped from memory without having been written to disk.
 
-        A snapshot must replace them before the log on the disk can continue.
+        A snapshot must cover them before the on-disk log can continue.
         """
         return self.writing_index < self.base.index
 
     @property
     def writable_index(self) -> int:
-        """The end of the entries that are on the disk, or can be written now.
+        """The last entry that is on disk or can be written now.
 
-        The entries of Raft itself need little room, so there is a reserve for them.
+        Raft's internal entries are small, so space is reserved for them even on a full disk.
         """
         if self.has_gap:
             return self.writing_index
@@ -155,9 +155,9 @@ class Log:
 
     @property
     def promised_index(self) -> int:
-        """The last entry that counts in votes: the others are neither acknowledged nor committed.
+        """The last entry that counts when voting; later ones are unacknowledged and uncommitted.
 
-        It is the end of the log, except while the disk is full.
+        This is the end of the log, except while the disk is full.
         """
         return max(self.writable_index, self.commit_index)
 
@@ -173,10 +173,10 @@ class Log:
         return min(self.commit_index, self.stable_index)
 
     def is_up_to_date(self, last_index: int, last_term: int) -> bool:
-        """Return whether a log with this end is at least as up to date (thesis 3.6.1).
+        """Return whether a log ending in this entry is at least as up to date (thesis 3.6.1).
 
-        The term counts first, because a longer log may end with entries that a later leader has
-        replaced. A committed entry is on a majority, so a candidate without it loses the election.
+        Terms are compared first, because a longer log may end with entries that a later leader has
+        overwritten. A committed entry is on a majority, so a candidate that lacks it cannot win.
         """
         own_index = self.promised_index
         return (last_term, last_index) >= (self.term(own_index), own_index)
@@ -197,9 +197,9 @@ class Log:
         return NO_ENTRY
 
     def slice(self, first_index: int, max_bytes: int) -> list[Entry]:
-        """Return the entries from first_index on that fit into max_bytes, but at least one.
+        """Return as many entries from first_index as fit in max_bytes, but at least one.
 
-        Returns an empty list if first_index is beyond the end.
+        Returns an empty list if first_index is past the end of the log.
         """
         assert first_index > self.base.index, f"no entry {first_index} after {self.base}"
         return self._slice(first_index, self.last_index, max_bytes)
@@ -214,8 +214,8 @@ class Log:
     def append(self, entry: Entry) -> None:
         """Append an entry.
 
-        A leader uses no other change. So what its followers have acknowledged stays valid (thesis
-        3.5, Leader Append-Only).
+        A leader never changes its log in any other way, so its followers' acknowledgements stay
+        valid (thesis 3.5, Leader Append-Only).
         """
         raft_index, term, time = entry.index, entry.term, entry.time
         last_index, last_term, last_time = self.last_index, self.last_term, self.last_time
@@ -227,13 +227,13 @@ class Log:
         self.last_index, self.last_term, self.last_time = raft_index, term, time
 
     def merge(self, entries: Sequence[Entry]) -> bool:
-        """Add the leader's entries on a follower, whose log contains the entry before them.
+        """Merge the leader's entries into a follower's log, which must contain the preceding entry.
 
-        An existing entry is removed only if it conflicts with a new one. Otherwise a delayed Append
-        would remove entries that a later Append has added (thesis 3.5).
+        An existing entry is removed only if it conflicts with a new one. Otherwise, a delayed
+        Append would remove entries that a later Append has added (thesis 3.5).
 
-        Returns False and changes nothing if a term or time would decrease, which no correct leader
-        sends.
+        Returns False and changes nothing if a term or time would decrease, which cannot happen with
+        a correct leader.
         """
         if entries and entries[0].index <= self.last_index:
             entries = entries[self._count_known(entries) :]
@@ -248,10 +248,10 @@ class Log:
         return True
 
     def restore(self, base: EntryID, base_time: int) -> None:
-        """Replace the whole log by a snapshot that ends with the entry `base`.
+        """Replace the whole log with a snapshot whose last entry is `base`.
 
-        Its entries count as applied, because the state machine restores the snapshot before it
-        applies more entries.
+        The snapshot's entries count as applied, because the state machine restores it before
+        applying anything else.
         """
         assert base.index > self.commit_index, f"snapshot {base}, commit {self.commit_index}"
         self.base, self.base_time = base, base_time
@@ -264,20 +264,20 @@ class Log:
     # ------------------------------------------------------------------------------ durability
 
     def unwritten(self) -> list[Entry]:
-        """Return the entries that are in no write yet and can be written now."""
+        """Return the entries that can be written now and are not yet part of any write."""
         base_index, end = self.base.index, self.writable_index
         return self._entries[self.writing_index - base_index : end - base_index]
 
     def mark_writing(self) -> None:
-        """Record that a write with all entries of `unwritten()` has started."""
+        """Record that a write of all the `unwritten()` entries has started."""
         self.writing_index = self.writable_index
 
     def withdraw(self, first_index: int) -> None:
-        """Record that a write with the entries from first_index on had no room.
+        """Record that a write of the entries from first_index onward failed for lack of space.
 
-        They stay in memory until there is room.
+        The entries stay in memory until space is available.
         """
-        # If a snapshot has replaced the log since, `stable_index` is its end.
+        # If a snapshot has replaced the log in the meantime, it ends at `stable_index`.
         self.writing_index = max(self.stable_index, min(self.writing_index, first_index - 1))
         if self.disk_full:
             self.room_index = self.writing_index
@@ -288,19 +288,19 @@ class Log:
             self._truncate(self.promised_index + 1)
 
     def skip_to(self, raft_index: int) -> None:
-        """Write no entries up to raft_index, because a durable snapshot contains them."""
+        """Skip writing the entries up to raft_index, because a durable snapshot covers them."""
         self.writing_index = max(self.writing_index, raft_index)
 
     def report_disk_full(self, *, full: bool) -> None:
-        """Write no further proposals while the disk is full."""
+        """Stop writing new proposals while the disk is full, or resume when it has space."""
         if full != self.disk_full:
             self.room_index = self.last_index if full else _UNLIMITED
 
     def mark_stable(self, raft_index: int, term: int) -> None:
         """Record that the entries up to this one are durable."""
         # A new leader may have replaced the entry during the write, so check its term. If the same
-        # entry was added again since, `stable_index` waits for its second write, because the disk
-        # may contain the replacement.
+        # entry has since been appended again, `stable_index` waits for the second write, because
+        # the disk may hold the replacement.
         if self.stable_index < raft_index <= self.writing_index:
             # A compacted entry was committed, so it is never replaced.
             if raft_index <= self.base.index or self.matches(raft_index, term):
@@ -309,10 +309,10 @@ class Log:
     # -------------------------------------------------------------------------- commit and apply
 
     def commit_to(self, raft_index: int) -> bool:
-        """Raise the commit index to raft_index; return whether it has changed.
+        """Advance the commit index to raft_index, and return whether it changed.
 
-        An index beyond the end has no effect. It shows a mistake of the sender, which does not know
-        the entries of this log.
+        An index past the end of the log is ignored, because it means that the sender is mistaken
+        about which entries this log contains.
         """
         if not self.commit_index < raft_index <= self.last_index:
             return False
@@ -320,7 +320,7 @@ class Log:
         return True
 
     def committed_slice(self, max_bytes: int) -> list[Entry]:
-        """Return the next entries to apply that fit into max_bytes, but at least one if any."""
+        """Return the next entries to apply, up to max_bytes, but at least one if there are any."""
         return self._slice(self.applied_index + 1, self.applicable_index, max_bytes)
 
     def applied_to(self, raft_index: int) -> None:
@@ -329,8 +329,9 @@ class Log:
         self.applied_index = max(self.applied_index, raft_index)
 
     def compact(self, raft_index: int) -> None:
-        """Remove the entries up to raft_index. A durable snapshot must contain them, or replace
-        them later; see `has_gap`.
+        """Remove the entries up to raft_index.
+
+        A durable snapshot must cover them, either now or later; see `has_gap`.
         """
         assert raft_index <= self.applied_index, (
             f"compacting to {raft_index}, applied {self.applied_index}"
@@ -359,7 +360,7 @@ class Log:
     # ----------------------------------------------------------------------------------- parts
 
     def _count_known(self, entries: Sequence[Entry]) -> int:
-        """Return how many of the leader's `entries`, from the first on, the log contains."""
+        """Return the length of the prefix of `entries` that the log already contains."""
         for position, entry in enumerate(entries):
             # A compacted entry was committed, so it is the same in every log (thesis 3.6.3).
             if entry.index > self.base.index and not self.matches(entry.index, entry.term):
@@ -367,7 +368,7 @@ class Log:
         return len(entries)
 
     def _truncate(self, first_index: int) -> None:
-        """Remove the entry at first_index and all after it."""
+        """Remove the entry at first_index and all later ones."""
         assert first_index > self.commit_index, (
             f"entry {first_index} conflicts, commit {self.commit_index}"
         )

@@ -1,18 +1,18 @@
-"""What the leader knows about the log of one follower, and what it may send next.
+"""Tracks what the leader knows about a follower's log, and what it may send next.
 
 A follower is in one of three states:
 
-- **PROBE**: the leader does not know where the two logs agree. It sends one message at a time and
-  waits for the answer.
-- **REPLICATE**: the leader knows it, and sends entries without waiting for answers (thesis 10.2.1),
-  within limits.
+- **PROBE**: the leader does not know where the two logs match. It sends one message at a time and
+  waits for the response.
+- **REPLICATE**: the leader knows where they match, and pipelines entries without waiting for
+  responses (thesis 10.2.1), subject to flow control.
 - **SNAPSHOT**: the leader no longer has the entries that the follower needs. It sends a snapshot,
   and nothing else until it knows the result.
 
-The network may lose messages. So when a follower answers a heartbeat, the leader may send one more
-message, and a rejection of that message shows what is missing.
+Because the network may lose messages, each heartbeat response allows the leader to send one more
+message. If the follower rejects that message, the leader learns what is missing.
 
-A follower with a full or slow disk has entries in memory after `match_index`. The leader never
+A follower with a full or slow disk holds entries beyond `match_index` in memory. The leader never
 resends what the follower has accepted, unless the follower rejects the next message.
 """
 
@@ -41,31 +41,31 @@ class Progress:
       3. pending_snapshot_index is set in SNAPSHOT, and 0 in the other states.
     """
 
-    # The first entry to send next. In REPLICATE it is ahead of the acknowledgements.
+    # The next entry to send. In REPLICATE, it runs ahead of the acknowledgements.
     next_index: int
-    # The limits on messages in flight. The last message may exceed the bytes, so that an entry
-    # larger than the limit can be sent.
+    # Limits on the messages in flight. The last message may overshoot the byte limit, so that an
+    # entry larger than the limit can still be sent.
     max_inflight_messages: int
     max_inflight_bytes: int
-    # The follower's log equals the leader's up to this index, and is durable. 0 at first.
+    # The follower's log is durable and matches the leader's up to this index. Initially 0.
     match_index: int = 0
     state: ProgressState = ProgressState.PROBE
     # Whether the leader has heard from the follower within the last election timeout. A leader
-    # without a quorum of these steps down (thesis 6.2).
+    # steps down unless a quorum is active (thesis 6.2).
     recent_active: bool = False
     _silent_ticks: int = 0
-    # Whether the follower's disk is full, as of its last answer.
+    # Whether the follower's disk is full, as of its last response.
     lacks_room: bool = False
-    # Whether its disk is stalled, as of its last response to a heartbeat.
+    # Whether the follower's disk is stalled, as of its last heartbeat response.
     disk_stalled: bool = False
     # The last entry that a follower with a slow disk has in memory. A restart can lose it.
     received_index: int = 0
-    # How long entries take to reach its disk.
+    # How long entries take to reach the follower's disk.
     lag: Lag = field(default_factory=Lag)
     pending_snapshot_index: int = 0
-    # From the start of a snapshot until the follower has all committed entries. The leader ends it.
+    # Set when a snapshot starts, and cleared by the leader once the follower has caught up.
     is_catching_up: bool = False
-    # The highest commit index that was sent to the follower and not lost. The leader updates it.
+    # The highest commit index sent to the follower and not known to be lost. Set by the leader.
     sent_commit: int = 0
     # Whether the leader may send only heartbeats.
     paused: bool = False
@@ -75,7 +75,7 @@ class Progress:
 
     @property
     def inflight_full(self) -> bool:
-        """Whether the next message must be without entries."""
+        """Whether the flow-control window is full, so that only empty messages may be sent."""
         return (
             len(self._inflight) >= self.max_inflight_messages
             or self._inflight_bytes >= self.max_inflight_bytes
@@ -87,18 +87,18 @@ class Progress:
         return self.match_index if self.state is ProgressState.REPLICATE else self.next_index - 1
 
     def heard(self) -> None:
-        """Record a sign of life."""
+        """Record that the leader has heard from the follower."""
         self.recent_active = True
         self._silent_ticks = 0
 
     def tick(self, election_ticks: int) -> None:
-        """Advance the time by one tick."""
+        """Advance the clock by one tick."""
         self._silent_ticks += 1
         if self._silent_ticks > election_ticks:
             self.recent_active = False
 
     def sent_entries(self, last_index: int, size_bytes: int) -> None:
-        """Record that an Append was sent. An empty one has its prev_index as last_index."""
+        """Record that an Append was sent. For an empty one, pass its prev_index as last_index."""
         if self.state is ProgressState.REPLICATE:
             assert last_index >= self.next_index - 1, f"sent {last_index}, next {self.next_index}"
             if last_index >= self.next_index:
@@ -111,11 +111,11 @@ class Progress:
             self.paused = True
 
     def acknowledged(self, match_index: int) -> None:
-        """Record that the follower's log equals the leader's up to match_index.
+        """Record that the follower's log matches the leader's up to match_index.
 
-        This ends PROBE, and also SNAPSHOT if match_index reaches the end of the snapshot.
+        This leaves PROBE, and also leaves SNAPSHOT if match_index covers the snapshot.
         """
-        # Answers may arrive twice or out of order, so only the highest counts.
+        # Responses may be duplicated or reordered, so only the highest index counts.
         if match_index < self.match_index:
             return
         is_new = match_index > self.match_index
@@ -140,32 +140,32 @@ class Progress:
         self.paused = self.inflight_full
 
     def disk_is_full(self) -> None:
-        """Record that the follower keeps new entries in memory, because its disk has no room.
+        """Record that the follower is keeping new entries in memory because its disk is full.
 
-        It needs no limit for messages in flight, because its disk does not delay its answers.
+        The in-flight window is reset, because the follower no longer waits for its disk to respond.
         """
         self.lacks_room = True
         if self.state is not ProgressState.SNAPSHOT:
             self.become_replicate()
 
     def rejected(self, rejected_index: int, hint_next: int) -> bool:
-        """Handle an AppendReject; return False if it is outdated.
+        """Handle an AppendReject, and return False if it is stale.
 
         hint_next is the entry after the last one that may match, according to the follower's hint
-        and the leader's log. Each rejection decreases next_index, so the search ends.
+        and the leader's log. Each rejection decreases next_index, so the search terminates.
         """
-        # A follower that has lost acknowledged entries rejects them too. The leader must not send
-        # them again, because the entries may be committed with the help of that acknowledgement.
+        # A follower that has lost acknowledged entries also rejects them. The leader must not
+        # simply resend them, because that acknowledgement may have counted towards their commit.
         if rejected_index <= self.match_index:
             return False
         if self.state is ProgressState.SNAPSHOT:
-            return False  # the answer to an Append from before the snapshot
+            return False  # a response to an Append sent before the snapshot
         if self.state is ProgressState.REPLICATE:
             if rejected_index >= self.next_index:
-                return False  # the answer to an Append from before REPLICATE
+                return False  # a response to an Append sent before entering REPLICATE
             self.become_probe()
         elif rejected_index != self.next_index - 1:
-            return False  # the answer to an earlier probe
+            return False  # a response to an earlier probe
         self.received_index = 0
         self.next_index = max(self.match_index + 1, min(rejected_index, hint_next))
         self.sent_commit = min(self.sent_commit, self.next_index - 1)
@@ -175,12 +175,12 @@ class Progress:
     def heartbeat_answered(self) -> None:
         """Allow one more message, because the network may have lost the earlier ones."""
         self.heard()
-        self.lacks_room = False  # otherwise, the follower says so next
+        self.lacks_room = False  # if its disk is still full, the follower reports that next
         if self.state is not ProgressState.SNAPSHOT:
             self.paused = False
 
     def become_probe(self) -> None:
-        """Search for the last matching entry, starting with the end of a pending snapshot."""
+        """Enter PROBE to find the last matching entry, starting after any pending snapshot."""
         received = self.next_index - 1 if self.lacks_room else self.received_index
         last_index = max(self.match_index, self.pending_snapshot_index, received)
         self._reset(ProgressState.PROBE, last_index + 1)
@@ -188,11 +188,11 @@ class Progress:
         self.sent_commit = min(self.sent_commit, self.next_index - 1)
 
     def become_replicate(self) -> None:
-        """Send all entries that the follower has not accepted, without waiting for answers."""
+        """Enter REPLICATE, in which entries are sent without waiting for responses."""
         self._reset(ProgressState.REPLICATE, max(self.match_index + 1, self.next_index))
 
     def become_snapshot(self, snapshot_index: int) -> None:
-        """Send a snapshot that ends at snapshot_index."""
+        """Enter SNAPSHOT, to send a snapshot that ends at snapshot_index."""
         assert snapshot_index > self.match_index, f"{snapshot_index} behind {self.match_index}"
         self._reset(ProgressState.SNAPSHOT, snapshot_index + 1)
         self.pending_snapshot_index = snapshot_index
@@ -201,9 +201,9 @@ class Progress:
         self.paused = True
 
     def snapshot_reported(self, *, delivered: bool) -> None:
-        """Leave SNAPSHOT, and wait for an answer of the follower before sending more."""
+        """Leave SNAPSHOT, and wait for a response from the follower before sending more."""
         if self.state is not ProgressState.SNAPSHOT:
-            return  # the follower's acknowledgement has arrived first
+            return  # the follower's acknowledgement arrived first
         if not delivered:
             self.pending_snapshot_index = 0
         self.become_probe()

@@ -1,8 +1,7 @@
-"""Majorities: which entries are committed, and which server has won an election.
+"""Quorum calculations: which entries are committed, and whether a server has won an election.
 
-In a joint configuration a decision needs a majority of the old voters and one of the new voters
-(thesis 4.3). Only voters count. A configuration without voters commits nothing and elects no
-leader.
+In a joint configuration, a decision needs majorities of both the old and the new voters (thesis
+4.3). Only voters count. A configuration without voters commits nothing and elects no leader.
 """
 
 from collections.abc import Callable, Collection, Mapping, Sequence
@@ -14,8 +13,8 @@ from raft.types import Configuration
 class VoteResult(Enum):
     """The state of an election."""
 
-    PENDING = "pending"  # it depends on the missing votes
-    LOST = "lost"  # the missing votes cannot win it any more
+    PENDING = "pending"  # the outcome depends on the outstanding votes
+    LOST = "lost"  # the outstanding votes are too few to win
     WON = "won"
 
 
@@ -52,7 +51,7 @@ def vote_result(configuration: Configuration, votes: Mapping[int, bool]) -> Vote
 
 
 def has_quorum(configuration: Configuration, servers: Collection[int]) -> bool:
-    """Return whether `servers` contain a quorum of `configuration`."""
+    """Return whether `servers` includes a quorum of `configuration`."""
     if not _has_majority(configuration.voters, servers):
         return False
     outgoing = configuration.voters_outgoing

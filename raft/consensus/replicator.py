@@ -1,6 +1,6 @@
-"""What the leader sends to one follower: entries, its commit index, snapshots and heartbeats.
+"""Sends a leader's entries, commit index, snapshots and heartbeats to its followers.
 
-`raft.consensus.progress` decides how much may be in flight. The leader decides when to send.
+`raft.consensus.progress` decides how much may be in flight, and the leader decides when to send.
 """
 
 from raft.consensus.progress import Progress, ProgressState
@@ -19,10 +19,10 @@ class Replicator:
     def send_log(
         self, server_id: int, progress: Progress, shared: dict[int, Append], *, is_due: bool
     ) -> None:
-        """Send Appends until the follower has everything, or must answer first.
+        """Send Appends until the follower is up to date or flow control pauses it.
 
-        `shared` has the Append for each next_index. With `is_due`, the follower receives at least
-        one Append, also if there is no new entry.
+        `shared` caches the Append for each next_index. If `is_due` is set, at least one Append is
+        sent even if there are no new entries.
         """
         log = self._state.log
         while not progress.paused:
@@ -36,7 +36,7 @@ class Replicator:
                 return
             is_due = False
             if progress.inflight_full:
-                # All messages in flight may be lost. The rejection of an empty Append shows that.
+                # Everything in flight may have been lost, which an empty Append would reveal.
                 append = self._make_append(next_index, with_entries=False)
             else:
                 found = shared.get(next_index)
@@ -49,16 +49,16 @@ class Replicator:
             progress.sent_commit = append.commit
 
     def send_heartbeat(self, server_id: int, progress: Progress, read_round: int) -> None:
-        """Show a follower that the leader is alive, and confirm reads with its answer."""
+        """Send a heartbeat, which asserts leadership and whose response confirms pending reads."""
         state = self._state
-        # Later entries of the follower's log may differ, so it must not commit them.
+        # Later entries in the follower's log may differ from the leader's, so it can't commit them.
         commit = min(state.log.commit_index, progress.match_index)
         state.send(server_id, Heartbeat(commit, read_round, state.can_commit))
 
     def notify_removed(self, server_id: int, progress: Progress) -> None:
-        """Send the commit index to a removed server, so that it learns about its removal.
+        """Send the commit index to a removed server, so that it learns of its removal.
 
-        This is the last message to it.
+        This is the last message that the leader sends to it.
         """
         is_compacted = progress.next_index <= self._state.log.base.index
         if progress.state is ProgressState.REPLICATE and not is_compacted:
@@ -67,8 +67,8 @@ class Replicator:
     def _send_commit(self, server_id: int, progress: Progress) -> None:
         """Send the commit index to a follower that needs no entries.
 
-        If it has not acknowledged the committed entries yet, wait for its next acknowledgement,
-        unless its disk is full or slow.
+        If the follower has not acknowledged the committed entries yet, this waits for its next
+        acknowledgement, unless its disk is full or slow.
         """
         commit_index = self._state.log.commit_index
         if progress.sent_commit >= commit_index:
@@ -76,7 +76,7 @@ class Replicator:
         if commit_index <= progress.match_index:
             self._state.send(server_id, CommitTo(commit_index))
         elif progress.lacks_room or progress.received_index > progress.match_index:
-            # It must check that it still has the entries, because a restart can have removed them.
+            # An Append makes the follower verify that it has not lost the entries in a restart.
             self._state.send(server_id, self._make_append(progress.next_index, with_entries=False))
         else:
             return
@@ -94,7 +94,7 @@ class Replicator:
             return  # do not start a long transfer to a server that may be down
         meta = state.snapshot
         if meta is None or meta.index < state.log.base.index:
-            return  # The log cannot continue from it; see `Core.needs_snapshot`.
+            return  # The log has a gap after this snapshot; see `Core.needs_snapshot`.
         state.logger.info(
             "%x sends snapshot %s to %x, which needs entry %d; the log begins at %d",
             state.config.server_id,

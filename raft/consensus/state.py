@@ -1,13 +1,13 @@
-"""What all roles share: the state of the server, its outgoing messages, and the role changes.
+"""The state that all roles share, including outgoing messages, and the transitions between roles.
 
-A role never changes the role itself. Its methods return a `Transition`, and `Elections` carries it
+A role never switches roles directly. Its methods return a `Transition`, which `Elections` carries
 out.
 
 A role sends a message in one of two ways:
 
-- `send` is for messages that may leave at once.
-- `send_after_write` is for votes and acknowledgements. They must wait until the state that they
-  report is on disk, because a crash could undo it otherwise (thesis 3.8).
+- `send` is for messages that can be sent immediately.
+- `send_after_write` is for votes and acknowledgements. These must wait until the state that they
+  report is on disk, because a crash could otherwise undo it (thesis 3.8).
 """
 
 import logging
@@ -23,7 +23,7 @@ from raft.interfaces import ReadState, Recovered, Rejected
 from raft.messages import AppendResponse, Envelope, Message, Propose
 from raft.types import CONFIG, NO_ENTRY, Configuration, SnapshotMeta
 
-# The reasons for rejecting a proposal, as people see them.
+# User-visible reasons for rejecting a proposal.
 NO_LEADER: Final = "no leader"
 NOT_LEADER: Final = "not the leader"
 TRANSFERRING: Final = "leadership is being transferred"
@@ -37,13 +37,12 @@ LEARNER_BEHIND: Final = "the learner does not have the leader's log yet"
 
 _UNLIMITED: Final = 1 << 62
 
-# Checks the kind and the data of a proposal. Raises ValueError if the state machine cannot apply
-# it.
+# Validates a proposal's kind and data, raising ValueError if the state machine cannot apply it.
 CheckProposal: TypeAlias = Callable[[int, bytes], None]
 
 
 def accept_proposal(_kind: int, _data: bytes) -> None:
-    """Accept any proposal: the `CheckProposal` of a state machine that can apply any bytes."""
+    """Accept every proposal. This suits a state machine that can apply arbitrary bytes."""
 
 
 @dataclass(slots=True, eq=False, repr=False)
@@ -58,31 +57,31 @@ class State:
     clock: Callable[[], int]  # monotonic, in nanoseconds
     logger: logging.Logger
     log: Log
-    # The configuration after the last applied entry, or of the snapshot that is being restored.
+    # The configuration as of the last applied entry, or from the snapshot being restored.
     configuration: Configuration
     term: int
-    vote: int  # the server that received the vote in `term`; 0 for none
+    vote: int  # the server that this one voted for in `term`, or 0
     # The newest durable snapshot. A leader sends it to followers that need compacted entries.
     snapshot: SnapshotMeta | None
     leader: int = 0  # the leader of `term`; 0 while unknown
     # The leader's snapshot, from its arrival until the state machine has restored it.
     restoring: SnapshotMeta | None = None
-    # The same snapshot, until it is part of a `Write`.
+    # A snapshot that the next `Write` must record in the log.
     unwritten_snapshot: SnapshotMeta | None = None
-    # The last entry that has left the memory without a snapshot, see `Core.evict`.
+    # The last entry dropped from memory before a snapshot covered it; see `Core.evict`.
     evicted_index: int = 0
-    # The next `Ready` contains the messages, reads and rejected proposals.
+    # Output for the next `Ready`.
     messages: list[Envelope] = field(default_factory=list)
     reads: list[ReadState] = field(default_factory=list)
     rejected: list[Rejected] = field(default_factory=list)
-    # Messages that wait for the next `Write`. All of them belong to `term`.
+    # Messages to send once the next `Write` is durable. All of them belong to `term`.
     messages_after_write: list[Envelope] = field(default_factory=list)
     # A follower's own proposals, which the next `Ready` sends to the leader in one message.
     unsent_proposals: list[tuple[int, bytes]] = field(default_factory=list)
-    # Whether this server has matched a leader's log or won an election since its start. Before
-    # that, its log may lack entries that an earlier run has acknowledged.
+    # Whether this server has matched a leader's log or won an election since it started. Until
+    # then, its log may be missing entries that it acknowledged before the restart.
     log_is_complete: bool = False
-    # How often `draw_retry` was called since this server last knew a leader.
+    # The number of `draw_retry` calls since this server last knew of a leader.
     retries: int = 0
     # The leader that last asked this server to take over, and the term of that election.
     transferred_by: int = 0
@@ -91,18 +90,18 @@ class State:
     disk_stalled: bool = False
     # Whether a quorum is making entries durable, according to the leader.
     can_commit: bool = True
-    # A leader calls this before it appends the proposal of another server.
+    # The leader calls this before appending a proposal forwarded by another server.
     check_proposal: CheckProposal = accept_proposal
 
     @property
     def is_voter(self) -> bool:
-        """Whether this server counts for elections and commits."""
+        """Whether this server counts towards elections and commits."""
         configuration, own = self.configuration, self.config.server_id
         return own in configuration.voters or own in configuration.voters_outgoing
 
     @property
     def expected_leader(self) -> int:
-        """The leader; while it is unknown, the server that has this server's vote; 0 for none."""
+        """The leader or, while it is unknown, the server that this one voted for, or 0."""
         return self.leader or self.vote
 
     @property
@@ -118,15 +117,15 @@ class State:
         self.messages.append(Envelope(self.config.server_id, recipient, self.term, message))
 
     def send_after_write(self, recipient: int, message: Message) -> None:
-        """Send a message when the current state is on disk."""
+        """Send a message once the current state is on disk."""
         self.messages_after_write.append(
             Envelope(self.config.server_id, recipient, self.term, message)
         )
 
     def acknowledge(self, leader: int, match_index: int) -> None:
-        """Send an AppendResponse when the entries are on disk.
+        """Send an AppendResponse once the entries are on disk.
 
-        It replaces the previous one if that is still waiting, because the leader needs only the
+        It supersedes the previous one if that is still queued, because the leader only needs the
         highest index.
         """
         self.log_is_complete = True
@@ -139,9 +138,9 @@ class State:
         self.send_after_write(leader, AppendResponse(match_index))
 
     def take_messages_after_write(self) -> list[Envelope]:
-        """Return the messages that may leave when the log is on disk up to its `writing_index`.
+        """Return the messages to send once the log is durable up to `writing_index`.
 
-        Entries without room are not in the write, so they are not acknowledged.
+        Acknowledgements are capped at that index, since a full disk may keep later entries out.
         """
         messages, self.messages_after_write = self.messages_after_write, []
         end = self.log.writing_index
@@ -154,7 +153,7 @@ class State:
         return messages
 
     def send_proposals(self) -> None:
-        """Forward this server's own proposals to the leader. Reject them if there is none."""
+        """Forward this server's proposals to the leader, or reject them if there is no leader."""
         if self.leader == 0:
             self.reject_unsent_proposals()
             return
@@ -171,12 +170,12 @@ class State:
         self.send(self.leader, Propose(batch))
 
     def reject_unsent_proposals(self) -> None:
-        """Return the proposals that no leader has received to their proposers on this server."""
+        """Reject the local proposals that have not been forwarded to a leader."""
         self.rejected += [Rejected(kind, data, NO_LEADER) for kind, data in self.unsent_proposals]
         self.unsent_proposals.clear()
 
     def set_leader(self, leader: int) -> None:
-        """Change the known leader, 0 for none, and log it. Only `Elections` calls this."""
+        """Set the known leader (0 for none) and log the change. Only `Elections` calls this."""
         before, self.leader = self.leader, leader
         own, term, log = self.config.server_id, self.term, self.logger.info
         if leader != 0:
@@ -196,10 +195,10 @@ class State:
         return self.config.election_ticks + self.random.randrange(self.config.election_ticks)
 
     def draw_retry(self) -> int:
-        """Return after how many ticks to campaign when voters disagree.
+        """Return a random number of ticks to wait before campaigning again after a split vote.
 
-        Soon, because there is no leader to protect. But later each time, up to an election timeout,
-        because disks and network can be too slow for short attempts.
+        The delay starts short, because there is no leader to disrupt, and backs off to an election
+        timeout, because the disks and the network may be too slow for short attempts.
         """
         self.retries += 1
         return 1 + self.random.randrange(
@@ -207,16 +206,16 @@ class State:
         )
 
     def reason_not_to_campaign(self) -> str:
-        """Explain why this server must not start an election; return "" if it may."""
+        """Return why this server must not start an election, or "" if it may."""
         if not self.is_voter:
             return "it is not a voter"
         if self.restoring is not None:
             return "it is restoring a snapshot"
         if self.log.commit_index > self.log.writable_index:
-            # It cannot win, because a majority has these entries on their disks.
+            # It could not win anyway, because a majority has these entries on disk.
             return "its disk has no space for committed entries"
-        # A committed configuration change must be applied first. Votes that are counted by an older
-        # configuration could elect a second leader.
+        # Committed configuration changes must be applied first, because counting votes against an
+        # outdated configuration could elect a second leader.
         log = self.log
         if log.applied_index < log.commit_index:
             for entry in log.slice(log.applied_index + 1, _UNLIMITED):
@@ -241,7 +240,7 @@ class FollowerStatus:
 
     @property
     def is_impaired(self) -> bool:
-        """Whether it is known not to make new entries durable, even if it responds."""
+        """Whether the follower is known not to be persisting new entries, even if it responds."""
         return self.lacks_room or self.disk_stalled or self.is_behind
 
 
@@ -257,19 +256,19 @@ class Status:
     last_index: int
     commit_index: int
     applied_index: int
-    transferee: int  # the voter that is to become leader; 0 without a leadership transfer
+    transferee: int  # the target of a leadership transfer, or 0 if none is in progress
     followers: dict[int, FollowerStatus] = field(default_factory=dict)  # empty except on a leader
-    # The part of the election timeout that has passed; 0 on a leader, and more than 1 on a server
-    # that may not start an election.
+    # The fraction of the election timeout that has elapsed. It is 0 on a leader, and can exceed 1
+    # on a server that may not start an election.
     timeout_progress: float = 0.0
 
 
 @dataclass(slots=True, eq=False, repr=False)
 class Campaign:
-    """Start an election, or only ask whether it could be won (thesis 9.6)."""
+    """Start an election, or a pre-vote to find out whether it could be won (thesis 9.6)."""
 
     pre_vote: bool
-    # The leader has asked for the election, to transfer its leadership (thesis 3.10).
+    # Whether the leader requested the election in order to transfer leadership (thesis 3.10).
     transfer: bool = False
 
 
@@ -302,13 +301,13 @@ def recover(
     clock: Callable[[], int],
     logger: logging.Logger,
 ) -> State:
-    """Create the state from what storage has found on disk."""
+    """Build a server's initial state from what storage recovered from disk."""
     snapshot, entries = recovered.snapshot, recovered.entries
     term, vote, commit_index = recovered.hard_state
     base = snapshot.id if snapshot else NO_ENTRY
-    # A leader proposes a configuration change only when the previous one is applied. So all changes
-    # except the last are committed, even if the commit index on disk is older. They must be applied
-    # before this server campaigns, because an old configuration could elect a second leader.
+    # A leader proposes a configuration change only after applying the previous one, so all but the
+    # last are committed, even if the commit index on disk is older. They must be applied before
+    # this server campaigns, because an outdated configuration could elect a second leader.
     changes = [entry.index for entry in entries if entry.kind == CONFIG]
     if len(changes) > 1:
         commit_index = max(commit_index, changes[-2])

@@ -1,13 +1,13 @@
-"""Keeps the state of one server on disk: its log, its votes and its snapshots.
+"""Persists a server's log, votes and snapshots.
 
-- `disk` is what the rest of `raft` uses to open a data directory. Begin here.
+- `disk` is what the rest of `raft` uses to open a data directory. Start reading there.
 - `wal` writes the log. Each write is durable before it is acknowledged.
-- `segment` defines the bytes of a log file, and tells an incomplete write from damage.
+- `segment` defines the format of a log file, and distinguishes torn writes from corruption.
 - `snapshots` writes, reads and receives snapshot files.
-- `recovery` has the rules that join a log and a snapshot, as pure functions.
-- `inspection` looks for damage without changing anything, and can cut it off.
-- `filesystem` has the file operations, which the simulator replaces. `memory` has them without a
-  disk.
+- `recovery` combines a log and a snapshot, using pure functions.
+- `inspection` checks for corruption without changing anything, and can truncate a corrupt log.
+- `filesystem` abstracts the file operations, which the simulator replaces. `memory` implements them
+  without a disk.
 
-format.md describes the files. The package relies on `raft.codec` and the types of `raft`.
+format.md describes the files. The package depends on `raft.codec` and `raft.types`.
 """

@@ -1,14 +1,14 @@
-"""Opens, locks and writes the data directory of one server.
+"""Opens, locks and writes a server's data directory.
 
     DIRECTORY/LOCK              locked by the process that uses the directory
     DIRECTORY/member/snap/      snapshots, see `raft.storage.snapshots`
     DIRECTORY/member/wal/       the log, see `raft.storage.wal`; it has a LOCK too
     DIRECTORY/member/wal/OUTDATED   exists if the log is known to lack acknowledged entries
 
-The log can be in another directory. All methods of `DiskStorage` block. Call `write_blocking`,
-`make_room` and `check_location` in one thread. The other methods work in any thread.
+The log may be in a separate directory. All `DiskStorage` methods block. `write_blocking`,
+`make_room` and `check_location` must be called from a single thread; the rest work from any thread.
 
-When the disk is full, old files that `StorageConfig` would keep are removed at once.
+When the disk fills up, old files that `StorageConfig` would retain are removed immediately.
 """
 
 from collections.abc import Iterable, Iterator
@@ -38,9 +38,9 @@ from raft.storage.wal import SEGMENT_BYTES, Wal, list_segments
 from raft.types import CONFIG, Entry, HardState, SnapshotMeta
 
 LOCK: Final = "LOCK"
-# An empty file, so that it can be created on a full disk.
+# This marker file is empty so that it can be created on a full disk.
 OUTDATED: Final = "OUTDATED"
-# What each log file of etcd has at offset 8: the type and the checksum of its first record.
+# Every etcd log file has these bytes at offset 8: the type and checksum of its first record.
 _ETCD: Final = b"\x08\x04\x10"
 
 
@@ -49,22 +49,22 @@ class DirectoryInUse(RaftError):
 
 
 class DirectoryNotNew(RaftError):
-    """The directory for a new server has files of a server."""
+    """The directory for a new server already contains a server's files."""
 
 
 @dataclass(slots=True)
 class StorageConfig:
-    """The directories of a server, and how many old files it keeps."""
+    """A server's directories, and how many old files it retains."""
 
     directory: Path
     # None means `member/wal` in `directory`.
     wal_directory: Path | None = None
-    # Old files above these numbers are removed, if a restart does not need them. 0 keeps all.
+    # Files beyond these counts are removed once a restart no longer needs them. 0 keeps them all.
     max_wals: int = 5
     max_snapshots: int = 5
     # The size of a log file.
     segment_bytes: int = SEGMENT_BYTES
-    # Old snapshots are also removed if they take more than this together. 0 is no limit.
+    # Old snapshots are also removed if their total size exceeds this. 0 means no limit.
     max_old_snapshot_bytes: int = 0
 
     def make_absolute(self) -> None:
@@ -102,7 +102,7 @@ class DiskStorage:
         self._locks = locks
         self._snapshots = snapshots
         self._wal = wal
-        # The newest durable snapshot. Files that it replaces can be removed.
+        # The newest durable snapshot. The files that it supersedes can be removed.
         self._newest = newest
         self._removing = Lock()
         snapshots.on_full = self._remove_old_files
@@ -129,7 +129,7 @@ class DiskStorage:
         for path in (config.snapshot_path, config.wal_path):
             _make_directories(files, path)
         with lock_directories(files, config) as locks:
-            # Check again, because another process can have been faster.
+            # Check again under the lock, in case another process got there first.
             _check_new(files, config)
             snapshots = Snapshots(files, config.snapshot_path)
             _remove_incomplete(files, config.snapshot_path)
@@ -159,7 +159,7 @@ class DiskStorage:
             _remove_incomplete(files, config.snapshot_path)
             _remove_incomplete(files, config.wal_path)
             snapshot = snapshots.find_newest()
-            # The last process can have renamed a snapshot without a flush of the directory.
+            # The previous process may have renamed a snapshot without syncing the directory.
             files.flush_directory(config.snapshot_path)
             wal, image, metadata = Wal.open(
                 files,
@@ -308,7 +308,7 @@ def bootstrap(disk: DiskStorage, voters: Iterable[int], context: bytes = b"") ->
 
 
 def lock_directories(files: Files, config: StorageConfig) -> ExitStack:
-    """Lock the directories until the returned stack is closed, or until the end of the process.
+    """Lock the directories until the returned stack is closed or the process exits.
 
     Raises UnknownFormat, DirectoryInUse or OSError.
     """
@@ -317,10 +317,10 @@ def lock_directories(files: Files, config: StorageConfig) -> ExitStack:
 
 
 def lock_known_directories(files: Files, config: StorageConfig) -> ExitStack:
-    """Do the same for files whose format the caller has checked."""
+    """Lock the directories like `lock_directories`, but without checking the file format."""
     with ExitStack() as locks:
         _lock(files, config.directory, locks)
-        # Two servers with different directories can share one directory for their logs by mistake.
+        # Two servers with different data directories might share a log directory by mistake.
         if not files.is_same(config.wal_path, config.directory):
             _lock(files, config.wal_path, locks)
         return locks.pop_all()
@@ -334,9 +334,9 @@ def _lock(files: Files, directory: Path, locks: ExitStack) -> None:
 
 
 def check_format(files: Files, config: StorageConfig) -> None:
-    """Raise UnknownFormat if another program or another version has written the log.
+    """Raise UnknownFormat if the log was written by another program or format version.
 
-    Call this before any change, because the files of etcd have the same names.
+    Call this before modifying anything, because etcd's files have the same names.
     """
     heads: list[bytes] = []
     for path in files.list_directory(config.wal_path):
@@ -345,19 +345,19 @@ def check_format(files: Files, config: StorageConfig) -> None:
                 heads.append(file.read(16))
     magics = [head[: len(MAGIC)] for head in heads]
     if MAGIC in magics or not any(magics):
-        # Some of these files can be damaged. This is found when they are read.
+        # Some of these files may be corrupt, which is detected when they are read.
         _check_snapshots(files, config)
     elif any(head[8:11] == _ETCD for head in heads):
         raise UnknownFormat(f"{config.wal_path} holds the log of etcd: use another directory")
     else:
-        # A file of this program has a better error message than other files.
+        # Prefer a file written by this program, because it gives a more helpful error message.
         magic = max(magics, key=lambda magic: magic[:-1] == MAGIC[:-1])
         error = UnknownFormat if magic[:-1] == MAGIC[:-1] else UnrecognizedLog
         raise error(f"the log in {config.wal_path} {describe_format(magic, MAGIC)}")
 
 
 def _check_snapshots(files: Files, config: StorageConfig) -> None:
-    """Raise UnknownFormat for snapshots of another version, and for those that etcd has renamed.
+    """Raise UnknownFormat if a snapshot has another format version or was renamed by etcd.
 
     etcd 2 renames snapshots that it cannot read.
     """
@@ -379,7 +379,7 @@ def _is_outdated(files: Files, config: StorageConfig) -> bool:
 
 
 def _check_new(files: Files, config: StorageConfig) -> None:
-    """Raise DirectoryNotNew if a server has run with the directories. Changes nothing."""
+    """Raise DirectoryNotNew if a server has already used the directories."""
     has_log = bool(list_segments(files, config.wal_path))
     has_snapshots = any(
         path.suffix != TEMPORARY and not files.is_directory(path)
@@ -399,7 +399,7 @@ def _make_directories(files: Files, path: Path) -> None:
         files.make_directory(path)
     elif not files.may_be_new(path):
         return
-    # A killed process may have created the directory without this flush.
+    # Sync even if the directory exists, since a killed process may have created it without syncing.
     files.flush_directory(path.parent)
 
 

@@ -1,8 +1,8 @@
-"""File operations of the storage, behind an interface that tests and the simulator implement too.
+"""The storage layer's file operations, behind an interface that tests and the simulator replace.
 
-Tests record the operations and try a crash after each of them. The simulator keeps files in memory
-and injects faults. No operation is repeated after it failed: after a failed flush the kernel may
-have dropped the pages that it could not write, and a second flush would succeed without them.
+Tests record the operations and simulate a crash after each one. The simulator keeps files in memory
+and injects faults. A failed operation is never retried: after a failed flush, the kernel may have
+dropped the pages that it could not write, so a second flush would succeed without them.
 """
 
 import errno
@@ -20,59 +20,59 @@ try:
 except ImportError:
     pass  # on Windows
 
-# The end of the name of an incomplete file.
+# The suffix of files that are still being written.
 TEMPORARY: Final = ".tmp"
 _ZEROS_BYTES: Final = 1024 * 1024
 _DESCRIPTOR_SECONDS: Final = 30.0
 _RETRY_SECONDS: Final = 0.01
-# The errors of kernels, file systems and sandboxes (EPERM) that do not support an operation. On
-# macOS, ENOTSUP is another number than EOPNOTSUPP, and disks of other machines use ENOTTY, too.
+# Errors with which kernels, file systems and sandboxes (EPERM) report an unsupported operation. On
+# macOS, ENOTSUP differs from EOPNOTSUPP, and network file systems also use ENOTTY.
 _UNSUPPORTED: Final = frozenset(
     (errno.EOPNOTSUPP, errno.ENOTSUP, errno.ENOTTY, errno.ENOSYS, errno.EINVAL, errno.EPERM)
 )
 
 
 class NoRoom(OSError):
-    """The disk or the quota is full. Nothing was changed."""
+    """The disk is full or the quota is exhausted. Nothing was changed."""
 
 
 def is_full(error: OSError) -> bool:
-    """Whether an operation failed because the disk or the quota is full."""
+    """Return whether an error was caused by a full disk or an exhausted quota."""
     return error.errno in (errno.ENOSPC, errno.EDQUOT)
 
 
 class Files(Protocol):
-    """The file operations of the storage. Every method may raise OSError."""
+    """The file operations that the storage layer needs. Every method may raise OSError."""
 
     def read(self, path: Path) -> bytes:
-        """Return the content of a file."""
+        """Return the contents of a file."""
 
     def open_for_reading(self, path: Path) -> BinaryIO:
         """Open an existing file for reading."""
 
     def list_directory(self, path: Path) -> list[Path]:
-        """Return the paths in a directory in any order, or none if it does not exist."""
+        """Return the paths in a directory in any order, or an empty list if it does not exist."""
 
     def is_directory(self, path: Path) -> bool:
-        """Say whether a directory exists."""
+        """Return whether `path` is an existing directory."""
 
     def may_be_new(self, path: Path) -> bool:
-        """Say whether this program may have created a directory.
+        """Return whether this program could have created the directory.
 
-        It has not if the directory is a mount point or its parent is not readable.
+        That is ruled out if the directory is a mount point or its parent is not readable.
         """
 
     def is_same(self, path: Path, other: Path) -> bool:
-        """Say whether two paths lead to one directory."""
+        """Return whether two paths refer to the same directory."""
 
     def lock(self, path: Path) -> int:
-        """Lock a file, which is created if need be, until it is closed.
+        """Lock a file, creating it if necessary. The lock is held until the descriptor is closed.
 
-        Raises BlockingIOError when another process has locked it.
+        Raises BlockingIOError if another process holds the lock.
         """
 
     def draw_salt(self) -> int:
-        """Return 32 random bits that no user can predict."""
+        """Return 32 unpredictable random bits."""
 
     def create(self, path: Path) -> int:
         """Create a file, open it for writing and lock it."""
@@ -81,41 +81,41 @@ class Files(Protocol):
         """Open an existing file for writing and lock it, as `lock` does."""
 
     def allocate(self, descriptor: int, size: int) -> None:
-        """Grow an empty file to `size` zero bytes, and reserve their room on the disk."""
+        """Extend an empty file to `size` zero bytes, reserving the disk space for them."""
 
     def write(self, descriptor: int, data: bytes, offset: int) -> None:
         """Write `data`, which is durable only after `flush`."""
 
     def write_durably(self, descriptor: int, data: bytes, offset: int) -> None:
-        """Write `data` and return when it is on the disk."""
+        """Write `data`, and return once it is durable."""
 
     def flush(self, descriptor: int) -> None:
-        """Make all writes to a file durable, and its size."""
+        """Make a file's contents and size durable."""
 
     def close(self, descriptor: int) -> None:
-        """Close a file without a flush."""
+        """Close a file without flushing it."""
 
     def rename(self, source: Path, target: Path) -> None:
-        """Rename a file and replace `target`. Durable only after `flush_directory`."""
+        """Rename a file, replacing `target`. This is durable only after `flush_directory`."""
 
     def remove(self, path: Path) -> None:
-        """Remove a file. Durable only after `flush_directory`."""
+        """Remove a file. This is durable only after `flush_directory`."""
 
     def make_directory(self, path: Path) -> None:
-        """Make a directory that other users cannot read.
+        """Create a directory that other users cannot read.
 
-        Durable only after `flush_directory` of its parent.
+        This is durable only after calling `flush_directory` on its parent.
         """
 
     def flush_directory(self, path: Path) -> None:
-        """Make all names in a directory durable."""
+        """Make a directory's entries durable."""
 
 
 class DiskFiles:
-    """The files of this machine."""
+    """The implementation of `Files` for the local file system."""
 
-    # Whether Python, the kernel and the file system know RWF_DSYNC. Some containers and old kernels
-    # do not.
+    # Whether Python, the kernel and the file system all support RWF_DSYNC. Some containers and old
+    # kernels do not.
     _has_dsync = True
 
     def read(self, path: Path) -> bytes:
@@ -125,8 +125,8 @@ class DiskFiles:
         return path.open("rb")
 
     def list_directory(self, path: Path) -> list[Path]:
-        # Not `Path.glob`, which returns nothing for a directory that it cannot read. A member would
-        # take that for a new directory, and replace its log.
+        # Avoid `Path.glob`, which returns nothing for an unreadable directory. A member would
+        # mistake that for a new directory and replace its log.
         try:
             return [path / name for name in os.listdir(path)]
         except FileNotFoundError:
@@ -171,12 +171,12 @@ class DiskFiles:
     def write_durably(self, descriptor: int, data: bytes, offset: int) -> None:
         if sys.platform == "linux" and self._has_dsync:
             try:
-                # One system call instead of two, because the thread has to wait for the interpreter
-                # after each of them.
+                # Write and sync in one system call, because the thread has to reacquire the GIL
+                # after each call.
                 self._write(descriptor, data, offset, os.RWF_DSYNC)
                 return
             except (AttributeError, NotImplementedError):
-                pass  # Python was built for an old C library, as those of conda-forge and uv are
+                pass  # Python was built against an old C library, as with conda-forge and uv
             except OSError as error:
                 if error.errno not in _UNSUPPORTED:
                     raise
@@ -193,7 +193,7 @@ class DiskFiles:
             if flags:
                 written += os.pwritev(descriptor, (rest,), offset + written, flags)
             else:
-                # `os.pwritev` uses the system call pwritev2, which a sandbox may refuse.
+                # Avoid `os.pwritev` here: it calls pwritev2, which a sandbox may block.
                 written += os.pwrite(descriptor, rest, offset + written)
 
     def flush(self, descriptor: int) -> None:
@@ -213,7 +213,7 @@ class DiskFiles:
 
     def flush_directory(self, path: Path) -> None:
         if sys.platform == "win32":
-            return  # There, programs cannot flush a directory.
+            return  # Windows cannot flush a directory.
         descriptor = _open(path, os.O_RDONLY | os.O_DIRECTORY)
         try:
             if sys.platform == "darwin":
@@ -235,7 +235,7 @@ def _flush(descriptor: int) -> None:
         return
     if sys.platform == "darwin":
         try:
-            # There, fsync leaves the data in the disk's cache, which a power loss empties.
+            # On macOS, fsync leaves the data in the drive's cache, which a power failure wipes.
             fcntl.fcntl(descriptor, fcntl.F_FULLFSYNC)
             return
         except OSError as error:
@@ -245,7 +245,7 @@ def _flush(descriptor: int) -> None:
 
 
 def _open(path: Path, flags: int) -> int:
-    """Open a file. Wait if connections occupy all file descriptors for a moment."""
+    """Open a file, retrying for a while if the process has run out of file descriptors."""
     last_try = time.monotonic() + _DESCRIPTOR_SECONDS
     while True:
         try:
@@ -259,8 +259,8 @@ def _open(path: Path, flags: int) -> int:
 def _open_locked(path: Path, flags: int) -> int:
     """Open a file for reading and writing, and lock it.
 
-    The lock belongs to the very file that is written. So the kernel keeps it until the last write
-    has ended, also when the process was killed during this write.
+    Because the lock is on the file being written, the kernel holds it until the last write
+    completes, even if the process is killed during that write.
     """
     if sys.platform == "win32":
         reason = "Windows is not supported for data on a disk; --data-dir memory: needs none"

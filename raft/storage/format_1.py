@@ -1,7 +1,7 @@
-"""Reads the files of format 1, in which entries and snapshots have no cluster time.
+"""Read-only support for format 1, in which entries and snapshots have no cluster time.
 
-Apart from that and the version in their first bytes, they equal those of format 2. So the usual
-functions read them, and get the time 0 in the place of the missing one. Nothing here writes.
+Apart from that and the version in the magic bytes, the files are identical to format 2, so this
+module reuses the normal readers and substitutes 0 for the missing time.
 """
 
 from collections.abc import Iterator
@@ -56,7 +56,7 @@ def read_snapshot_1(path: Path) -> tuple[SnapshotMeta, Iterator[bytes]] | None:
 
 
 class _Files(DiskFiles):
-    """Shows the log in format 2. The checksums do not cover the first bytes of a file."""
+    """Presents log files as format 2, which works because checksums don't cover the magic bytes."""
 
     def read(self, path: Path) -> bytes:
         data = super().read(path)
@@ -67,7 +67,7 @@ class _Files(DiskFiles):
 def _newest_snapshot(
     files: DiskFiles, config: StorageConfig
 ) -> tuple[SnapshotMeta | None, Iterator[bytes]]:
-    """Return the newest undamaged snapshot."""
+    """Return the newest intact snapshot."""
     for path in Snapshots(files, config.snapshot_path).list_files():
         try:
             if (found := read_snapshot_1(path)) is not None:
@@ -75,12 +75,12 @@ def _newest_snapshot(
                     pass
                 return read_snapshot_1(path) or found
         except CorruptRecord:
-            pass  # An older one is as good, if the log goes back to it.
+            pass  # An older snapshot will do, provided that the log reaches back to it.
     return None, iter(())
 
 
 def _decode_batch(data: memoryview) -> Batch:
-    """Decode a record of the log. Raises DecodeError."""
+    """Decode a format 1 log record. Raises DecodeError."""
     match unpack(data):
         case (snapshot, tuple(entries), hard_state):
             timed = [_with_time(entry) for entry in entries]

@@ -1,7 +1,7 @@
-"""Inspects the files of a server without changing them, and truncates a damaged log.
+"""Inspects a server's files without changing them, and truncates a corrupt log.
 
-Inspect the files of a running server twice before you report damage, because the first look can see
-half of a record that is being written.
+If the server is running, inspect its files twice before reporting corruption, because the first
+pass may see a partially written record.
 """
 
 import os
@@ -37,33 +37,33 @@ from raft.types import SnapshotMeta
 
 @dataclass(slots=True)
 class Inspection:
-    """The files of a server, and the problems that keep it from starting."""
+    """A report on a server's files, including any problems that prevent it from starting."""
 
     # Whether a process has locked the directory.
     in_use: bool = False
     segments: list[Segment] = field(default_factory=list)
-    # The undamaged snapshots, newest first.
+    # The intact snapshots, newest first.
     snapshots: list[SnapshotMeta] = field(default_factory=list)
-    # The problems of the other snapshots.
+    # The errors found in corrupt snapshots.
     broken: list[CorruptRecord] = field(default_factory=list)
-    # Incomplete files of a crash. The next start removes them.
+    # Temporary files left by a crash, which are removed at the next startup.
     unfinished: list[Path] = field(default_factory=list)
-    # The file and the range of an incomplete last record. The next start discards it.
+    # The file and byte range of a torn final record, which is discarded at the next startup.
     torn: tuple[Path, int, int] | None = None
-    # The damage in the log that keeps a server from starting.
+    # Log corruption that prevents the server from starting.
     damage: CorruptRecord | None = None
-    # The contradiction between log and snapshot that keeps a server from starting.
+    # An inconsistency between the log and the snapshot that prevents the server from starting.
     contradiction: Unrecoverable | None = None
     # The state that a server would start with, or None.
     recovered: Recovered | None = None
     # The bytes that the program passed when it created the storage, if they are readable.
     metadata: bytes = b""
-    # Whether the log is known to lack acknowledged entries, which keeps a server from starting.
+    # Whether the log is known to lack acknowledged entries, which also prevents it from starting.
     is_outdated: bool = False
 
 
 def inspect_storage(config: StorageConfig) -> Inspection:
-    """Read all files. Raises UnknownFormat, or FileNotFoundError if a server removes one."""
+    """Check all files. Raises UnknownFormat, or FileNotFoundError if a server removes one."""
     files = DiskFiles()
     check_format(files, config)
     found = Inspection(in_use=_is_locked(config.directory) or _is_locked(config.wal_path))
@@ -71,7 +71,7 @@ def inspect_storage(config: StorageConfig) -> Inspection:
         path
         for directory in (config.snapshot_path, config.wal_path)
         for path in files.list_directory(directory)
-        # The spare file of the log is not from a crash.
+        # The log's preallocated spare file is not left over from a crash.
         if path.suffix == TEMPORARY and path.name != SPARE
     )
     snapshots = Snapshots(files, config.snapshot_path)
@@ -92,7 +92,7 @@ def lock_storage(
 ) -> AbstractContextManager[object]:
     """Lock the directories, so that no server can start. Raises RaftError or OSError.
 
-    With `any_format`, the caller knows that an earlier version of this program wrote the files.
+    Pass `any_format` to skip the format check for files known to be from an earlier release.
     """
     lock = lock_known_directories if any_format else lock_directories
     return lock(DiskFiles(), config)
@@ -132,7 +132,7 @@ def truncate_log(config: StorageConfig, damage: CorruptRecord, backup: Path) -> 
     for segment, copy in zip(segments[at:], copies, strict=True):
         _write(files, files.create(copy), files.read(segment.path), 0)
     files.flush_directory(backup)
-    # The last file first, because the files before a gap would be ignored.
+    # Remove the newest file first, because a gap would cause all earlier files to be ignored.
     for segment in reversed(segments[at + keep :]):
         files.remove(segment.path)
         files.flush_directory(config.wal_path)
@@ -161,11 +161,11 @@ def _inspect_log(files: DiskFiles, found: Inspection) -> None:
 
 def _is_locked(directory: Path) -> bool:
     if sys.platform == "win32":
-        return False  # There, no server writes to the disk.
+        return False  # Servers on Windows never write to disk.
     try:
         descriptor = os.open(directory / LOCK, os.O_RDONLY | os.O_CLOEXEC)
     except OSError:
-        return False  # No process has locked it yet, or this one may not read it.
+        return False  # The lock file does not exist yet, or this process is not allowed to read it.
     try:
         fcntl.flock(descriptor, fcntl.LOCK_SH | fcntl.LOCK_NB)
     except BlockingIOError:
@@ -176,9 +176,9 @@ def _is_locked(directory: Path) -> bool:
 
 
 def _is_owner_running(directory: Path) -> bool:
-    """Return whether this process can see a running process that has locked the directory."""
+    """Return whether the directory's lock is held by a live process that is visible from here."""
     if sys.platform != "linux":
-        # The kernel does not tell who has locked a file, and nearly always the owner is running.
+        # Other kernels don't reveal who holds a lock, and the holder is almost always alive.
         return True
     try:
         inode = (directory / LOCK).stat().st_ino
@@ -191,14 +191,14 @@ def _is_owner_running(directory: Path) -> bool:
                 is_killed = int(fields["SigPnd"], 16) >> signal.SIGKILL - 1 & 1
                 return not is_killed and "zombie" not in fields["State"]
     except OSError:
-        pass  # There is no /proc, or the process has ended meanwhile.
+        pass  # There is no /proc, or the process has exited in the meantime.
     return False
 
 
 def _extent(path: Path) -> tuple[int, int]:
-    """Return the offset of the first record, and the size that the file should have.
+    """Return the offset of the first record, and the expected size of the file.
 
-    The offset is after the end if the head is damaged.
+    If the header is corrupt, the offset is past the end of the file.
     """
     data = path.read_bytes()
     try:

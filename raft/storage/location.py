@@ -13,11 +13,11 @@ class Location:
     """The directories in which a server found its files when it started."""
 
     def __init__(self, wal_directory: Path, snapshot_directory: Path) -> None:
-        """Raises OSError."""
-        # Absolute, because the program may change its working directory.
+        """Open the snapshot directory and remember both paths. Raises OSError."""
+        # Use absolute paths, because the program may change its working directory.
         self._wal_directory = wal_directory.absolute()
         self._snapshot_directory = snapshot_directory.absolute()
-        # While it is open, a new directory at the same path cannot reuse its inode number.
+        # Keeping the directory open stops a replacement from reusing its inode number.
         self._snapshots = os.open(snapshot_directory, os.O_RDONLY)
 
     def check(self, segment_name: str, segment_descriptor: int) -> None:

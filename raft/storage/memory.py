@@ -1,4 +1,4 @@
-"""Files in memory, for servers that need no disk."""
+"""An in-memory file system, for servers that do not need a disk."""
 
 import errno
 import io
@@ -12,7 +12,7 @@ _ROOTS: Final = (Path(), Path("/"))
 
 
 class _File:
-    """The content of a file. The zeros at its end take no memory."""
+    """The contents of a file. Trailing zeros are not stored."""
 
     __slots__ = ("content", "is_locked", "size")
 

@@ -1,8 +1,8 @@
-"""Joins the log and the newest snapshot into the state of a server after a restart.
+"""Rebuilds a server's state after a restart from its log and its newest snapshot.
 
-These are pure functions. `LogImage` replays the writes of the log, and `recover` adds the snapshot.
-Contradictions are errors and never repaired: a server that forgets an entry or a vote damages the
-whole cluster, but a server that does not start damages nothing.
+These are pure functions. `LogImage` replays the log's writes, and `recover` adds the snapshot.
+Inconsistencies are reported and never repaired, because a server that forgets an entry or a vote
+endangers the whole cluster, whereas one that refuses to start does not.
 """
 
 from dataclasses import dataclass, field
@@ -19,11 +19,12 @@ class Unrecoverable(RaftError):
 
 @dataclass(slots=True)
 class LogImage:
-    """The content of the log after some of its records.
+    """The state of the log after replaying some of its records.
 
     Invariants:
-      1. `entries` are consecutive and begin at base_index + 1.
-      2. Their terms and times never decrease.
+
+    1. `entries` are consecutive and begin at base_index + 1.
+    2. Their terms and times never decrease.
     """
 
     base_index: int = 0
@@ -42,7 +43,7 @@ class LogImage:
         return EntryID(self.base_index, self.base_term)
 
     def replay(self, batch: Batch) -> None:
-        """Apply the next write. Raises DecodeError if it does not follow from the ones before."""
+        """Apply the next write. Raises DecodeError if it is inconsistent with the earlier ones."""
         if batch.snapshot is not None:
             self.base_index, self.base_term = self.marker = batch.snapshot.id
             self.entries = []
@@ -58,7 +59,7 @@ class LogImage:
         if kept > len(self.entries):
             raise DecodeError(f"entry {first.index} after entry {self.last}")
         if kept < 0:
-            # The new entries replace some from before the first record that was read.
+            # The new entries overwrite some that precede the first replayed record.
             self.base_index, self.base_term = first.index - 1, 0
             kept = 0
         before = self.entries[kept - 1].term if kept else self.base_term
@@ -73,10 +74,10 @@ class LogImage:
 def recover(
     image: LogImage, snapshot: SnapshotMeta | None, metadata: bytes
 ) -> tuple[Recovered, bool]:
-    """Join the log and the newest undamaged snapshot. Raises Unrecoverable.
+    """Combine the log with the newest intact snapshot. Raises Unrecoverable.
 
-    Also returns whether the snapshot replaces the whole log. If so, write the snapshot to the log
-    before anything else. Otherwise the next restart would append new entries to the old ones.
+    Also returns whether the snapshot replaces the whole log. If so, the caller must record it in
+    the log before anything else, or the next restart would append new entries to the old ones.
     """
     raft_index = snapshot.index if snapshot is not None else 0
     if image.marker.index > raft_index:
@@ -113,9 +114,9 @@ def recover(
 
 
 def _agrees(image: LogImage, snapshot: SnapshotMeta) -> bool:
-    """Return whether the log contains the last entry of the snapshot (thesis 5.3).
+    """Return whether the log contains the snapshot's last entry (thesis 5.3).
 
-    If not, the snapshot came from a leader, and a crash followed before it was written to the log.
+    If not, the snapshot came from a leader and the server crashed before recording it in the log.
     """
     raft_index = snapshot.index
     if raft_index > image.last.index:

@@ -1,7 +1,7 @@
-"""Removes large files without stalling the writes to the log.
+"""Removes large files without stalling log writes.
 
-Freeing a file's blocks occupies the disk, above all if it is mounted with `discard`, and a flush of
-the log waits meanwhile: about half a millisecond per megabyte. So large files are freed in pieces.
+Freeing a file's blocks keeps the disk busy, especially when it is mounted with `discard`, and
+delays log flushes by about half a millisecond per megabyte. Large files are thus freed in pieces.
 """
 
 import os
@@ -19,16 +19,16 @@ PIECE_BYTES: Final = 4 << 20
 
 
 def remove_gradually(path: Path, flush_directory: Callable[[Path], None]) -> None:
-    """Remove a file. Whoever still has it open, or has another link to it, can read all of it."""
+    """Remove a file, leaving its contents intact for any other open descriptors or hard links."""
     descriptor = _open_if_large(path)
     if descriptor is None:
         os.unlink(path)
         return
     try:
         os.unlink(path)
-        # Otherwise a power loss could bring the name back with a truncated file, which is damage.
+        # Sync the unlink first, or a power failure could bring the file back truncated.
         flush_directory(path.parent)
-        # After an error, closing the file frees the rest.
+        # If truncating fails, closing the file frees the remaining blocks.
         with suppress(OSError):
             status = os.fstat(descriptor)
             if status.st_nlink == 0 and _is_only_user(descriptor):
@@ -47,10 +47,10 @@ def _open_if_large(path: Path) -> int | None:
 
 
 def _is_only_user(descriptor: int) -> bool:
-    """Tell whether the file has no other descriptor, in which case Linux grants a write lease."""
+    """Return whether this is the file's only descriptor, by trying to take a write lease on it."""
     if sys.platform == "linux":
         with suppress(OSError):
-            # Opening a leased file signals its holder, and the default signal would be fatal.
+            # Opening a leased file signals the lease holder, and the default signal is fatal.
             fcntl.fcntl(descriptor, fcntl.F_SETSIG, signal.SIGURG)
             fcntl.fcntl(descriptor, fcntl.F_SETLEASE, fcntl.F_WRLCK)
             fcntl.fcntl(descriptor, fcntl.F_SETLEASE, fcntl.F_UNLCK)

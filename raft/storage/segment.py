@@ -1,16 +1,16 @@
-"""Encodes and reads the bytes of one log file, and tells an incomplete write from damage.
+"""Encodes and decodes a log file, and distinguishes torn writes from corruption.
 
     head    magic (8) salt (4) length (4) crc (4) payload (length)              padded to 16
     record  length (4) sequence (4) head crc (4) payload crc (4) payload        filled to 16
     ...
-    zeros   up to the size that the head names
+    zeros   up to the file size given in the head
 
-A file consists of zeros before the first record. Each record is one durable write, which ends
-before the next one begins. So a crash can damage only the last record, and only by leaving some of
-its sectors zero. The head of a record has 16 bytes at a multiple of 16. So it lies in one sector,
-and is either complete or zero. format.md explains this with examples.
+A new file is filled with zeros. Each record is a single durable write, which completes before the
+next one starts, so a crash can damage only the last record, and only by leaving some of its sectors
+zeroed. A record's header is 16 bytes long and 16-byte aligned, so it lies within one sector and is
+either complete or all zeros. format.md explains this with examples.
 
-These are pure functions of bytes. `raft.storage.wal` reads and writes the files.
+These functions only operate on bytes. `raft.storage.wal` does the file I/O.
 """
 
 import struct
@@ -24,9 +24,9 @@ from raft.codec import DecodeError, decode_hard_state, natural, pack, unpack
 from raft.errors import CorruptRecord, describe_format
 from raft.types import EntryID, HardState
 
-# The last byte is the version of the format.
+# The last byte is the format version.
 MAGIC: Final = b"raftwal\x02"
-# The smallest unit that a disk writes as a whole. Larger units are multiples of it.
+# The smallest unit that a disk writes atomically. Larger sector sizes are multiples of it.
 SECTOR: Final = 512
 ALIGNMENT: Final = 16
 MAX_METADATA_BYTES: Final = 64 * 1024
@@ -34,39 +34,39 @@ MAX_METADATA_BYTES: Final = 64 * 1024
 _HEAD: Final = struct.Struct("<8sIII")
 _RECORD: Final = struct.Struct("<IIII")
 _RECORD_START: Final = struct.Struct("<II")
-# A record ends with 1 to 16 of these bytes, so that a last sector with few bytes is never zero.
+# Each record ends with 1 to 16 bytes of 0xff, so that its last sector is never all zeros.
 _FILLING: Final = [b"\xff" * (ALIGNMENT - rest) for rest in range(ALIGNMENT)]
-# Set in the length of a record with a masked payload. A payload is masked if it contains so many
-# zeros that they could look like a lost sector.
+# This bit of the length field marks a masked payload. A payload is masked if it contains a run of
+# zeros long enough to be mistaken for a lost sector.
 _MASKED: Final = 1 << 31
 _LOST_SECTOR: Final = bytes(SECTOR)
-# For larger pieces, zlib releases the interpreter lock. The thread would have to get it back from a
-# busy event loop, which can take a thousand times as long as the checksum.
+# zlib releases the GIL for inputs larger than this, and reacquiring it from a busy event loop can
+# take a thousand times as long as the checksum itself.
 _CRC_BYTES: Final = 5 * 1024
 
 
 @dataclass(slots=True, eq=False, repr=False)
 class Head:
-    """The beginning of a segment. It has all that is needed to read the log from here."""
+    """A segment's header, which has everything needed to start reading the log at that segment."""
 
     # Segments are numbered from 1, without gaps.
     number: int
-    # The size of the file, fixed when it is made.
+    # The size of the file, which is fixed at creation.
     file_bytes: int
-    # The number of records in the segment before; 0 in the first segment.
+    # The number of records in the previous segment, or 0 for the first segment.
     records_before: int
     # The last entry before the segment.
     base: EntryID
     hard_state: HardState
-    # Bytes of the user, the same in all segments.
+    # Application metadata, which is identical in all segments.
     metadata: bytes
-    # A random number that is part of each record's checksum. So a value of a user, even a copy of a
-    # log, never looks like a record.
+    # A random seed for the record checksums, which ensures that user data, even a copy of a log
+    # file, is never mistaken for a record.
     salt: int
 
 
 def encode_head(head: Head) -> bytes:
-    """Return the first bytes of a segment."""
+    """Encode a segment header."""
     payload = pack(
         (
             head.number,
@@ -83,11 +83,11 @@ def encode_head(head: Head) -> bytes:
 
 
 def decode_head(data: bytes, path: str, *, any_size: bool = False) -> tuple[Head, int]:
-    """Return the head of a segment and the offset of its first record. Raises CorruptRecord.
+    """Return a segment's header and the offset of its first record. Raises CorruptRecord.
 
-    With `any_size`, the end of the file may be missing.
+    With `any_size`, the file may be truncated.
 
-    A crash leaves no incomplete head, because a segment gets its name when the head is durable.
+    A crash cannot leave a torn header, because a segment is renamed only once that is durable.
     """
     if len(data) < _HEAD.size:
         raise CorruptRecord(path, len(data), "the file is cut short")
@@ -127,7 +127,7 @@ def _checked_head(row: object, salt: int) -> Head:
 
 
 def encode_record(salt: int, sequence: int, payload: bytes) -> bytes:
-    """Return the bytes of a record. `sequence` counts the records of a segment from 0."""
+    """Encode a record. `sequence` is its zero-based position in the segment."""
     length = len(payload)
     assert length < _MASKED, f"a record of {length} bytes"
     if length >= SECTOR and _LOST_SECTOR in payload:
@@ -153,7 +153,7 @@ class SegmentReader:
     """Reads the records of one segment, then checks the bytes after the last valid one."""
 
     def __init__(self, data: bytes, path: str) -> None:
-        """Read the head. Raises CorruptRecord."""
+        """Decode the segment header. Raises CorruptRecord."""
         self.path = path
         self.head, self.end = decode_head(data, path)
         # The number of valid records before `end`.
@@ -161,7 +161,7 @@ class SegmentReader:
         self._data = data
 
     def read(self) -> Iterator[memoryview]:
-        """Return the payloads of the valid records. Afterwards, `end` is their end."""
+        """Yield the payloads of the valid records, advancing `end` past each one."""
         data = self._data
         view = memoryview(data)
         salt = self.head.salt
@@ -188,10 +188,10 @@ class SegmentReader:
             self.end = (start + length + ALIGNMENT) & -ALIGNMENT
 
     def find_torn(self) -> tuple[int, int] | None:
-        """Return the range of an incomplete last record, or None. Call this after `read`.
+        """Return the byte range of a torn final record, or None. Call this after `read`.
 
-        Raises CorruptRecord if the bytes cannot come from a crash during the last write. They can
-        contain a vote or an acknowledged entry, so they must not be discarded.
+        Raises CorruptRecord if a crash during the last write cannot explain the bytes. They might
+        then hold a vote or an acknowledged entry, so they must not be discarded.
         """
         if self._is_zero_from(self.end):
             return None
@@ -204,7 +204,7 @@ class SegmentReader:
         return self.end, len(self._data.rstrip(b"\0"))
 
     def check_ends_clean(self) -> None:
-        """Check that only zeros follow, as in any earlier segment. Call this after `read`."""
+        """Check that only zeros follow, as in all but the last segment. Call this after `read`."""
         if not self._is_zero_from(self.end):
             raise self._corrupt("a damaged record with records after it")
 
@@ -212,7 +212,7 @@ class SegmentReader:
         return self._data.endswith(bytes(len(self._data) - offset))
 
     def _check_torn_payload(self) -> None:
-        """Check a record with a head: the head must be valid, and a later sector must be zero."""
+        """Check a torn record with a header, which must be valid and precede a zeroed sector."""
         length, sequence, head_crc, _ = _RECORD.unpack_from(self._data, self.end)
         if crc32(_RECORD_START.pack(length, sequence), self.head.salt) != head_crc:
             raise self._corrupt("a record with a damaged head")
@@ -235,7 +235,7 @@ class SegmentReader:
         return False
 
     def _check_torn_head(self, dirty: int) -> None:
-        """Check a record without a head: its sector must be zero, and no record may follow."""
+        """Check a torn record with no header: its sector must be zero, and no record may follow."""
         if dirty < self.end - self.end % SECTOR + SECTOR:
             raise self._corrupt("a record without a head")
         for offset in range(dirty - dirty % SECTOR, len(self._data) - _RECORD.size, ALIGNMENT):
@@ -253,9 +253,9 @@ class SegmentReader:
 
 
 def _mask(payload: bytes | memoryview, salt: int) -> bytes:
-    """Combine the payload with pseudo-random bytes. A second call restores the payload.
+    """XOR the payload with pseudo-random bytes. Masking it again restores the original.
 
-    Users cannot predict these bytes, so they cannot choose a value that is zero afterwards.
+    Users cannot predict the mask, so they cannot craft a value that masks to zeros.
     """
     size = len(payload)
     mask = shake_128(struct.pack("<I", salt)).digest(size)

@@ -1,13 +1,13 @@
-"""Writes, reads and receives snapshots. The name of a file is the term and index of its last entry.
+"""Writes, reads and receives snapshot files, which are named after their last term and index.
 
     magic (8)
     frame   length (4) crc (4) bytes (length)     the first frame contains the metadata
     ...                                           one frame for each chunk of the state
     end     0 (4) crc (4)                         the file ends here
 
-Each checksum includes the one before, so missing, repeated or swapped frames are detected. A new
-file has a name that ends in `.tmp` until it is complete and durable. The next start removes such
-files after a crash. Other servers receive the same bytes.
+The checksums are chained, so missing, duplicated or reordered frames are detected. A new file has a
+`.tmp` suffix until it is complete and durable, and any that a crash leaves behind are removed at
+the next startup. Snapshots are sent to other servers in the same format.
 
 Any thread can read and write snapshots, but each writer or receiver belongs to one thread.
 """
@@ -27,11 +27,11 @@ from raft.errors import CorruptRecord, describe_format
 from raft.storage.filesystem import TEMPORARY, Files, is_full
 from raft.types import SnapshotMeta
 
-# The last byte is the version of the format.
+# The last byte is the format version.
 MAGIC: Final = b"raftsnp\x02"
-# A longer frame is damaged. The limit keeps it from filling the memory.
+# Longer frames are treated as corrupt, so that a bad length cannot exhaust memory.
 MAX_CHUNK_BYTES: Final = 64 * 1024 * 1024
-# A large file is flushed in parts, because one flush at the end would delay writes to the log.
+# Large files are flushed incrementally, because one big flush at the end would delay log writes.
 _FLUSH_BYTES: Final = 1024 * 1024
 _TRANSFER_BYTES: Final = 256 * 1024
 _FRAME: Final = struct.Struct("<II")
@@ -47,14 +47,14 @@ class Snapshots:
     def __init__(self, files: Files, directory: Path) -> None:
         self._files = files
         self._directory = directory
-        # For the names of incomplete files, because the server and its leader can write the same
-        # snapshot at the same time.
+        # Makes temporary file names unique, because a server may be saving a snapshot while it
+        # receives the same one from its leader.
         self._numbers = count(1)
-        # Called when the disk is full, to remove files. Then the operation is tried again.
+        # Called to free up space when the disk is full, before the operation is retried.
         self.on_full: Callable[[], None] = lambda: None
 
     def begin(self, meta: SnapshotMeta) -> "SnapshotWriter":
-        """Begin to write a snapshot. Raises OSError."""
+        """Start writing a snapshot. Raises OSError."""
         file = self._new_file()
         try:
             return SnapshotWriter(file, meta, self.path(meta))
@@ -63,11 +63,11 @@ class Snapshots:
             raise
 
     def receive(self, meta: SnapshotMeta) -> "SnapshotReceiver":
-        """Begin to receive a snapshot from another server. Raises OSError."""
+        """Start receiving a snapshot from another server. Raises OSError."""
         return SnapshotReceiver(self._new_file(), meta, self.path(meta))
 
     def read(self, meta: SnapshotMeta) -> Iterator[bytes]:
-        """Return the chunks of a snapshot. Raises CorruptRecord or OSError, also later."""
+        """Return a snapshot's chunks. Raises CorruptRecord or OSError, even while iterating."""
         path = self.path(meta)
         found, chunks = _read_file(self._files.open_for_reading(path), str(path))
         if found != meta:
@@ -75,11 +75,11 @@ class Snapshots:
         return chunks
 
     def open_raw(self, meta: SnapshotMeta) -> Iterator[bytes]:
-        """Return the bytes of a snapshot's file for another server. Raises OSError."""
+        """Return the raw contents of a snapshot file, to send to another server. Raises OSError."""
         return _read_pieces(self._files.open_for_reading(self.path(meta)))
 
     def find_newest(self) -> SnapshotMeta | None:
-        """Return the newest undamaged snapshot."""
+        """Return the newest intact snapshot."""
         for path in self.list_files():
             try:
                 return verify(self._files, path)
@@ -88,7 +88,7 @@ class Snapshots:
         return None
 
     def list_files(self) -> list[Path]:
-        """Return the files of all snapshots, newest first."""
+        """Return the paths of all snapshot files, newest first."""
         named = []
         for path in self._files.list_directory(self._directory):
             if path.suffix != ".snap":
@@ -96,14 +96,14 @@ class Snapshots:
             if (name := _NAME.fullmatch(path.name)) is None:
                 log.warning("ignored %s, because it does not have the name of a snapshot", path)
             else:
-                # Sorted by index first, because terms do not matter for committed entries.
+                # Sort by index first, because it alone determines the order of committed entries.
                 named.append((int(name[2], 16), int(name[1], 16), path))
         return [path for _, _, path in sorted(named, reverse=True)]
 
     def purge(self, up_to: SnapshotMeta, keep: int, max_old_bytes: int = 0) -> None:
-        """Remove the oldest snapshots, except the newest `keep`, `up_to` and all after it.
+        """Remove old snapshots, but keep the newest `keep`, and `up_to` and anything newer.
 
-        Those before `up_to` stay only as long as they fit into `max_old_bytes`, unless that is 0.
+        Unless `max_old_bytes` is 0, it also limits the total size of those older than `up_to`.
         """
         kept = self.list_files()
         newest = kept.index(self.path(up_to)) + 1 if self.path(up_to) in kept else len(kept)
@@ -130,7 +130,7 @@ class Snapshots:
 
 
 class SnapshotWriter:
-    """Writes one snapshot. Call `commit` or `abort` at the end."""
+    """Writes one snapshot. Finish by calling `commit` or `abort`."""
 
     def __init__(self, file: "_NewFile", meta: SnapshotMeta, path: Path) -> None:
         self._file = file
@@ -146,7 +146,7 @@ class SnapshotWriter:
             self._write_frame(chunk)
 
     def commit(self) -> None:
-        """Make the snapshot durable and give the file its name. Raises OSError."""
+        """Make the snapshot durable and rename it into place. Raises OSError."""
         self._write_frame(b"")
         self._file.commit(self._path)
 
@@ -155,7 +155,7 @@ class SnapshotWriter:
         self._file.abort()
 
     def _write_frame(self, data: bytes) -> None:
-        # In pieces, because a copy of a large chunk would double the memory that it needs.
+        # Write in pieces, because copying a large chunk would double its memory use.
         self._crc = _frame_crc(self._crc, data)
         self._file.write(_FRAME.pack(len(data), self._crc) + data[:_FLUSH_BYTES])
         for start in range(_FLUSH_BYTES, len(data), _FLUSH_BYTES):
@@ -163,19 +163,19 @@ class SnapshotWriter:
 
 
 class SnapshotReceiver:
-    """Receives a snapshot from another server. Call `commit` or `abort` at the end.
+    """Receives a snapshot from another server. Finish by calling `commit` or `abort`.
 
-    Call `abort` also if `commit` fails. Each frame is verified when it arrives, so that a sender
-    cannot fill the disk with other data.
+    If `commit` fails, call `abort` too. Each frame is verified as it arrives, so that a sender
+    cannot fill the disk with garbage.
     """
 
     def __init__(self, file: "_NewFile", meta: SnapshotMeta, path: Path) -> None:
         self._file = file
         self._path = path
-        # The bytes that must come next, as long as the first frame is incomplete.
+        # The bytes that are still expected for the magic and the metadata frame.
         self._crc, first_frame = _frame(0, encode_meta(meta))
         self._beginning = MAGIC + first_frame
-        # The present frame: its incomplete head, the number of missing bytes, and its checksum.
+        # The current frame's partial header, outstanding byte count and expected checksum.
         self._head = b""
         self._missing = 0
         self._expected = 0
@@ -187,7 +187,7 @@ class SnapshotReceiver:
         self._file.write(data)
 
     def commit(self) -> None:
-        """Make the file durable and give it its name. Raises CorruptRecord or OSError."""
+        """Make the file durable and rename it into place. Raises CorruptRecord or OSError."""
         if not self._is_complete:
             raise self._corrupt("cut short")
         self._file.commit(self._path)
@@ -228,7 +228,7 @@ class SnapshotReceiver:
 
 
 class _NewFile:
-    """A file that gets its name when it is complete."""
+    """A temporary file that is renamed into place once it is complete."""
 
     def __init__(self, files: Files, path: Path, on_full: Callable[[], None]) -> None:
         self.path = path
@@ -237,8 +237,8 @@ class _NewFile:
         self._descriptor = files.create(path)
         self.offset = 0
         self._flushed = 0
-        # Set during each operation. After a failed one it stays set, because the content of the
-        # disk is unknown.
+        # Set during each operation, and left set if one fails, because the state of the file on
+        # disk is then unknown.
         self._is_unsure = False
 
     def write(self, data: bytes) -> None:
@@ -306,7 +306,7 @@ def _name(meta: SnapshotMeta) -> str:
 
 
 def _read_file(file: BinaryIO, path: str) -> tuple[SnapshotMeta, Iterator[bytes]]:
-    """Return the metadata and the chunks. The end of the iterator closes the file."""
+    """Return the metadata and the chunks. The file is closed when the iterator is exhausted."""
     frames = read_frames(file, path, MAGIC)
     try:
         return decode_meta(next(frames, b"")), frames

@@ -1,24 +1,23 @@
-"""The write-ahead log: files with the entries, the hard state and the user's metadata.
+"""The write-ahead log, which stores the entries, the hard state and the application's metadata.
 
-`segment` defines the bytes, `filesystem` does the file operations. Each `write` is one record,
-which is durable when the call returns. The log is read only when it is opened.
+`segment` defines the format, and `filesystem` performs the file operations. Each `write` appends
+one record, which is durable when the call returns. The log is read only when it is opened.
 
-What a crash can leave behind, and what `open` does about it:
+What a crash can leave behind, and how `open` handles it:
 
-1. While the first segment was created: perhaps a `.tmp` file. There is no log yet.
-2. While another segment was created: perhaps a `.tmp` file, which is removed. A segment is complete
-   and durable before it gets its name.
-3. During a write: an incomplete record at the end of the last segment, with zeros instead of some
-   sectors. It was never acknowledged and is overwritten with zeros. A complete record counts.
-4. While segments were purged: a gap in the numbers. Segments before the gap are ignored.
+1. While creating the first segment: possibly a `.tmp` file. The log does not exist yet.
+2. While creating a later segment: possibly a `.tmp` file, which is removed. A segment is complete
+   and durable before it is renamed into place.
+3. During a write: a torn record at the end of the last segment, with some sectors still zero. It
+   was never acknowledged, and is overwritten with zeros. A complete record is kept.
+4. While purging segments: a gap in their numbers. Segments before the gap are ignored.
 
-Anything else is damage, and `open` refuses the log: see `SegmentReader.find_torn`. After a failed
-write or flush the log accepts no other write, because nobody knows what the disk holds. A full disk
-is no such failure: a segment has all its room from the start, so only the creation of the next
-segment can fail, and that changes nothing. `make_room` creates its file early. So the server can
-stop writing entries in time, and the terms and votes that raft must still write find room. If a
-batch is larger than the rest of the segment, the server writes its term and vote without the
-entries.
+Anything else is corruption, and `open` rejects the log; see `SegmentReader.find_torn`. After a
+failed write or flush, the log accepts no more writes, because the state of the disk is unknown. A
+full disk is not such a failure: segments are preallocated, so only creating the next one can fail,
+and that changes nothing. `make_room` creates that file early, which lets the server stop writing
+entries while there is still space for the terms and votes that Raft must record. If a batch does
+not fit in the rest of the segment, the server writes its term and vote without the entries.
 """
 
 import logging
@@ -42,10 +41,10 @@ from raft.storage.segment import (
 )
 from raft.types import NO_HARD_STATE, EntryID
 
-# Old segments take little space, and creating one (half a millisecond) is rare.
+# At this size, old segments take little space, yet creating one (half a millisecond) is rare.
 SEGMENT_BYTES: Final = 8 * 1024 * 1024
-# The file of the next segment is created when the present one is half full. If this fails, the last
-# quarter is reserved for terms and votes.
+# The next segment is preallocated when the current one is half full. If that fails, the last
+# quarter of the current segment is reserved for terms and votes.
 _RESERVE_SHARE: Final = 4
 SPARE: Final = "spare" + TEMPORARY
 TRIAL: Final = "trial" + TEMPORARY
@@ -57,12 +56,11 @@ log = logging.getLogger(__name__)
 
 
 class Segment(NamedTuple):
-    """One file of the log, as its name describes it."""
+    """A log file, as described by its name."""
 
     path: Path
     number: int
-    # The last entry before the segment. A server with a snapshot up to this index needs no earlier
-    # segment.
+    # The last entry before the segment. A snapshot at this index makes earlier segments redundant.
     base_index: int
 
 
@@ -93,13 +91,13 @@ class Wal:
     """
 
     def __init__(self, files: Files, directory: Path, segment_bytes: int) -> None:
-        """For `create` and `open` only."""
+        """Use `create` or `open` instead of calling this directly."""
         self._files = files
         self._directory = directory
         self._segment_bytes = segment_bytes
         self._segments: list[Segment] = []
         self._metadata = b""
-        # The last entry of the log, or of the snapshot before it.
+        # The last entry in the log, or in the preceding snapshot if the log is empty.
         self._last_index = 0
         self._last_term = 0
         self._hard_state = NO_HARD_STATE
@@ -109,11 +107,11 @@ class Wal:
         self._file_bytes = 0
         self._records = 0
         self._offset = 0
-        # The file for the next segment, or -1.
+        # The descriptor of the preallocated file for the next segment, or -1.
         self._spare = -1
-        # The size of the file that the last write needed, if there was no room; otherwise 0.
+        # The size of the file that the last write failed to allocate, or 0.
         self._missing_bytes = 0
-        # Set during each write. After a failed one it stays set, because the content of the disk is
+        # Set during each write, and left set if one fails, because the state of the disk is then
         # unknown.
         self._is_unsure = False
 
@@ -136,15 +134,15 @@ class Wal:
         snapshot_index: int,
         segment_bytes: int = SEGMENT_BYTES,
     ) -> tuple["Wal", LogImage, bytes]:
-        """Open an existing log, and return it with its content and the metadata.
+        """Open an existing log, and return it along with its contents and metadata.
 
-        Skips segments that a snapshot at `snapshot_index` replaces. Raises CorruptRecord, and
+        Skips the segments covered by a snapshot at `snapshot_index`. Raises CorruptRecord, or
         BlockingIOError if another process has the log open.
         """
         wal = cls(files, directory, segment_bytes)
         wal._segments = list_segments(files, directory)
         assert wal._segments, f"there is no log in {directory}"
-        # Locked before it is read, because a killed process may still be writing to it.
+        # Lock the file before reading it, because a killed process may still be writing to it.
         wal._descriptor = files.open(wal._segments[-1].path)
         try:
             image, reader = load(files, wal._segments, snapshot_index)
@@ -155,10 +153,10 @@ class Wal:
         return wal, image, wal._metadata
 
     def write(self, batch: Batch) -> None:
-        """Make one batch durable. A batch that changes nothing only tests the disk.
+        """Make a batch durable. A batch that changes nothing only probes the disk.
 
-        Raises NoRoom if the disk is full; the same batch may be tried again later. After any other
-        error the log accepts no write.
+        Raises NoRoom if the disk is full, in which case the batch can be retried later. After any
+        other error, the log rejects all further writes.
         """
         assert not self._is_unsure, "a write after one that failed, or during another"
         if not batch.entries and batch.snapshot is None and batch.hard_state == self._hard_state:
@@ -187,7 +185,7 @@ class Wal:
 
     @property
     def open_segment(self) -> tuple[str, int]:
-        """The name and the descriptor of the file that receives the writes."""
+        """The name and descriptor of the segment that is being written."""
         return self._segments[-1].path.name, self._descriptor
 
     @property
@@ -198,15 +196,15 @@ class Wal:
 
     @property
     def is_short(self) -> bool:
-        """Whether the rest of the present file is reserved for terms and votes."""
+        """Whether the rest of the current segment is reserved for terms and votes."""
         is_reserve = self._file_bytes - self._offset <= self._file_bytes // _RESERVE_SHARE
         return self._missing_bytes > 0 or (self._spare < 0 and is_reserve)
 
     def make_room(self) -> bool:
-        """Create the file of the next segment if the present one is half full.
+        """Preallocate the next segment if the current one is half full.
 
-        Returns False if only the reserve is left, or if there is still no room for a write that was
-        refused. Raises OSError, except for a full disk.
+        Returns False if only the reserve is left, or if a rejected write still does not fit. Raises
+        OSError for any failure other than a full disk.
         """
         try:
             if self._missing_bytes:
@@ -221,9 +219,9 @@ class Wal:
         return True
 
     def purge(self, up_to_index: int, keep: int) -> None:
-        """Remove old segments that a snapshot at `up_to_index` replaces, except the last `keep`."""
+        """Remove the segments covered by a snapshot at `up_to_index`, but keep the last `keep`."""
         removed = 0
-        # Another thread may append segments meanwhile, so only the first one is ever removed.
+        # Another thread may be appending segments, so only ever remove the first one.
         while len(self._segments) > max(keep, 1) and self._segments[1].base_index <= up_to_index:
             segment = self._segments.pop(0)
             self._files.remove(segment.path)
@@ -233,7 +231,7 @@ class Wal:
             self._files.flush_directory(self._directory)
 
     def close(self) -> None:
-        """Close the files. All writes are durable already."""
+        """Close the files. All writes are already durable."""
         for descriptor in (self._descriptor, self._spare):
             if descriptor >= 0:
                 self._files.close(descriptor)
@@ -256,7 +254,7 @@ class Wal:
             raise NoRoom(error.errno, "no space to write the log", str(self._directory)) from error
 
     def _begin_segment(self, least_bytes: int) -> None:
-        """Create the next segment with room for at least `least_bytes`. Raises NoRoom."""
+        """Create the next segment with space for at least `least_bytes`. Raises NoRoom."""
         number = self._segments[-1].number + 1 if self._segments else 1
         head = Head(
             number=number,
@@ -267,7 +265,7 @@ class Wal:
             metadata=self._metadata,
             salt=self._files.draw_salt(),
         )
-        # The head grows when it gets its size, but not by more than this.
+        # Filling in `file_bytes` grows the header by at most ALIGNMENT.
         least_bytes += len(encode_head(head)) + ALIGNMENT
         head.file_bytes = max(self._segment_bytes, least_bytes + -least_bytes % _PAGE)
         data = encode_head(head)
@@ -328,8 +326,8 @@ class Wal:
             for at in range(start, stop, _REPAIR_BYTES):
                 zeros = bytes(min(_REPAIR_BYTES, stop - at))
                 self._files.write(self._descriptor, zeros, at)
-        # After a killed process, some of the records can be in the kernel's cache only. The server
-        # will act on them, so a later power failure must not lose them.
+        # If the last process was killed, some records may exist only in the page cache. The server
+        # is about to act on them, so they must survive a later power failure.
         self._files.flush(self._descriptor)
         self._files.flush_directory(self._directory)
         self._metadata = reader.head.metadata
@@ -347,9 +345,9 @@ def load(
     snapshot_index: int,
     decode: Callable[[memoryview], Batch] = decode_batch,
 ) -> tuple[LogImage, SegmentReader]:
-    """Read the segments that are needed after a snapshot at `snapshot_index`. Changes nothing.
+    """Read the segments that are needed after a snapshot at `snapshot_index`, modifying nothing.
 
-    Also returns the reader of the last segment, whose end is not checked yet. Raises CorruptRecord.
+    Also returns the last segment's reader, whose tail is still unchecked. Raises CorruptRecord.
     """
     start = 0
     for at, segment in enumerate(segments):
@@ -380,7 +378,7 @@ def _check_name(segment: Segment, reader: SegmentReader) -> None:
 
 
 def _check_follows(reader: SegmentReader, before: SegmentReader, image: LogImage) -> None:
-    """Compare the head of a segment with the end of the one before."""
+    """Check that a segment's header is consistent with the end of the previous segment."""
     head = reader.head
     if head.records_before != before.records:
         problem = f"only {before.records} of {head.records_before} records are left"

@@ -1,13 +1,13 @@
-"""The network between the members of one cluster, over TCP or TLS.
+"""Networking between the members of a cluster, over TCP or TLS.
 
 `Transport` sends messages to the other members, delivers theirs to `Events`, and transfers
 snapshots between the `SnapshotFiles` of two members. It needs an asyncio event loop, and knows
-nothing of consensus. protocol.md describes the bytes on the wire.
+nothing about consensus. protocol.md describes the wire format.
 
-Begin with `transport.py`, which owns all parts. A message leaves through `channel.py` and
-`stream.py`. `peer.py` dials the other members, and `listener.py` accepts their connections. Both
-use `connection.py` for the handshake and `handshake.py` for its rules. `dialing.py` resolves names
-and opens TCP and TLS connections.
+Start with `transport.py`, which owns the other components. Outgoing messages pass through
+`channel.py` and `stream.py`. `peer.py` dials the other members, and `listener.py` accepts their
+connections. Both use `connection.py` to perform the handshake that `handshake.py` defines.
+`dialing.py` resolves names and opens TCP and TLS connections.
 """
 
 from raft.transport.channel import PeerStats

@@ -1,6 +1,6 @@
-"""Addresses: reads peer URLs, binds and closes ports, and words errors as Go does.
+"""Parses peer URLs, binds and closes ports, and formats network errors the way Go does.
 
-An address is a host and a port, or the path of a unix socket and 0. The path always has a slash.
+An address is a host and port, or a Unix socket path and 0. The path always contains a slash.
 """
 
 import asyncio
@@ -12,15 +12,15 @@ from ssl import SSLError
 from typing import Final
 from urllib.parse import urlsplit
 
-# Each means all addresses of the machine, IPv4 and IPv6, as in Go.
+# As in Go, each of these means all local addresses, both IPv4 and IPv6.
 _WILDCARDS: Final = frozenset(("", "0.0.0.0", "::"))
 
 
 def parse_url(url: str) -> tuple[str, int, bool]:
-    """Return host, port and whether TLS is wanted; raises ValueError if it is no peer URL.
+    """Return a peer URL's host, port and whether it uses TLS. Raises ValueError if it is invalid.
 
-    The host is ASCII. The zone of an IPv6 address comes as "fe80::1%eth0" (RFC 6874). unix://PATH
-    and unixs://PATH name a unix socket.
+    The host is returned as ASCII, with any IPv6 zone in the form "fe80::1%eth0" (RFC 6874).
+    unix://PATH and unixs://PATH refer to Unix sockets.
     """
     scheme, _, path = url.partition("://")
     if scheme in ("unix", "unixs") and path:
@@ -29,7 +29,7 @@ def parse_url(url: str) -> tuple[str, int, bool]:
     if parts.scheme not in ("http", "https") or not parts.hostname or parts.port is None:
         raise ValueError(f"{url!r} is not of the form http://host:port")
     host = parts.hostname.replace("%25", "%", 1)
-    # Most names need no translation, and loading its tables would delay the start of a server.
+    # Most names need no IDNA encoding, and loading its tables would slow down startup.
     if not host.isascii():
         try:
             host = host.encode("idna").decode("ascii")
@@ -39,33 +39,33 @@ def parse_url(url: str) -> tuple[str, int, bool]:
 
 
 def is_path(host: str) -> bool:
-    """Return whether the host of an address is the path of a unix socket."""
+    """Return whether the host part of an address is a Unix socket path."""
     return "/" in host
 
 
 def address_text(host: str, port: int) -> str:
-    """Return "host:port", an IPv6 address in brackets."""
+    """Return "host:port", with brackets around an IPv6 address."""
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
 def dialed(host: str, port: int) -> str:
-    """Return the text for an error that happened while an address was dialed."""
+    """Return the prefix for the message of an error that occurred while dialing an address."""
     return f"dial unix {host}" if is_path(host) else f"dial tcp {address_text(host, port)}"
 
 
 def host_of(peername: object) -> str:
-    """Return the host of a socket's far end; empty if it has none, as on a unix socket.
+    """Return a socket's remote host, or "" if it has none, as with a Unix socket.
 
-    On a port of both families, IPv4 addresses come as "::ffff:1.2.3.4".
+    The "::ffff:" prefix that dual-stack sockets add to IPv4 addresses is removed.
     """
     return str(peername[0]).removeprefix("::ffff:") if isinstance(peername, tuple) else ""
 
 
 async def close_ports(servers: list[asyncio.Server]) -> None:
-    """Stop listening, and empty the list.
+    """Stop listening, and clear `servers`.
 
-    Python 3.11 never closes a connection that it has accepted just before `Server.close`, and its
-    client waits. So the event loop stops accepting one iteration earlier.
+    Python 3.11 leaks a connection that it accepted just before `Server.close`, leaving its client
+    hanging. To avoid that, this stops accepting one event-loop iteration before closing.
     """
     loop = asyncio.get_running_loop()
     for server in servers:
@@ -78,7 +78,7 @@ async def close_ports(servers: list[asyncio.Server]) -> None:
 
 
 def bind_tcp(host: str, port: int) -> socket.socket:
-    """Bind a TCP socket; port 0 lets the kernel choose. Raises OSError, which names the address."""
+    """Bind a TCP socket (port 0 picks a free port). Raises an OSError that names the address."""
     what = f"listen tcp {address_text(host, port)}"
     if host in _WILDCARDS:
         try:
@@ -88,7 +88,7 @@ def bind_tcp(host: str, port: int) -> socket.socket:
                 raise
             return _bind(socket.AF_INET, ("0.0.0.0", port), what)  # this machine has no IPv6
     try:
-        # Bytes, because for a string Python loads the tables for international names.
+        # Pass bytes, because a string would make Python load its IDNA tables.
         name = host.encode("ascii")
         found = socket.getaddrinfo(name, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
     except (OSError, UnicodeError):
@@ -99,7 +99,7 @@ def bind_tcp(host: str, port: int) -> socket.socket:
 
 
 def bind_unix(path: str) -> socket.socket:
-    """Bind a unix socket, and replace an abandoned one. Raises OSError, which names the path."""
+    """Bind a Unix socket, replacing a stale one. Raises an OSError that names the path."""
     what = f"listen unix {path}"
     if sys.platform == "win32":
         raise OSError(f"{what}: Python has no unix sockets on Windows")
@@ -115,13 +115,13 @@ def bind_unix(path: str) -> socket.socket:
 
 
 def describe(error: OSError | ValueError, what: str) -> OSError:
-    """Return `error` as "what: cause", the same under asyncio and uvloop."""
+    """Return `error` reworded as "what: cause", identically under asyncio and uvloop."""
     if isinstance(error, ValueError):
         return OSError(f"{what}: {error}")
-    # If the other side closes the connection during the TLS handshake, the error has no text.
+    # The error has no message if the peer closes the connection during the TLS handshake.
     text = error.strerror or str(error) or "connection reset by peer"
-    # The event loops add the address to the system's text. The texts of name resolution and TLS
-    # are good as they are, and their numbers are not the system's.
+    # The event loops append the address to the system's message, so regenerate it from errno. DNS
+    # and TLS messages are fine as they are, and their error codes are not errno values.
     if error.errno is not None and not isinstance(error, socket.gaierror | SSLError):
         text = os.strerror(error.errno)
         text = text[:1].lower() + text[1:]
@@ -143,10 +143,10 @@ def _bind(family: int, address: tuple[object, ...], what: str) -> socket.socket:
     except OSError as error:
         raise describe(error, f"{what}: socket") from None
     try:
-        # A restarted server can bind its port while the kernel still has old connections of it.
+        # Let a restarted server bind its port while old connections linger in TIME_WAIT.
         bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
     except OSError:
-        pass  # a sandbox may refuse it
+        pass  # a sandbox may block this option
     try:
         if family == socket.AF_INET6:
             bound.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, address[0] != "::")

@@ -1,7 +1,7 @@
-"""Encodes and sends the messages to one peer, and decodes, checks and delivers those from it.
+"""Encodes and sends the messages for one peer, and decodes, validates and delivers those from it.
 
 `raft.transport.peer` opens and closes the streams. Every message passes through this module, so
-nothing here waits or raises.
+nothing here blocks or raises.
 """
 
 import asyncio
@@ -19,10 +19,10 @@ log = logging.getLogger(__name__)
 
 @dataclass(slots=True)
 class PeerStats:
-    """Totals since the peer was added."""
+    """Traffic counters since the peer was added."""
 
     messages_sent: int = 0
-    # Not sent, because there was no stream or the peer read too slowly.
+    # Messages are dropped if there is no stream or the peer is reading too slowly.
     messages_dropped: int = 0
     bytes_sent: int = 0
     bytes_received: int = 0
@@ -32,8 +32,9 @@ class Channel:
     """The message traffic with one peer.
 
     Invariants:
-      1. Every message that is delivered came from the peer, is for this member, and is no snapshot.
-      2. Messages are buffered only in the outgoing stream.
+
+    1. Every delivered message is from the peer, is addressed to this member, and is not a snapshot.
+    2. Messages are buffered only in the outgoing stream.
     """
 
     def __init__(self, peer_id: int, local: Local) -> None:
@@ -41,9 +42,9 @@ class Channel:
         # The only streams on which messages are sent and received.
         self.outgoing: PeerStream | None = None
         self.incoming: PeerStream | None = None
-        # The version of the peer protocol on the outgoing stream: the latest that both sides know.
+        # The protocol version of the outgoing stream, which is the newest that both sides support.
         self.version = OLDEST_VERSION
-        # What the peer has said on its last stream, or 0.
+        # The command version that the peer announced on its latest stream, or 0.
         self.command_version = 0
         self._peer_id = peer_id
         self._member_id = local.member_id
@@ -52,44 +53,44 @@ class Channel:
         self._events = local.events
         self._max_buffer_bytes = local.tuning.max_buffer_bytes
         self._max_frame_bytes = local.tuning.max_frame_bytes
-        # The peer may not know this member yet, and then accepts smaller frames only.
+        # A peer that does not know this member yet applies a lower limit on the frame size.
         self._max_batch_bytes = min(self._max_frame_bytes, local.tuning.max_unknown_frame_bytes)
         self._is_stopped = False
         self._has_reported_unreachable = False
         self._last_complaint = ""
 
     def stop(self) -> None:
-        """Stop all reports and deliveries."""
+        """Stop delivering messages and reporting events."""
         self._is_stopped = True
         self.incoming = None
 
     def begin_sending(self, stream: PeerStream, version: int) -> None:
-        """Send on this stream from now on, in this version of the peer protocol."""
+        """Start sending on `stream`, using the given protocol version."""
         assert self.outgoing is None, f"a second stream to {show_id(self._peer_id)}"
         self.outgoing = stream
         self.version = version
         self._has_reported_unreachable = False
 
     def introduce(self) -> None:
-        """Tell the peer about this member, when the stream has its connection."""
+        """Announce this member's command version. Call this once the stream is connected."""
         if self._own_command_version and self.outgoing is not None:
             message = CommandVersion(self._own_command_version)
             self.send([Envelope(self._member_id, self._peer_id, 1, message)])
 
     def begin_receiving(self, stream: PeerStream) -> None:
-        """Receive on this stream from now on."""
+        """Start receiving on `stream`."""
         self.incoming = stream
         self.command_version = 0
 
     def send(self, envelopes: list[Envelope]) -> None:
-        """Send messages in one frame, or in several if they are large, or drop them."""
+        """Send messages in one frame, or several if they are large. Drops them if that fails."""
         stream = self.outgoing
         if stream is None or stream.write_buffer_bytes > self._max_buffer_bytes:
             self._drop(len(envelopes))
             return
         payload = encode_envelopes(envelopes, self.version)
         if not payload:
-            return  # the peer knows none of these messages
+            return  # the peer's protocol version supports none of these messages
         if len(payload) > self._max_batch_bytes and len(envelopes) > 1:
             middle = len(envelopes) // 2
             self.send(envelopes[:middle])
@@ -105,9 +106,9 @@ class Channel:
         self.stats.bytes_sent += len(payload)
 
     def receive(self, stream: PeerStream, frames: list[bytes]) -> None:
-        """Deliver the messages of frames that arrived on the stream which the peer dialed."""
+        """Decode and deliver the messages in frames that arrived on the incoming stream."""
         if stream is not self.incoming:
-            return  # replaced by a newer stream, or the peer was removed
+            return  # the stream was replaced by a newer one, or the peer was removed
         accepted: list[Envelope] = []
         for frame in frames:
             self.stats.bytes_received += len(frame)
@@ -122,7 +123,7 @@ class Channel:
                     sender, recipient = show_id(envelope.sender), show_id(envelope.recipient)
                     self.complain(f"sent a message from {sender} to {recipient}")
                 elif isinstance(envelope.message, InstallSnapshot):
-                    # The core would take the snapshot for installed, but there is no file.
+                    # The core would assume that the snapshot file exists, but none was sent.
                     self.complain("sent a snapshot's message without the snapshot")
                 elif isinstance(envelope.message, CommandVersion):
                     self.command_version = envelope.message.version
@@ -139,7 +140,7 @@ class Channel:
             log.warning("peer %s: %s", show_id(self._peer_id), text)
 
     def report_unreachable(self) -> None:
-        """Report once that messages to the peer are lost from now on."""
+        """Report that messages to the peer are being lost, unless that is already known."""
         if not self._has_reported_unreachable and not self._is_stopped:
             self._has_reported_unreachable = True
             self._events.on_unreachable(self._peer_id)
@@ -147,5 +148,5 @@ class Channel:
     def _drop(self, count: int) -> None:
         self.stats.messages_dropped += count
         if not self._has_reported_unreachable:
-            # Later, because the caller of `send` cannot handle an event in the middle of its work.
+            # Defer the event, because the caller of `send` is not reentrant.
             asyncio.get_running_loop().call_soon(self.report_unreachable)

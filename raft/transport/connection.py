@@ -1,7 +1,7 @@
-"""A connection that one task reads and writes: for handshakes and snapshots.
+"""A connection that a single task reads and writes, used for handshakes and snapshots.
 
-After the handshake of a message connection, a `PeerStream` takes it over. A frame is a length of 4
-bytes and that many bytes, as on streams.
+A connection for messages is handed over to a `PeerStream` after its handshake. As on streams, a
+frame is a 4-byte length followed by the payload.
 """
 
 import asyncio
@@ -24,7 +24,7 @@ from raft.transport.handshake import (
 from raft.transport.network import Network
 from raft.transport.stream import HEADER_BYTES, PeerStream
 
-# Beyond this many bytes that nobody has asked for yet, the socket is not read.
+# Reading from the socket is paused while more than this many bytes are buffered.
 MAX_UNREAD_BYTES: Final = 256 * 1024
 
 
@@ -32,8 +32,9 @@ class Connection(asyncio.Protocol):
     """One end of a connection.
 
     Invariants:
-      1. One task at a time waits for it.
-      2. After `give_to` it belongs to the `PeerStream`, and `close` does nothing.
+
+    1. Only one task at a time waits on it.
+    2. After `give_to`, it belongs to the `PeerStream`, and `close` does nothing.
     """
 
     # Set by `connection_made`, before anything else is called.
@@ -43,24 +44,24 @@ class Connection(asyncio.Protocol):
         self._unread = bytearray()
         self._changed = asyncio.Event()
         self._is_writable = True
-        # Why nothing more will arrive; empty as long as something may.
+        # The reason why the connection was closed, or "" while it is open.
         self._end = ""
         self._is_given = False
-        # The text of the last answer that was read.
+        # The text of the last response that was read.
         self.answer_text = ""
 
     @property
     def remote_host(self) -> str:
-        """The address of the other side, without its port."""
+        """The remote address, without the port."""
         return host_of(self._transport.get_extra_info("peername"))
 
     @property
     def has_answer(self) -> bool:
-        """Whether something has arrived or the connection has ended: sending more is useless."""
+        """Whether the peer has responded or disconnected, so that sending more is pointless."""
         return bool(self._unread or self._end)
 
     async def read(self, size: int) -> bytes:
-        """Return the next `size` bytes. Raises OSError if the connection ends before them."""
+        """Return the next `size` bytes. Raises OSError if the connection closes first."""
         while len(self._unread) < size:
             await self._receive()
         data = bytes(self._unread[:size])
@@ -68,20 +69,20 @@ class Connection(asyncio.Protocol):
         return data
 
     async def read_frame(self, max_bytes: int) -> bytes:
-        """Return the next frame. Raises OSError if it is too large or the connection ends."""
+        """Return the next frame. Raises OSError if it is too large or the connection closes."""
         length = int.from_bytes(await self.read(HEADER_BYTES), "big")
         if length > max_bytes:
             raise OSError(f"a frame of {length} bytes, more than {max_bytes}")
         return await self.read(length)
 
     async def read_answer(self, *, peer_id: int, url: str) -> None:
-        """Wait for an answer. Raises PeerRejected or OSError if it is not `ACCEPTED`."""
+        """Wait for a response. Raises PeerRejected or OSError unless it is `ACCEPTED`."""
         data = await self.read_frame(MAX_ANSWER_BYTES)
         self.answer_text = check_answer(data, peer_id=peer_id, url=url)
 
     def write(self, data: bytes) -> None:
         """Send `data`, or drop it if the connection is closed."""
-        # uvloop raises for a write to a closed connection.
+        # uvloop raises an exception on writes to a closed connection.
         if not self._transport.is_closing():
             self._transport.write(data)
 
@@ -90,17 +91,17 @@ class Connection(asyncio.Protocol):
         self.write(len(payload).to_bytes(HEADER_BYTES, "big") + payload)
 
     def write_answer(self, answer: int = ACCEPTED, text: str = "") -> None:
-        """Send an answer."""
+        """Send the response to a handshake or a snapshot."""
         self.write_frame(encode_answer(answer, text))
 
     async def drain(self) -> None:
-        """Wait until the other side has taken most of what was written, or has answered."""
+        """Wait until the write buffer has mostly drained, or the peer has responded."""
         while not self._is_writable and not self.has_answer:
             self._changed.clear()
             await self._changed.wait()
 
     def give_to(self, stream: PeerStream) -> None:
-        """Let `stream` have the connection, with the bytes that have arrived already."""
+        """Hand the connection over to `stream`, along with any bytes already received."""
         self._is_given = True
         if self._end:
             stream.connection_lost(None)  # the event loop reports the loss only once
@@ -110,10 +111,10 @@ class Connection(asyncio.Protocol):
             self._transport.resume_reading()
 
     async def finish(self, seconds: float) -> None:
-        """Wait until the other side has closed; drop what it still sends.
+        """Wait for the peer to close the connection, discarding anything that it still sends.
 
-        To close first would reset the connection if unread bytes had arrived, and the other side
-        could lose the last answer.
+        Closing first would reset the connection if there were unread bytes, and the peer could then
+        lose the final response.
         """
         try:
             async with asyncio.timeout(seconds):
@@ -124,12 +125,12 @@ class Connection(asyncio.Protocol):
             pass
 
     def close(self) -> None:
-        """Close at once; data that was not sent yet is lost."""
+        """Close the connection immediately, discarding any unsent data."""
         if not self._is_given:
             self._transport.abort()
 
     async def _receive(self) -> None:
-        """Wait for more bytes. Raises ConnectionError if there will be none."""
+        """Wait for more data. Raises ConnectionError if the connection is closed."""
         if self._end:
             raise ConnectionError(self._end)
         self._changed.clear()
@@ -140,7 +141,7 @@ class Connection(asyncio.Protocol):
     # ------------------------------------------------------------------------ asyncio.Protocol
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        # uvloop's transports have all methods of asyncio.Transport, but not the base class.
+        # uvloop's transports implement asyncio.Transport's methods, but do not inherit from it.
         self._transport = cast(asyncio.Transport, transport)
 
     def data_received(self, data: bytes) -> None:
@@ -170,9 +171,9 @@ class Connection(asyncio.Protocol):
 async def dial(
     url: str, hello: Hello, *, tls: Callable[[], SSLContext] | None, network: Network
 ) -> Connection:
-    """Connect to the member at `url` and return the connection once it has accepted `hello`.
+    """Connect to the member at `url`, and return the connection once it has accepted `hello`.
 
-    Raises PeerRejected or OSError. Limit the time with `step_timeout`.
+    Raises PeerRejected or OSError. Use `step_timeout` to limit how long this takes.
     """
     connection = await connect(url, tls=tls, network=network)
     await greet(connection, url, hello)
@@ -182,7 +183,7 @@ async def dial(
 async def connect(
     url: str, *, tls: Callable[[], SSLContext] | None, network: Network
 ) -> Connection:
-    """Open a connection. Raises OSError, also for a URL that cannot be dialed."""
+    """Open a connection. Raises OSError on failure, including for an invalid URL."""
     try:
         host, port, secure = parse_url(url)
     except ValueError as error:
@@ -193,12 +194,12 @@ async def connect(
     try:
         return await network.connect(Connection, host, port, tls=context)
     except (OSError, ValueError) as error:
-        # A ValueError is about a name that cannot be looked up.
+        # A ValueError means that the host name cannot be looked up.
         raise describe(error, dialed(host, port)) from None
 
 
 async def greet(connection: Connection, url: str, hello: Hello) -> None:
-    """Wait until `hello` is accepted, or close the connection and raise PeerRejected or OSError."""
+    """Perform the handshake. On failure, close the connection and raise PeerRejected or OSError."""
     begin_step("peer handshake")
     noun, (_, _, secure) = noun_for(hello.sender), parse_url(url)
     try:
@@ -228,7 +229,7 @@ async def greet(connection: Connection, url: str, hello: Hello) -> None:
 
 @asynccontextmanager
 async def limit(seconds: float, what: str) -> AsyncIterator[None]:
-    """Raise OSError, which names the operation, if it takes longer."""
+    """Raise an OSError that names the operation if the block takes longer than `seconds`."""
     try:
         async with asyncio.timeout(seconds):
             yield

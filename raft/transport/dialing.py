@@ -22,10 +22,10 @@ log = logging.getLogger(__name__)
 
 # How long an attempt runs alone before the next one starts.
 HEAD_START_SECONDS: Final = 0.25
-# How often `race` starts attempts again. The kernel retransmits ever more rarely, so a single
+# How often `race` restarts its attempts. The kernel backs off its retransmissions, so a single
 # attempt would be slow to notice that a host is back.
 RETRY_SECONDS: Final = 2.0
-# A step that succeeds after more than this is logged.
+# Steps that succeed but take longer than this are logged.
 SLOW_SECONDS: Final = 1.0
 
 P = TypeVar("P", bound=asyncio.Protocol)
@@ -41,7 +41,7 @@ class StepTimeout(TimeoutError):
 
     def __init__(self, target: str, step: str, seconds: float) -> None:
         super().__init__(f"dial {target}: {step or 'connection'} timed out after {seconds:g} s")
-        # Empty if no step had begun.
+        # Empty if the timeout expired before the first step began.
         self.step = step
 
 
@@ -68,13 +68,13 @@ class _Steps:
             log.info("dial %s: slow %s took %.1f s", self._target, self.current, seconds)
 
 
-# A context variable, because the steps begin behind `Network.connect`, which programs may replace.
+# This is a context variable because steps begin inside `Network.connect`, which is pluggable.
 _steps: Final[ContextVar[_Steps | None]] = ContextVar("steps", default=None)
 
 
 @asynccontextmanager
 async def step_timeout(seconds: float, target: str) -> AsyncIterator[None]:
-    """Raise StepTimeout if `seconds` pass in the block without a call of `begin_step`."""
+    """Raise StepTimeout if the block runs for `seconds` without calling `begin_step`."""
     steps = _Steps(target, seconds)
     token = _steps.set(steps)
     try:
@@ -120,7 +120,7 @@ async def open_protocol(
 async def open_stream(
     host: str, port: int, tls: SSLContext | None
 ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-    """Connect, and return what `asyncio.open_connection` does. Raises OSError or ValueError."""
+    """Connect, and return a stream reader and writer. Raises OSError or ValueError."""
     connect = partial(asyncio.open_connection, port=port)
     reader, writer = await _connect(connect, lambda it: it[1].transport.abort(), host)
     if tls is not None:
@@ -132,10 +132,10 @@ async def open_stream(
 async def race(
     attempts: Sequence[Attempt[T]], discard: Callable[[T], object], *, overlap: bool = False
 ) -> T:
-    """Return the first result of attempts that start in order, each with a head start.
+    """Start the attempts in order, staggered by a short delay, and return the first result.
 
-    While one of them hangs, the failed ones are repeated; with `overlap`, the hanging ones are too.
-    Raises the error of the first attempt once all have failed. `discard` gets surplus results.
+    While any attempt hangs, failed ones are retried; with `overlap`, hanging ones are too. If all
+    fail, the first attempt's error is raised. Surplus results are passed to `discard`.
     """
     tasks: list[asyncio.Task[T]] = []
     latest: dict[int, asyncio.Task[T]] = {}
@@ -184,7 +184,7 @@ async def _connect(
 
 @asynccontextmanager
 async def _tls_handshake(transport: asyncio.WriteTransport, host: str) -> AsyncIterator[str]:
-    """Yield the name that the certificate must have, and close the connection after an error."""
+    """Yield the name to verify the certificate against, and close the connection on error."""
     begin_step("TLS handshake")
     try:
         if transport.is_closing():
@@ -198,7 +198,7 @@ async def _tls_handshake(transport: asyncio.WriteTransport, host: str) -> AsyncI
 async def _look_up(host: str) -> list[str]:
     """Return the IP addresses of a host, alternating between IPv6 and IPv4.
 
-    A name can end with a dot. As in Go, certificates and /etc/hosts have it without that dot.
+    A name may have a trailing dot, which certificates and /etc/hosts omit, as Go also assumes.
     """
     for family in (socket.AF_INET, socket.AF_INET6):
         with suppress(OSError):
@@ -218,10 +218,10 @@ async def _look_up(host: str) -> list[str]:
 
 
 def _start_lookup(host: str) -> Future[list[Any]]:
-    """Return the result of the lookup in progress, or of a new one.
+    """Return a future for the host's DNS lookup, starting one unless it is already in progress.
 
-    A lookup cannot be cancelled. In the event loop's small thread pool, the repeated lookups of one
-    slow name would pile up and delay all other names, so each name gets one thread of its own.
+    A lookup cannot be cancelled. In the event loop's small thread pool, repeated lookups of one
+    slow name would pile up and delay all other names, so each name gets its own thread.
     """
     new: Future[list[Any]] = Future()
     new.set_running_or_notify_cancel()  # so that one caller cannot cancel it for the others

@@ -1,7 +1,7 @@
-"""The handshake of a connection between two members: its messages and the rules for refusals.
+"""The handshake between two members: its messages, and the rules for rejecting a connection.
 
-The dialer sends `MAGIC` and a `Hello`, and the other member sends `MAGIC` and an answer. These are
-functions of bytes; `raft.transport.connection` has the sockets. protocol.md describes the
+The dialer sends `MAGIC` and a `Hello`, and the other member replies with `MAGIC` and a response.
+This module only handles bytes; `raft.transport.connection` does the I/O. protocol.md describes the
 format.
 """
 
@@ -12,21 +12,21 @@ from raft.codec import NEWEST_VERSION, OLDEST_VERSION, DecodeError, pack, unpack
 from raft.errors import PeerRejected, name_server, noun_for, show_id
 from raft.transport.addresses import parse_url
 
-# No HTTP request and no TLS handshake begins with a zero byte. The line ends make an HTTP server
-# refuse it at once instead of waiting for the rest of a request.
+# Neither an HTTP request nor a TLS handshake begins with a zero byte. The line breaks make an HTTP
+# server reject it immediately instead of waiting for the rest of a request.
 MAGIC: Final = b"\0raft\r\n\r\n"
 
 MAX_HELLO_BYTES: Final = 64 * 1024
 MAX_ANSWER_BYTES: Final = 4 * 1024
 _MAX_TEXT_BYTES: Final = 2 * 1024
-# Bounds the memory that an unknown server can take.
+# Limits how much memory an unknown server can consume.
 _MAX_URLS: Final = 8
 
-# Answers to a `Hello`, and to a snapshot once it has been received.
+# Response codes for a `Hello`, and for a snapshot once it has been received.
 ACCEPTED: Final = 0
-# A failure that may pass: the dialer tries again.
+# A transient failure, after which the dialer retries.
 UNAVAILABLE: Final = 1
-# A mistake in the configuration, which the user has to correct.
+# A configuration error that the user has to fix.
 REJECTED: Final = 2
 # The dialer has been removed from the cluster.
 REMOVED: Final = 3
@@ -37,7 +37,7 @@ class MemberRemoved(PeerRejected):
 
 
 class Refusal(PeerRejected):
-    """This server refuses a connection; `answer` and the text are sent to the dialer."""
+    """This server is rejecting a connection. The dialer is sent `answer` and the message."""
 
     def __init__(self, text: str, answer: int = REJECTED) -> None:
         super().__init__(text)
@@ -45,18 +45,18 @@ class Refusal(PeerRejected):
 
 
 class Hello(NamedTuple):
-    """The first message of a dialer. It names the sender and the wanted recipient."""
+    """The dialer's first message, which identifies the sender and the intended recipient."""
 
     cluster_id: int
     sender: int
     recipient: int
-    # What the sender says about itself, or a question to `answer_question` of `Transport`.
+    # The sender's description of itself, or a question for the transport's `answer_question`.
     text: str
-    # Where the sender can be dialed; for a recipient that does not know it yet.
+    # The sender's URLs, for a recipient that does not know the sender yet.
     peer_urls: tuple[str, ...]
     # The encoded `InstallSnapshot` if a snapshot follows; empty if messages follow.
     snapshot: bytes = b""
-    # The versions of the peer protocol that the sender speaks.
+    # The range of protocol versions that the sender supports.
     oldest: int = OLDEST_VERSION
     newest: int = NEWEST_VERSION
 
@@ -120,29 +120,29 @@ def check_hello(
 
 
 def accept_version(hello: Hello) -> str:
-    """Return the text that accepts a connection for messages: the latest version that both know.
+    """Return the response text for a message connection: the newest common protocol version.
 
-    Servers that speak only version 2 expect no text.
+    The text is empty for servers that only support version 2, since they expect none.
     """
     version = min(hello.newest, NEWEST_VERSION)
     return str(version) if version > OLDEST_VERSION else ""
 
 
 def read_version(text: str) -> int:
-    """Return the version of the peer protocol that the text of `accept_version` names."""
+    """Parse the protocol version from the text that `accept_version` returned."""
     version = int(text) if text.isdecimal() else OLDEST_VERSION
     return max(OLDEST_VERSION, min(version, NEWEST_VERSION))
 
 
 def encode_answer(answer: int, text: str = "") -> bytes:
-    """Return the payload of an answer; `text` is for the log of the dialer."""
+    """Encode a response. `text` is intended for the dialer's log."""
     return pack((answer, text.encode("utf-8", "replace")[:_MAX_TEXT_BYTES]))
 
 
 def check_answer(data: bytes, *, peer_id: int, url: str) -> str:
-    """Return the text of the answer if it is `ACCEPTED`.
+    """Return the text of an `ACCEPTED` response.
 
-    Raises PeerRejected if the user has to correct something, OSError if the failure may pass.
+    Raises PeerRejected if the user has to fix something, or OSError if the failure is transient.
     """
     peer, noun = f"{name_server(peer_id)} at {url}", noun_for(peer_id)
     try:
@@ -167,7 +167,7 @@ def check_answer(data: bytes, *, peer_id: int, url: str) -> str:
 def decode_hello(data: bytes, member_id: int, own_oldest: int = OLDEST_VERSION) -> Hello:
     """Decode a `Hello` to this server, without the checks of `check_hello`. Raises Refusal."""
     try:
-        # Later versions may change everything behind the first three fields.
+        # Later versions may change everything after the first three fields.
         match unpack(data):
             case (int(oldest), int(newest), str(text), *fields):
                 pass

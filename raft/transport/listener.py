@@ -1,7 +1,7 @@
-"""The peer port: accepts connections and gives each one to the part that it belongs to.
+"""The peer port, which accepts connections and dispatches each one to the right handler.
 
-A connection of another member ends up with a `PeerStream` or delivers a snapshot. All others, such
-as the HTTP requests of operators, go to a protocol that the user of the transport provides.
+A connection from another member either becomes a `PeerStream` or delivers a snapshot. All others,
+such as operators' HTTP requests, go to a protocol that the application provides.
 """
 
 import asyncio
@@ -21,8 +21,8 @@ from raft.transport.stream import PeerStream
 log = logging.getLogger(__name__)
 
 _MAX_LOGGED_REFUSALS: Final = 64
-# Beyond this many connections that have sent nothing yet, the oldest is closed, and the same for
-# incomplete handshakes. Otherwise a stranger could occupy all file descriptors of the process.
+# The limit on connections that have sent nothing yet, and separately on unfinished handshakes.
+# Above it, the oldest is closed, so that an attacker cannot exhaust the process's file descriptors.
 _MAX_STRANGERS: Final = 32
 
 ProtocolFactory: TypeAlias = Callable[[], asyncio.Protocol]
@@ -32,7 +32,8 @@ class PeerListener:
     """Listens on the peer addresses.
 
     Invariants:
-      1. Only a connection whose `Hello` was checked delivers messages or a snapshot.
+
+    1. A connection delivers messages or a snapshot only after its `Hello` has been validated.
     """
 
     def __init__(
@@ -45,9 +46,9 @@ class PeerListener:
         is_member: Callable[[int], bool],
         tls: SSLContext | None,
     ) -> None:
-        """`check_hello` and `accept` raise Refusal.
+        """`check_hello` and `accept` raise Refusal to reject a connection.
 
-        `answer` returns the answer to a question, or "" if messages or a snapshot follow.
+        `answer` returns the response to a question, or "" if messages or a snapshot follow.
         """
         self.handshake_seconds = local.tuning.handshake_seconds
         self._local = local
@@ -59,10 +60,10 @@ class PeerListener:
         self._servers: list[asyncio.Server] = []
         # Connections on which nothing has arrived yet.
         self.silent: dict[_FirstBytes, None] = {}
-        # Connections whose `Hello` is not checked yet.
+        # Connections whose `Hello` has not been validated yet.
         self._unchecked: dict[Connection, None] = {}
         self.is_stopped = False
-        # The texts of refusals that were logged since the last accepted connection.
+        # The rejections logged since the last accepted connection, to avoid repeating them.
         self._logged: set[str] = set()
 
     async def start(
@@ -71,9 +72,9 @@ class PeerListener:
         plain: Collection[tuple[str, int]],
         other_protocol: ProtocolFactory | None,
     ) -> list[tuple[str, int]]:
-        """Listen on all of `addresses`, or on none; return them with the ports that were chosen.
+        """Listen on either all of `addresses` or none, and return them with their actual ports.
 
-        Those in `plain` are served without TLS. Raises OSError, whose text names the address.
+        Those in `plain` are served without TLS. Raises an OSError that names the failing address.
         """
         assert not self._servers, "started twice"
         sockets: list[socket.socket] = []
@@ -109,7 +110,7 @@ class PeerListener:
             connection.close()
 
     def serve(self) -> Connection:
-        """Return the protocol of a connection that seems to come from a member."""
+        """Return the protocol for a connection that appears to come from a member."""
         connection = Connection()
         _add_stranger(self._unchecked, connection)
         task = self._local.spawn(self._handshake(connection))
@@ -142,11 +143,11 @@ class PeerListener:
                 await self._snapshots.receive(hello, connection)
             connection.write_answer(text=answer)
         except OSError:
-            return  # the dialer has left or was too slow
+            return  # the dialer disconnected or timed out
         except Refusal as refusal:
             text = f"refused a {what} from {connection.remote_host}: {refusal}"
             if what == "snapshot" and refusal.__cause__ is not None:
-                # Each time, because the log has the beginning of each attempt.
+                # Log every failure, because the start of every attempt is logged too.
                 log.warning("%s", text)
             else:
                 self._log_refusal(text)
@@ -162,7 +163,7 @@ class PeerListener:
 
 
 class _FirstBytes(asyncio.Protocol):
-    """Waits for the first bytes of a connection, which decide about its protocol."""
+    """Waits for the first bytes of a connection, which determine its protocol."""
 
     _transport: asyncio.Transport
 
@@ -171,7 +172,6 @@ class _FirstBytes(asyncio.Protocol):
         self._other_protocol = other_protocol
 
     def close(self) -> None:
-        """Close the connection."""
         self._transport.abort()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -181,7 +181,7 @@ class _FirstBytes(asyncio.Protocol):
             self._listener.handshake_seconds, transport.close
         )
         if self._listener.is_stopped:
-            # The loop had accepted the connection before the port was closed.
+            # The event loop accepted this connection just before the port was closed.
             self.close()
 
     def data_received(self, data: bytes) -> None:

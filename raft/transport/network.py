@@ -1,6 +1,6 @@
-"""Opens ports and connections. `Tcp` is the network of this computer, and has its unix sockets.
+"""The interface for opening ports and connections, and `Tcp`, which implements it with sockets.
 
-`raft.testing` has another one in memory, on which all other parts of the transport run unchanged.
+`raft.testing` has an in-memory implementation, on which the rest of the transport runs unchanged.
 """
 
 import asyncio
@@ -14,17 +14,17 @@ from raft.transport.dialing import open_protocol
 
 # All members dial at once when a large cluster starts.
 _BACKLOG: Final = 1024
-# The host in the certificate of a server with a unix socket.
+# The host name expected in the certificate of a server that listens on a Unix socket.
 HOST_OF_SOCKETS: Final = "localhost"
 
 P = TypeVar("P", bound=asyncio.Protocol)
 
 
 class Network(Protocol):
-    """The calls of the event loop that reach other computers."""
+    """The event-loop operations that use the network."""
 
     def bind(self, host: str, port: int) -> socket.socket:
-        """Reserve a port. Raises OSError, whose text names the address."""
+        """Bind a port. Raises an OSError that names the address."""
 
     async def serve(
         self,
@@ -34,7 +34,7 @@ class Network(Protocol):
         tls: SSLContext | None,
         handshake_seconds: float,
     ) -> asyncio.Server:
-        """Accept connections on a reserved port."""
+        """Accept connections on a bound port."""
 
     async def connect(
         self, make_protocol: Callable[[], P], host: str, port: int, *, tls: SSLContext | None
@@ -43,12 +43,12 @@ class Network(Protocol):
 
 
 class Tcp:
-    """TCP, TLS and unix sockets."""
+    """The real network: TCP, TLS and Unix sockets."""
 
     def bind(self, host: str, port: int) -> socket.socket:
         bound = bind_unix(host) if is_path(host) else bind_tcp(host, port)
         try:
-            # A port in use may show only now.
+            # A port conflict may not be detected until `listen`.
             bound.listen(_BACKLOG)
         except OSError:
             bound.close()
@@ -73,7 +73,7 @@ class Tcp:
         )
         try:
             await server.start_serving()
-        except BaseException:  # also a cancellation, after which nobody else knows the server
+        except BaseException:  # including cancellation, which would otherwise leak the server
             server.close()
             raise
         return server

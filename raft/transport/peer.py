@@ -1,6 +1,6 @@
-"""A peer: another member, the two streams that carry messages to it and from it, and snapshots.
+"""Manages the connections to another member: one stream in each direction, plus snapshots.
 
-Dials the outgoing stream again whenever it is lost. `raft.transport.channel` sends and receives the
+The outgoing stream is redialed whenever it is lost. `raft.transport.channel` sends and receives the
 messages.
 """
 
@@ -25,35 +25,36 @@ log = logging.getLogger(__name__)
 
 
 class Peer:
-    """One other member.
+    """Another member of the cluster.
 
     Invariants:
-      1. There is at most one outgoing and one incoming stream.
-      2. At most one snapshot is sent at a time. Each ends in one `on_snapshot_sent`, unless another
-         one replaces it or the peer is stopped.
+
+    1. There is at most one outgoing and one incoming stream.
+    2. At most one snapshot is sent at a time. Each results in exactly one `on_snapshot_sent`,
+       unless another snapshot supersedes it or the peer is stopped.
     """
 
     def __init__(
         self, peer_id: int, urls: list[str], *, local: Local, is_member: bool, host: str = ""
     ) -> None:
-        """A server that is no member here has dialed from `host`, and is dropped when it leaves."""
+        """For a non-member, `host` is where it dialed from. It is dropped when it disconnects."""
         assert peer_id != local.member_id, f"{show_id(peer_id)} is this member itself"
         self.peer_id = peer_id
         self.is_member = is_member
         self.host = host
         self.channel = Channel(peer_id, local)
-        # Those that the peer has named on its incoming stream.
+        # The URLs that the peer advertised on its incoming stream.
         self.own_urls: tuple[str, ...] = ()
-        # What it said about itself when it last connected.
+        # The peer's description of itself, from its latest handshake.
         self.introduction = ""
-        # The latest version of the peer protocol that it speaks.
+        # The newest protocol version that the peer supports.
         self._newest_version = OLDEST_VERSION
         self._local = local
         self._urls = self._dialable(urls)
         self._working_url = ""
         self._wake = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
-        # The message of the snapshot that is being sent.
+        # The InstallSnapshot message for the transfer in progress.
         self._snapshot: Envelope | None = None
         self._snapshot_task: asyncio.Task[None] | None = None
         self._failures = 0
@@ -61,18 +62,18 @@ class Peer:
 
     @property
     def url(self) -> str | None:
-        """The URL that works, or else the first one; None if there is none."""
+        """The URL that last worked, or else the first one, or None if there are no URLs."""
         if self._working_url in self._urls:
             return self._working_url
         return self._urls[0] if self._urls else None
 
     def start(self) -> None:
-        """Begin to dial."""
+        """Start dialing the peer."""
         assert self._task is None, f"{show_id(self.peer_id)} is dialed already"
         self._task = self._local.spawn(self._run())
 
     def stop(self, reason: str) -> None:
-        """Stop dialing, close both streams once they are flushed, and report nothing more."""
+        """Stop dialing and reporting events, and close both streams once they are flushed."""
         for task in (self._task, self._snapshot_task):
             if task is not None:
                 task.cancel()
@@ -85,7 +86,7 @@ class Peer:
         channel.stop()
 
     def accept(self, stream: PeerStream, hello: Hello) -> None:
-        """Receive on a stream that the peer has dialed; it replaces an older one."""
+        """Start receiving on a stream that the peer has dialed, replacing any older one."""
         self.own_urls = hello.peer_urls
         self.introduction = hello.text
         self._newest_version = hello.newest
@@ -96,7 +97,7 @@ class Peer:
         self.hurry()
 
     def require_version(self, version: int) -> None:
-        """End the connections if the peer does not know this version of the peer protocol."""
+        """Close the streams if the peer does not support the given protocol version."""
         channel = self.channel
         for stream, known in (
             (channel.outgoing, channel.version),
@@ -106,16 +107,16 @@ class Peer:
                 stream.close("its release is too old")
 
     def join(self, urls: list[str]) -> None:
-        """Treat the peer as a member, which has these URLs."""
+        """Mark the peer as a member with the given URLs."""
         if not self.is_member:
             self.is_member = True
             self._last_failure = ""
         self.update(urls)
 
     def update(self, urls: list[str]) -> None:
-        """Dial these URLs from the next attempt on; keep a stream that works.
+        """Use these URLs for future connection attempts, but keep a working stream open.
 
-        The peer may still listen at its old URL, and learn only by that stream that it moves.
+        The peer may still be at its old URL, and need that stream to learn that it is moving.
         """
         urls = self._dialable(urls)
         if urls != self._urls:
@@ -123,19 +124,19 @@ class Peer:
             self.hurry()
 
     def _dialable(self, urls: Iterable[str]) -> list[str]:
-        """Return the URLs without those of this server.
+        """Return `urls` without this server's own.
 
-        A server can have the URL of a removed one, and its log still names the removed one there.
+        A server may reuse the URL of a removed member, which its log still lists at that URL.
         """
         return [url for url in urls if url not in self._local.peer_urls]
 
     def hurry(self) -> None:
-        """End the wait before the next attempt, because the peer may be reachable now."""
+        """Cut the current backoff short, because the peer may have become reachable."""
         if self.channel.outgoing is None:
             self._wake.set()
 
     def send_snapshot(self, envelope: Envelope) -> None:
-        """Send the snapshot of an `InstallSnapshot`, unless that is in progress already."""
+        """Send the snapshot for an `InstallSnapshot`, unless it is already being sent."""
         if envelope == self._snapshot:
             return
         if self._snapshot_task is not None:
@@ -163,17 +164,17 @@ class Peer:
         self._local.events.on_snapshot_sent(self.peer_id, delivered=delivered)
 
     async def _run(self) -> None:
-        """Dial the outgoing stream again whenever it is lost, until cancelled.
+        """Redial the outgoing stream whenever it is lost, until cancelled.
 
-        The wait between two attempts doubles each time. Up to half of it is random, because members
-        that lost each other at the same time would otherwise dial in step.
+        The backoff doubles after each attempt. Up to half of it is random jitter, because members
+        that were disconnected at the same time would otherwise redial in lockstep.
         """
         tuning = self._local.tuning
         while True:
             self._wake.clear()
             stream = await self._try_urls()
             if stream is not None:
-                # `wait`, because awaiting the future itself would cancel it with this task.
+                # Use `wait`, since awaiting the future directly would cancel it with this task.
                 await asyncio.wait([stream.lost])
             if stream is not None and stream.age_ticks > 0:
                 self._failures = 0
@@ -189,9 +190,9 @@ class Peer:
                 pass
 
     async def _try_urls(self) -> PeerStream | None:
-        """Dial the URLs, beginning with the last one that worked; None if all fail.
+        """Dial the peer's URLs, starting with the last one that worked. Returns None if all fail.
 
-        They are connected concurrently, so that a dead one does not hold up the others. Only one
+        They are dialed concurrently, so that a dead one does not hold up the others. Only one
         handshake runs at a time, because the peer closes a stream when it accepts another.
         """
         urls = sorted(self._urls, key=lambda it: it != self.url)
@@ -201,7 +202,7 @@ class Peer:
             try:
                 url, connection = await race(attempts, lambda it: it[1].close())
             except Exception:
-                break  # `failures` has all errors
+                break  # the errors are already recorded in `failures`
             with suppress(Exception), self._noting_failure(url, failures):
                 async with step_timeout(self._local.tuning.dial_seconds, url):
                     await greet(connection, url, self._local.hello(self.peer_id))
@@ -224,7 +225,7 @@ class Peer:
         try:
             yield
         except Exception as error:
-            # A bug that one response has triggered must not end the attempts.
+            # Keep redialing even if a response triggers a bug.
             is_bug = not isinstance(error, PeerRejected | OSError)
             failures[url] = f"dial {url}: {error!r}, which is a bug" if is_bug else str(error)
             if isinstance(error, PeerRejected):
@@ -249,7 +250,7 @@ class Peer:
         return stream
 
     def _reject_frames(self, stream: PeerStream, frames: list[bytes]) -> None:
-        # A peer sends its messages on the stream that it dials, and on this one only empty frames.
+        # A peer sends messages only on the stream that it dialed. This one carries only keepalives.
         stream.abort(f"{len(frames)} frames arrived on an outgoing stream")
 
     def _lost_outgoing(self, stream: PeerStream, reason: str) -> None:
@@ -262,12 +263,12 @@ class Peer:
         log.info("the connection with %s became inactive: %s", show_id(self.peer_id), reason)
 
     def _report_rejection(self, url: str, error: PeerRejected) -> None:
-        """Report a refusal once per text, if it came from a member.
+        """Report each distinct rejection once, provided that it came from a member.
 
-        An unknown server chooses its URL itself, so an answer from there proves nothing.
+        An unknown server supplies its own URL, so a response from that URL proves nothing.
         """
         if not self.is_member or url not in self._urls:
             return
-        # The text is part of `_last_failure` once all URLs were tried.
+        # Once all URLs have been tried, `_last_failure` includes this message.
         if str(error) not in self._last_failure:
             self._local.events.on_rejected(self.peer_id, error)

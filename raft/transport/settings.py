@@ -1,4 +1,4 @@
-"""The settings that all parts of the transport share, and the interfaces of its user."""
+"""Settings shared by the transport's components, and the interfaces that its owner implements."""
 
 import asyncio
 import math
@@ -18,42 +18,42 @@ from raft.types import SnapshotMeta
 
 
 class Events(Protocol):
-    """Receives the events of the transport.
+    """Receives the transport's events.
 
-    The event loop calls all methods, never `Transport.send`. Their exceptions reach the exception
-    handler of the loop.
+    The methods are always called from the event loop, never from within `Transport.send`. Any
+    exceptions go to the loop's exception handler.
 
-    An optional method `on_receiving(peer_id)` is called whenever a part of a large message arrives.
-    Pass it on to `Node.report_receiving`, or a slow link can cause elections.
+    The optional method `on_receiving(peer_id)` is called whenever part of a large message arrives.
+    Forward it to `Node.report_receiving`, or a slow link can trigger elections.
     """
 
     def on_envelopes(self, envelopes: list[Envelope]) -> None:
-        """Messages to this member have arrived together."""
+        """Handle a batch of messages addressed to this member."""
 
     def on_unreachable(self, peer_id: int) -> None:
-        """Messages to this peer are lost from now on. Reported once until it is reached again."""
+        """Note that messages to the peer are being lost. This is called once per outage."""
 
     def on_reachable(self, peer_id: int) -> None:
-        """Messages to this peer reach it from now on."""
+        """Note that messages to the peer are being delivered."""
 
     def on_stream_lost(self, peer_id: int) -> None:
-        """The peer's connection to this member has ended, perhaps because the peer has failed."""
+        """Note that the stream from the peer has closed, possibly because the peer has failed."""
 
     def on_rejected(self, peer_id: int, error: PeerRejected) -> None:
-        """The peer refuses this member. Reported once per text. A `MemberRemoved` is final."""
+        """Handle a rejection by the peer, once per distinct error. `MemberRemoved` is permanent."""
 
     def on_snapshot_sent(self, peer_id: int, *, delivered: bool) -> None:
-        """An `InstallSnapshot` was delivered with its snapshot, or the transfer has failed."""
+        """Handle the outcome of sending an `InstallSnapshot` and its snapshot file."""
 
 
 class SnapshotReceiver(Protocol):
-    """Writes one received snapshot to the disk. It may block, because a thread calls it.
+    """Writes an incoming snapshot to disk. Its methods run in a worker thread, so they may block.
 
-    After the last `write` comes either `commit` or `abort`. After a failed `commit` comes `abort`.
+    The last `write` is followed by `commit` or `abort`, and a failed `commit` by `abort`.
     """
 
     def write(self, data: bytes) -> None:
-        """Add the next bytes. Raises CorruptRecord as soon as they are wrong, or OSError."""
+        """Append data. Raises CorruptRecord as soon as it fails validation, or OSError."""
 
     def commit(self) -> None:
         """Make the snapshot durable. Raises CorruptRecord if it is incomplete, or OSError."""
@@ -63,48 +63,48 @@ class SnapshotReceiver(Protocol):
 
 
 class SnapshotFiles(Protocol):
-    """Reads and writes snapshots. It may block, because a thread calls it."""
+    """Reads and writes snapshots. Its methods run in a worker thread, so they may block."""
 
     def open_snapshot(self, meta: SnapshotMeta) -> Iterator[bytes]:
         """Return the bytes of a durable snapshot, in pieces. Raises CorruptRecord or OSError."""
 
     def receive_snapshot(self, meta: SnapshotMeta) -> SnapshotReceiver:
-        """Begin the snapshot `meta`, which another member sends. Raises OSError."""
+        """Start receiving the snapshot `meta` from another member. Raises OSError."""
 
 
 @dataclass(frozen=True, slots=True)
 class Tuning:
-    """Time limits and size limits. The defaults suit members that are milliseconds apart."""
+    """Timeouts and size limits. The defaults suit members that are milliseconds apart."""
 
-    # A connection is closed after `silent_ticks` ticks without data; an idle one sends an empty
-    # frame in each tick.
+    # A connection is closed after `silent_ticks` ticks without data. An idle connection sends an
+    # empty frame on every tick as a keepalive.
     tick_seconds: float = 1.0
     silent_ticks: int = 5
-    # For each step of an outgoing connection: DNS lookup, TCP, TLS and the peer handshake.
+    # The timeout for each outgoing step: DNS lookup, TCP, TLS and the peer handshake.
     dial_seconds: float = 10.0
-    # For each step of an incoming connection: the TLS handshake, the first byte, the `Hello`.
+    # The timeout for each incoming step: the TLS handshake, the first byte and the `Hello`.
     handshake_seconds: float = 10.0
-    # The wait after the first failed attempt, and the longest; see `Peer`.
+    # The initial and maximum delay between connection attempts; see `Peer`.
     first_backoff_seconds: float = 0.02
     last_backoff_seconds: float = 0.5
-    # A snapshot is given up after this time without progress, or if its receiver got fewer bytes in
-    # this time. The whole transfer may take hours.
+    # A snapshot transfer is aborted if it makes no progress for `stall_seconds`, or delivers fewer
+    # than `least_stall_bytes` in that time. The transfer as a whole may take hours.
     stall_seconds: float = 10.0
     least_stall_bytes: int = 64 * 1024
-    # For the receiver of a snapshot to verify it and make it durable after the last byte.
+    # How long the receiver may take to verify and sync a snapshot after its last byte.
     commit_seconds: float = 120.0
-    # Messages to a peer are dropped while more than this waits for it. Raft repeats them if needed.
+    # Messages are dropped while a peer's write buffer exceeds this. Raft resends them if needed.
     max_buffer_bytes: int = 16 * 1024 * 1024
     max_frame_bytes: int = MAX_FRAME_BYTES
-    # For frames from an unknown server, because decoding can take thirty times the size in memory.
-    # Only a single message can be larger, and has to wait until this member knows the sender.
+    # The frame limit for unknown servers, since decoding can use thirty times a frame's size in
+    # memory. Only a single message can exceed it, and must wait until this member knows the sender.
     max_unknown_frame_bytes: int = 16 * 1024 * 1024
-    # The time in which `stop` sends what was written before.
+    # How long `stop` waits for buffered data to be sent.
     stop_seconds: float = 1.0
 
     @classmethod
     def for_election_timeout(cls, seconds: float) -> "Tuning":
-        """Return the defaults, with each network timeout raised to at least this one."""
+        """Return the defaults, with each network timeout raised to at least `seconds`."""
         default = cls()
         return cls(
             silent_ticks=max(default.silent_ticks, math.ceil(seconds / default.tick_seconds)),
@@ -116,34 +116,35 @@ class Tuning:
 
 @dataclass(slots=True)
 class Local:
-    """This member, as the parts of its transport see it."""
+    """The local member's identity and resources, shared by the transport's components."""
 
     member_id: int
     cluster_id: int
-    # Where the others can dial this member.
+    # The URLs at which other members can dial this one.
     peer_urls: tuple[str, ...]
-    # What it says about itself: its release, or the text of `raft.runtime.members.introduce`
+    # This member's description of itself: its release, or the result of
+    # `raft.runtime.members.introduce`.
     introduction: str
     command_version: int
-    # Called with the ID of a peer after it has said its command version.
+    # Called with a peer's ID after the peer has announced its command version.
     on_command_version: Callable[[int], None]
     events: Events
     files: SnapshotFiles
     random: Random
     tuning: Tuning
-    # Returns the context for an https URL. Called for each connection, because certificates are
-    # renewed. Without it, https URLs cannot be dialed.
+    # Returns the TLS context for an https URL. It is called for each connection, so that renewed
+    # certificates take effect. If it is None, https URLs cannot be dialed.
     client_tls: Callable[[], SSLContext] | None
     network: Network
-    # Starts a task, which ends at the latest when the transport stops.
+    # Starts a task that is cancelled when the transport stops.
     spawn: Callable[[Coroutine[None, None, None]], asyncio.Task[None]]
-    # All connected streams, also those of peers that were removed.
+    # All connected streams, including those of removed peers.
     streams: set[PeerStream]
-    # Older versions of the peer protocol are refused.
+    # Peers that only support older protocol versions are rejected.
     oldest_version: int = OLDEST_VERSION
 
     def hello(self, recipient: int, *, snapshot: bytes = b"") -> Hello:
-        """Return the first message of a connection to `recipient`."""
+        """Return the handshake message for a connection to `recipient`."""
         return Hello(
             cluster_id=self.cluster_id,
             sender=self.member_id,

@@ -1,7 +1,7 @@
-"""Sends a snapshot: streams it from the disk of this member to the disk of another one.
+"""Streams a snapshot from this member's disk to another member's.
 
-Each snapshot has a connection of its own. A thread reads one piece at a time, so the size of a
-snapshot affects neither the event loop nor the memory.
+Each snapshot uses its own connection. A worker thread reads one piece at a time, so even a large
+snapshot neither blocks the event loop nor uses much memory.
 """
 
 import asyncio
@@ -16,7 +16,7 @@ from raft.transport.dialing import step_timeout
 from raft.transport.settings import Local
 from raft.types import SnapshotMeta
 
-# The size of a frame. The sender waits after each one until the connection can take more.
+# The frame size. After each frame, the sender waits for the write buffer to drain.
 PIECE_BYTES: Final = 64 * 1024
 
 
@@ -28,7 +28,7 @@ async def send_snapshot(local: Local, url: str, envelope: Envelope, meta: Snapsh
     tuning, peer_id = local.tuning, envelope.recipient
     hello = local.hello(peer_id, snapshot=encode_envelopes([envelope]))
     loop = asyncio.get_running_loop()
-    # One thread, so that the file is closed only after the read in flight.
+    # A single thread ensures that the file is closed only after any read in flight.
     thread = ThreadPoolExecutor(1, "raft-snapshot-send")
     connection: Connection | None = None
     try:
@@ -37,7 +37,7 @@ async def send_snapshot(local: Local, url: str, envelope: Envelope, meta: Snapsh
             async with step_timeout(tuning.dial_seconds, url):
                 connection = await dial(url, hello, tls=local.client_tls, network=local.network)
             while not connection.has_answer:
-                # Reading has no time limit, because a slow disk is not the peer's fault.
+                # Reads have no timeout, because a slow local disk is not the peer's fault.
                 chunk = await loop.run_in_executor(thread, next, chunks, None)
                 if chunk is None:
                     connection.write_frame(b"")
@@ -55,7 +55,7 @@ async def send_snapshot(local: Local, url: str, envelope: Envelope, meta: Snapsh
 
 
 async def _write(connection: Connection, chunk: bytes, stall_seconds: float) -> None:
-    """Write one piece after another, as long as the peer takes them."""
+    """Send a chunk in frames, stopping early if the peer responds or disconnects."""
     for start in range(0, len(chunk), PIECE_BYTES):
         connection.write_frame(chunk[start : start + PIECE_BYTES])
         async with limit(stall_seconds, "write"):

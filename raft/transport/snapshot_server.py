@@ -1,7 +1,7 @@
-"""Receives snapshots: writes each one to the disk as it arrives, or leaves nothing of it.
+"""Receives snapshots, streaming each one to disk and removing it if the transfer fails.
 
-A thread writes one piece at a time. The connection is not read meanwhile, so memory holds only a
-few pieces.
+A worker thread writes one piece at a time. The connection is not read in the meantime, so only a
+few pieces are ever in memory.
 """
 
 import asyncio
@@ -22,11 +22,12 @@ log = logging.getLogger(__name__)
 
 
 class SnapshotServer:
-    """Receives one snapshot at a time; one from a member replaces one from an unknown server.
+    """Receives one snapshot at a time, letting a member preempt an unknown server.
 
     Invariants:
-      1. `on_envelopes` gets an `InstallSnapshot` only after its file was committed.
-      2. Every file that was begun is committed or aborted, also if either side stops.
+
+    1. `on_envelopes` receives an `InstallSnapshot` only after its file has been committed.
+    2. Every file that is started is either committed or aborted, even if one side stops.
     """
 
     def __init__(self, local: Local, is_member: Callable[[int], bool]) -> None:
@@ -53,16 +54,16 @@ class SnapshotServer:
             if self._task is asyncio.current_task():
                 self._task = None
         log.info("received the snapshot at index %d from %s", meta.index, show_id(hello.sender))
-        # In a callback of the event loop, whose exception handler gets what it raises.
+        # Deliver it in a callback, so that any exception goes to the event loop's handler.
         asyncio.get_running_loop().call_soon(self._local.events.on_envelopes, [envelope])
 
     async def _receive(self, meta: SnapshotMeta, connection: Connection) -> None:
-        """Raises RaftError or OSError."""
+        """Stream the snapshot to disk and commit it. Raises RaftError or OSError."""
         loop, tuning = asyncio.get_running_loop(), self._local.tuning
-        # One thread, so that the file is aborted only after the write in flight.
+        # A single thread ensures that the file is aborted only after any write in flight.
         thread = ThreadPoolExecutor(1, "raft-snapshot-receive")
         file = _File(self._local.files, meta)
-        # Time that the own disk takes does not count.
+        # Time spent waiting for the local disk does not count as a stall.
         waited_seconds, received_bytes = 0.0, 0
         try:
             await loop.run_in_executor(thread, file.begin)
@@ -83,12 +84,12 @@ class SnapshotServer:
         finally:
             ended = loop.run_in_executor(thread, file.end)
             thread.shutdown(wait=False)
-            # Shielded, because a second cancellation would take it out of the thread's queue.
+            # Shield the cleanup, or a second cancellation would drop it from the thread's queue.
             await asyncio.shield(ended)
 
 
 class _File:
-    """A snapshot that is being written; only the thread calls its methods."""
+    """A snapshot that is being written. Only the worker thread calls its methods."""
 
     def __init__(self, files: SnapshotFiles, meta: SnapshotMeta) -> None:
         self._files = files
@@ -108,7 +109,7 @@ class _File:
         self._receiver = None
 
     def end(self) -> None:
-        """Abort the file, unless it was committed or never begun."""
+        """Abort the file, unless it was committed or never started."""
         if self._receiver is not None:
             try:
                 self._receiver.abort()

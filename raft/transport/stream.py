@@ -1,7 +1,7 @@
-"""A stream: a connection after its handshake, which carries frames from one member to another.
+"""Streams, which carry frames from one member to another once the handshake is complete.
 
-A frame is a length (4 bytes, big-endian) and that many bytes. Both sides send empty frames when
-they are idle, so that each notices a failure of the other side or of the network.
+A frame is a 4-byte big-endian length followed by the payload. Both sides send empty frames as
+keepalives when idle, so that each can detect a failure of the other side or of the network.
 """
 
 import asyncio
@@ -10,7 +10,7 @@ from typing import Final
 
 HEADER_BYTES: Final = 4
 _ALIVE: Final = bytes(HEADER_BYTES)
-# A copy of a larger frame would take longer than a second call of the transport.
+# Above this size, copying a payload to prepend its header costs more than a second write.
 _LARGE_BYTES: Final = 256 << 10
 
 
@@ -19,32 +19,33 @@ class FrameError(Exception):
 
 
 class FrameReader:
-    """Cuts the received bytes into frames.
+    """Splits a byte stream into frames.
 
     Invariants:
-      1. It keeps less than one frame, and no more memory than bytes have arrived.
+
+    1. It buffers less than one frame, and never allocates memory for bytes that have not arrived.
     """
 
     __slots__ = ("_max_bytes", "_rest", "_wanted_bytes")
 
     def __init__(self, max_bytes: int) -> None:
         self._max_bytes = max_bytes
-        # The beginning of a frame, and the size that it needs before it is worth another look.
+        # The partial frame received so far, and the size it must reach before parsing can resume.
         self._rest = bytearray()
         self._wanted_bytes = 0
 
     def is_inside_frame(self) -> bool:
-        """Return whether a part of a frame's payload has arrived."""
+        """Return whether part of a frame's payload has arrived."""
         return len(self._rest) > HEADER_BYTES
 
     def feed(self, data: bytes) -> list[bytes]:
-        """Return the frames that `data` completes, except empty ones. Raises FrameError."""
+        """Return the non-empty frames that `data` completes. Raises FrameError."""
         if self._rest:
             self._rest += data
             if len(self._rest) < self._wanted_bytes:
                 return []
             if HEADER_BYTES < self._wanted_bytes == len(self._rest):
-                # The usual end of a large frame, which is copied only once
+                # Fast path for the end of a large frame, which copies the payload only once.
                 frame = bytes(memoryview(self._rest)[HEADER_BYTES:])
                 self._rest = bytearray()
                 return [frame]
@@ -72,12 +73,13 @@ class FrameReader:
 
 
 class PeerStream(asyncio.Protocol):
-    """One end of a connection, from the end of its handshake to its loss.
+    """One end of a connection, from the end of the handshake until it is closed.
 
     Invariants:
-      1. `on_lost` is called exactly once, with the reason, and no callback follows it.
-      2. A closed stream delivers no more frames, and is lost after `max_silent_ticks` ticks at the
-         latest.
+
+    1. `on_lost` is called exactly once, with the reason, and is the last callback.
+    2. A closed stream delivers no more frames, and is reported lost within `max_silent_ticks`
+       ticks.
     """
 
     def __init__(
@@ -90,12 +92,12 @@ class PeerStream(asyncio.Protocol):
         streams: set["PeerStream"],
         on_partial_frame: Callable[[], None] | None = None,
     ) -> None:
-        """The stream is in `streams` while it has a connection.
+        """Create a stream, which adds itself to `streams` for as long as it is connected.
 
-        `on_partial_frame` is called for bytes that continue a frame without completing it.
+        `on_partial_frame` is called when data arrives that does not complete the current frame.
         """
         self.age_ticks = 0
-        # In the event loop's clock.
+        # According to the event loop's clock.
         self.connected_at = 0.0
         self.lost = asyncio.get_running_loop().create_future()
         self._on_frames = on_frames
@@ -111,7 +113,7 @@ class PeerStream(asyncio.Protocol):
         self._reason = ""
 
     def take_over(self, transport: asyncio.Transport, received: bytes) -> None:
-        """Take the connection after its handshake, with the bytes that followed the handshake."""
+        """Take over a connection after its handshake, along with any bytes already received."""
         self._transport = transport
         self.connected_at = asyncio.get_running_loop().time()
         self._streams.add(self)
@@ -121,15 +123,15 @@ class PeerStream(asyncio.Protocol):
 
     @property
     def write_buffer_bytes(self) -> int:
-        """The number of written bytes that are not sent yet."""
+        """The number of bytes that are waiting to be sent."""
         return self._transport.get_write_buffer_size() if self._transport is not None else 0
 
     def write(self, payload: bytes) -> None:
-        """Send one frame, or drop it if the connection is closed; never waits."""
+        """Send one frame without blocking, or drop it if the connection is closed."""
         assert self._transport is not None, "written to before the handshake"
         assert payload, "an empty frame carries no message"
         self._has_written = True
-        # uvloop raises for a write to a closed connection, also before it has reported the loss.
+        # uvloop raises on writes to a closed connection, even before it has reported the loss.
         if not self._is_closing and not self._transport.is_closing():
             header = len(payload).to_bytes(HEADER_BYTES, "big")
             if len(payload) < _LARGE_BYTES:
@@ -139,11 +141,10 @@ class PeerStream(asyncio.Protocol):
                 self._transport.write(payload)
 
     def close(self, reason: str) -> None:
-        """Close once the other side has received everything that was written.
+        """Close the stream once the peer has received everything that was written.
 
-        This side ends its own direction, and the other side then closes the connection. To close
-        both directions would reset the connection if an empty frame arrived, and written data could
-        be lost.
+        This half-closes the connection and lets the peer finish closing it. A full close would
+        reset the connection if a keepalive arrived, which could lose data that was already written.
         """
         self._reason = self._reason or reason
         if self._transport is None or self._is_closing:
@@ -154,21 +155,21 @@ class PeerStream(asyncio.Protocol):
             try:
                 self._transport.write_eof()
             except OSError:
-                self._transport.abort()  # the peer has left, and asyncio has not noticed it yet
+                self._transport.abort()  # the peer has disconnected, but asyncio hasn't noticed yet
         else:
             self._transport.close()
 
     def abort(self, reason: str) -> None:
-        """Close at once; data that was not sent yet is lost."""
+        """Close the connection immediately, discarding any unsent data."""
         self._reason = self._reason or reason
         if self._transport is not None:
             self._transport.abort()
 
     def tick(self) -> None:
-        """Count one tick: send an empty frame if idle, close the connection if it is silent.
+        """Send a keepalive if the stream is idle, or close it if the peer has gone silent.
 
-        Ticks are counted instead of measuring time, because a process that was stopped for a while
-        would otherwise close its connections when it continues.
+        This counts ticks instead of measuring time, because a process that was suspended for a
+        while would otherwise close all its connections when it resumes.
         """
         self.age_ticks += 1
         self._silent_ticks += 1
@@ -195,7 +196,7 @@ class PeerStream(asyncio.Protocol):
             self._on_partial_frame()
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """Report the loss."""
+        """Report that the connection was closed."""
         self._streams.discard(self)
         if not self.lost.done():
             self.lost.set_result(None)

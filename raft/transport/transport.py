@@ -1,6 +1,6 @@
-"""The transport: messages between the members of one cluster, over streams that are kept connected.
+"""The transport, which carries messages between cluster members over persistent streams.
 
-Owns the peers, the peer port and the tasks. All methods are called in the thread of the event loop.
+It owns the peers, the peer port and the tasks. All methods must be called on the event loop.
 """
 
 import asyncio
@@ -26,17 +26,18 @@ from raft.transport.stream import PeerStream
 
 log = logging.getLogger(__name__)
 
-# Peers that are no members here. Each of them costs two streams.
+# The limit on connected peers that are not known to be members. Each one costs two streams.
 MAX_UNKNOWN_PEERS: Final = 16
 
 
 class Transport:
-    """One member's side of the network; implements `raft.interfaces.Transport`.
+    """One member's side of the network. Implements `raft.interfaces.Transport`.
 
     Invariants:
-      1. Every message for `on_envelopes` came from its named sender, and is for this member.
-      2. An `InstallSnapshot` is delivered only after its file was committed.
-      3. A removed member has neither peer nor stream, and gets none.
+
+    1. Every message passed to `on_envelopes` is from its stated sender and for this member.
+    2. An `InstallSnapshot` is delivered only after its file has been committed.
+    3. A removed member has no peer or stream, and is never given one again.
     """
 
     def __init__(
@@ -59,14 +60,16 @@ class Transport:
         on_other_cluster: Callable[[Hello], None] = lambda _: None,
         network: Network | None = None,
     ) -> None:
-        """`server_version` is a text about this server, which the others receive when it connects.
-        `command_version` is the latest version of the commands that its state machine understands.
-        `on_command_version` is called with the ID of each peer that has said its own.
-        `client_tls` returns the context for a connection to an https URL.
+        """`server_version` describes this server, and is sent to each peer that it connects to.
 
-        `find_objection` returns why a connection must be refused, or "". `answer_question` returns
-        the answer if another server has called `ask`, or "". `on_other_cluster` receives the
-        handshakes that are refused for their cluster ID.
+        `command_version` is the newest command version that the state machine understands.
+        `on_command_version` is called with the ID of each peer that announces its own.
+
+        `client_tls` returns the TLS context for a connection to an https URL.
+
+        `find_objection` returns a reason to reject a connection, or "". `answer_question` returns
+        the response if the connection comes from `ask`, or "". `on_other_cluster` receives the
+        handshakes that are rejected because of their cluster ID.
         """
         assert member_id > 0, f"ids begin at 1, not {member_id}"
         assert cluster_id > 0, f"ids begin at 1, not {cluster_id}"
@@ -111,12 +114,12 @@ class Transport:
         plain: Collection[tuple[str, int]] = (),
         other_protocol: ProtocolFactory | None = None,
     ) -> list[tuple[str, int]]:
-        """Listen on `addresses`, dial the peers; return the addresses with the chosen ports.
+        """Listen on `addresses`, start dialing peers, and return the addresses actually bound.
 
-        Addresses in `plain` are served without TLS, also if there are certificates. Connections
-        that do not come from members get a protocol of `other_protocol`, or are closed.
+        Addresses in `plain` are served without TLS even if certificates are configured. Connections
+        that are not from members are handed to `other_protocol`, or closed if it is None.
 
-        Raises OSError, whose text names the address that cannot be listened on.
+        Raises an OSError that names the address if listening fails.
         """
         assert not self._is_running, "started twice"
         bound = await self._listener.start(addresses, plain, other_protocol)
@@ -127,7 +130,7 @@ class Transport:
         return bound
 
     async def stop(self) -> None:
-        """Send what was written, then close all connections. No event follows."""
+        """Flush pending messages and close all connections. No events are reported afterwards."""
         self._is_running = False
         if self._ticker is not None:
             self._ticker.cancel()
@@ -147,7 +150,7 @@ class Transport:
     # ---------------------------------------------------------------------------------- peers
 
     def send(self, envelopes: list[Envelope]) -> None:
-        """Send each message to its recipient, and drop those to unknown ones. Never waits."""
+        """Send each message without blocking, dropping those whose recipient is unknown."""
         by_recipient: dict[int, list[Envelope]] = {}
         for envelope in envelopes:
             if not isinstance(envelope.message, InstallSnapshot):
@@ -159,7 +162,7 @@ class Transport:
                 self._peers[peer_id].channel.send(messages)
 
     def add_peer(self, peer_id: int, urls: list[str]) -> None:
-        """Exchange messages with this member from now on, or change the URLs of a known one."""
+        """Start exchanging messages with a member, or update its URLs if it is already known."""
         if peer_id in self._removed:
             log.error("%s was removed and cannot rejoin", name_server(peer_id))
             return
@@ -170,64 +173,64 @@ class Transport:
             peer.join(urls)
 
     def update_peer(self, peer_id: int, urls: list[str]) -> None:
-        """Dial the member at these URLs; ignore unknown members."""
+        """Update a member's URLs. Unknown members are ignored."""
         if peer_id in self._peers:
             self._peers[peer_id].update(urls)
 
     def remove_peer(self, peer_id: int) -> None:
-        """Send what was written to this member, then end its connections."""
+        """Flush pending messages to a member, then close its connections."""
         self._drop_peer(peer_id, "it is no longer a member")
 
     def mark_removed(self, member_ids: Iterable[int]) -> None:
-        """Remove the peers of these members, and refuse their connections permanently."""
+        """Disconnect these members, and permanently reject their connections."""
         for member_id in member_ids:
             self._removed.add(member_id)
             self._drop_peer(member_id, "it was removed from the cluster")
 
     @property
     def peer_ids(self) -> list[int]:
-        """The peers that are members, sorted."""
+        """The sorted IDs of the peers that are members."""
         return sorted(peer_id for peer_id, peer in self._peers.items() if peer.is_member)
 
     def active_since(self, peer_id: int) -> float | None:
-        """Since when there is a stream to the peer, in the event loop's clock; None without one."""
+        """Return the event-loop time at which the stream to the peer connected, or None if down."""
         peer = self._peers.get(peer_id)
         stream = peer.channel.outgoing if peer is not None else None
         return stream.connected_at if stream is not None else None
 
     def hears(self, peer_id: int) -> bool:
-        """Whether there is a stream from the peer."""
+        """Return whether there is an incoming stream from the peer."""
         peer = self._peers.get(peer_id)
         return peer is not None and peer.channel.incoming is not None
 
     def is_connected(self, peer_id: int) -> bool:
-        """Whether there are streams to the peer and from it, so that it can answer a message."""
+        """Return whether the peer is connected in both directions, so that it can respond."""
         return self.active_since(peer_id) is not None and self.hears(peer_id)
 
     def stats(self, peer_id: int) -> PeerStats | None:
-        """The live counters of a peer."""
+        """Return a peer's live traffic counters, or None if the peer is unknown."""
         peer = self._peers.get(peer_id)
         return peer.channel.stats if peer is not None else None
 
     def introduction(self, peer_id: int) -> str:
-        """Return the `server_version` of a peer as of its last connection; "" if it had none."""
+        """Return the `server_version` from a peer's last connection, or "" if there was none."""
         peer = self._peers.get(peer_id)
         return peer.introduction if peer is not None else ""
 
     def command_version(self, peer_id: int) -> int:
-        """Return the latest version of the commands that the peer understands.
+        """Return the newest command version that the peer understands.
 
-        It is what the peer said when it last connected. 0 means that it did not connect yet, or
-        that its release does not say it.
+        This is what the peer announced when it last connected. It is 0 if the peer has not
+        connected yet, or runs a release that does not announce one.
         """
         peer = self._peers.get(peer_id)
         return peer.channel.command_version if peer is not None else 0
 
     def require_version(self, version: int) -> None:
-        """Refuse servers that do not know this version of the peer protocol from now on.
+        """From now on, reject servers that do not support the given protocol version.
 
-        They are told to install the release of the others. Use this when the log contains what
-        earlier releases would misunderstand.
+        They are told to install the release that the others run. Use this once the log contains
+        entries that earlier releases would misinterpret.
         """
         self._local.oldest_version = version
         for peer in self._peers.values():
@@ -236,11 +239,11 @@ class Transport:
     async def ask(
         self, member_id: int, url: str, question: str, *, step_seconds: float = math.inf
     ) -> str:
-        """Connect once to a server, and return its answer to `question`.
+        """Send `question` to a server over a one-off connection, and return its response.
 
-        The other server finds the question in `Hello.text`. Raises PeerRejected if it
-        has an objection, and OSError if it does not answer. `step_seconds` lowers the limit on each
-        step of connecting.
+        The other server receives the question in `Hello.text`. Raises PeerRejected if it rejects
+        the connection, or OSError if it does not respond. `step_seconds` lowers the timeout for
+        each step of connecting.
         """
         local = self._local
         hello = local.hello(member_id)._replace(text=question)
@@ -262,7 +265,7 @@ class Transport:
     # --------------------------------------------------------------- connections from members
 
     def _check_hello(self, data: bytes) -> Hello:
-        """Raises Refusal."""
+        """Decode and validate a handshake. Raises Refusal."""
         if not self._is_running:
             raise Refusal(f"this {noun_for(self._local.member_id)} stops", UNAVAILABLE)
         dialer = decode_hello(data, self._local.member_id, self._local.oldest_version)
@@ -281,9 +284,9 @@ class Transport:
         return hello
 
     def _find_twin(self, hello: Hello) -> str:
-        """Return an objection if two processes run with one id, or "".
+        """Return a reason to reject the dialer if another process is using its ID, or "".
 
-        Each process names the same URLs on all its streams.
+        This relies on a process advertising the same URLs on all of its streams.
         """
         peer = self._peers.get(hello.sender)
         if peer is None or peer.channel.incoming is None or peer.own_urls == hello.peer_urls:
@@ -299,8 +302,8 @@ class Transport:
         peer = self._peers.get(hello.sender)
         if peer is None:
             self._drop_unknown_peer(host)
-            # Perhaps a member whose entry has not arrived here yet. It can send that entry only if
-            # it gets answers, so this member dials the URLs that it gave.
+            # This may be a new member whose configuration entry has not arrived here yet. It can
+            # only replicate that entry if it gets responses, so dial the URLs that it advertised.
             log.info("%s is not known here yet", show_id(hello.sender))
             urls = list(hello.peer_urls)
             peer = Peer(hello.sender, urls, local=self._local, is_member=False, host=host)
@@ -324,9 +327,9 @@ class Transport:
         return server_id in self._peers and self._peers[server_id].is_member
 
     def _drop_unknown_peer(self, host: str) -> None:
-        """If there are too many unknown peers, drop the oldest one of the host that has most.
+        """If there are too many unknown peers, drop the oldest from the host that has the most.
 
-        So an attacker on one host cannot keep a new member out.
+        This prevents an attacker on a single host from locking out a new member.
         """
         unknown = [peer for peer in self._peers.values() if not peer.is_member]
         if len(unknown) < MAX_UNKNOWN_PEERS:
@@ -364,7 +367,7 @@ class Transport:
     def _done(self, task: asyncio.Task[None]) -> None:
         self._tasks.discard(task)
         if not task.cancelled() and (error := task.exception()) is not None:
-            # Failures of the network are handled in the tasks, so this is a bug.
+            # The tasks handle network failures themselves, so this is a bug.
             asyncio.get_running_loop().call_exception_handler(
                 {"message": "in the peer transport", "exception": error, "task": task}
             )

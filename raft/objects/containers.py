@@ -11,9 +11,9 @@ from raft.errors import InvalidRequest, RaftError, TimedOut
 from raft.objects.handle import Call, Handle, S_co, V, check_number, check_string, operation
 from raft.objects.state import decode
 
-# How often a blocking `take` looks at this server's copy of the queue.
+# How often a blocking `take` polls this server's copy of the queue.
 _POLL_SECONDS: Final = 0.02
-# The tasks that return items to their queues. The event loop only holds weak references to tasks.
+# Keeps alive the tasks that put items back, since the event loop holds only weak references.
 _returning: Final[set[asyncio.Task[None]]] = set()
 
 log = logging.getLogger(__name__)
@@ -132,19 +132,19 @@ class Queue(Handle[S_co], Generic[V, S_co]):
             try:
                 text = await asyncio.shield(attempt)
             except asyncio.CancelledError:
-                # A proposed command cannot be withdrawn.
+                # A proposal cannot be withdrawn, so put the item back if the take succeeds.
                 attempt.add_done_callback(self._on_abandoned)
                 raise
             if text is not None or not block:
                 return decode(text)
-            # Waiting costs no log entries, because every `put` reaches this server's copy.
+            # Poll the local copy, which sees every `put`, so that waiting adds no log entries.
             while True:
                 if clock() >= deadline:
                     raise TimedOut(f"no item arrived in the queue {self._name!r} in {timeout:g} s")
                 if self._peek():
                     break
                 await asyncio.sleep(_POLL_SECONDS)
-                self._server._find_run()  # Raises Stopped.
+                self._server._find_run()  # Raises Stopped if the server has stopped.
 
     def _on_abandoned(self, attempt: asyncio.Task[str | None]) -> None:
         if attempt.cancelled() or attempt.exception() or (text := attempt.result()) is None:

@@ -1,4 +1,4 @@
-"""What all objects share: timeouts, retries that are applied once, and the two ways to call."""
+"""The base class of all objects: timeouts, deduplicated retries, and async or blocking calls."""
 
 import asyncio
 import functools
@@ -26,10 +26,10 @@ from raft.objects.state import NEW_ACTIONS, Objects
 from raft.runtime.blocking import BlockingServer
 from raft.runtime.server import Server
 
-# How long a change without a `timeout` is retried.
+# How long a write is retried if no `timeout` is given.
 DEFAULT_SECONDS: Final = 10
-# How long a command that may have been applied is retried at most. The state remembers its answer
-# for longer, so that it is not applied twice.
+# The longest that a command with an unknown outcome is retried. The state machine remembers results
+# for longer than this, so a retry is never applied twice.
 _REPEAT_SECONDS: Final = 40
 # Even with a timeout of 0, a call needs time for one round trip to a quorum.
 _SHORTEST_SECONDS: Final = 0.5
@@ -40,10 +40,10 @@ T = TypeVar("T")
 Call: TypeAlias = Coroutine[Any, Any, T]
 
 if TYPE_CHECKING:
-    # Type checkers always know this module. `typing` has defaults only from Python 3.13.
+    # Type checkers always provide this module. `typing` supports defaults only from Python 3.13.
     import typing_extensions
 
-    # The type of the values, and that of the server, which decides whether calls need `await`.
+    # V is the value type. S_co is the server type, which determines whether calls need `await`.
     V = typing_extensions.TypeVar("V", default=Any)
     S_co = typing_extensions.TypeVar(
         "S_co", bound=Server[Any] | BlockingServer[Any], default=Server[Any], covariant=True
@@ -65,7 +65,7 @@ class Handle(Generic[S_co]):
     _kind = ""
 
     if not TYPE_CHECKING:
-        # Unlike that of `Generic`, this one lets a program omit the type of the server.
+        # Unlike the version in `Generic`, this lets callers omit the server type.
         __class_getitem__ = classmethod(GenericAlias)
 
     def __init__(self, server: S_co, name: str) -> None:
@@ -91,7 +91,7 @@ class Handle(Generic[S_co]):
     async def _change(
         self, action: str, *arguments: Any, timeout: float | None, name: str | None = None
     ) -> Any:
-        """Apply an action once to this object, or to the one with `name`, and return its result."""
+        """Apply an action to this object (or to `name`) at most once, and return its result."""
         target = self._name if name is None else name
         command = json.dumps([secrets.token_hex(8), action, target, *arguments]).encode()
         clock = asyncio.get_running_loop().time
@@ -108,13 +108,13 @@ class Handle(Generic[S_co]):
                 problem = error
                 deadline = min(deadline, began_at + _REPEAT_SECONDS)
             except ProposalDropped as error:
-                problem = problem or error  # An earlier attempt can still have an effect.
+                problem = problem or error  # An earlier attempt may still take effect.
             if clock() + _RETRY_PAUSE_SECONDS >= deadline:
                 raise problem
             await asyncio.sleep(_RETRY_PAUSE_SECONDS)
 
     async def _require_current_release(self, deadline: float) -> None:
-        """Wait until no server can misunderstand a new action. Raises ProposalDropped."""
+        """Wait until every server is known to understand new actions. Raises ProposalDropped."""
         clock = asyncio.get_running_loop().time
         while True:
             try:
@@ -123,7 +123,7 @@ class Handle(Generic[S_co]):
                 return
             except (OutcomeUnknown, ProposalDropped) as error:
                 if clock() + _RETRY_PAUSE_SECONDS >= deadline:
-                    # The action itself has not been proposed.
+                    # The action itself was never proposed, so it is safe to retry.
                     raise ProposalDropped(str(error)) from error
             await asyncio.sleep(_RETRY_PAUSE_SECONDS)
 
@@ -140,7 +140,7 @@ class Operation(Protocol[P, T]):  # type: ignore[misc]  # T appears only in what
 
 
 def operation(method: Callable[Concatenate[Any, P], Call[T]]) -> Operation[P, T]:
-    """Check the timeout of a method, and wait for its result if the server is a blocking one."""
+    """Decorate a method so that it validates its timeout, and blocks on a `BlockingServer`."""
 
     @functools.wraps(method)
     def call(self: Handle[Any], /, *arguments: P.args, **keywords: P.kwargs) -> Any:
@@ -164,7 +164,7 @@ def check_string(value: str, purpose: str) -> str:
 
 
 def check_number(value: object, purpose: str) -> float:
-    # A counter would keep infinity and NaN forever. Only they differ from themselves.
+    # A counter could never recover from infinity or NaN, the only values for which x - x != 0.
     if not isinstance(value, int | float) or value - value != 0:
         raise InvalidRequest(f"{purpose} must be a finite number, not {value!r}")
     return value

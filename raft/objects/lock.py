@@ -1,8 +1,8 @@
 """A lock with a lease and fencing tokens.
 
-A token is the index of the command that acquired the lock. After a restore or a forced new
-cluster, indexes repeat those of the history that was lost. So the first owner after such a recovery
-stores the time of day in microseconds, which all later owners add to their indexes.
+A token is the log index of the command that acquired the lock. A restore or a forced new cluster
+reuses indexes from the lost history, so the first owner after such a recovery records the
+wall-clock time in microseconds, and all later owners add that offset to their indexes.
 """
 
 import asyncio
@@ -16,24 +16,24 @@ from raft.errors import InvalidRequest, OutcomeUnknown, ProposalDropped, RaftErr
 from raft.objects.handle import Call, Handle, S_co, check_number, check_timeout, operation
 from raft.objects.state import decode
 
-# The queue that records the recoveries: their indexes, each with its offset for the tokens.
+# The name of an internal queue that records each recovery's index and token offset.
 _RECOVERIES: Final = "\0recoveries"
-# Each offset exceeds the previous one at least by this, in case the clock was set back.
+# Each offset exceeds the previous one by at least this much, in case the clock was set back.
 _LEAST_STEP: Final = 10**9
 _POLL_SECONDS: Final = 0.1
-# Only another command shows whether the lease of a crashed owner has expired.
+# The only way to find out whether a crashed owner's lease has expired is to try again.
 _RETRY_SECONDS: Final = 1
 
 
 class _NoQuorum(TimedOut, ProposalDropped):
-    """`acquire` has timed out before its command was accepted."""
+    """`acquire` timed out before its command was accepted."""
 
     def __init__(self, reason: str) -> None:
         ProposalDropped.__init__(self, reason)
 
 
 class _NoAnswer(TimedOut, OutcomeUnknown):
-    """`acquire` has timed out before its command was answered."""
+    """`acquire` timed out while waiting for the result of its command."""
 
 
 class Lock(Handle[S_co]):
@@ -57,12 +57,12 @@ class Lock(Handle[S_co]):
         if check_number(seconds, "seconds") < 1:
             raise InvalidRequest(f"seconds must be at least 1, not {seconds}")
         self._seconds = seconds
-        # Empty while this object does not have the lock, and does not wait for it.
+        # Empty unless this object holds the lock or is waiting for it.
         self._owner = ""
-        # The clock of the event loop, and its time at which others can get the lock.
+        # The event loop's clock, and the time on it after which others may acquire the lock.
         self._clock = time.monotonic
         self._until = -math.inf
-        # Renews the lock, or releases it after a call that has failed.
+        # The task that renews the lock, or releases it after a failed call.
         self._task: asyncio.Task[None] | None = None
 
     @property
@@ -114,7 +114,7 @@ class Lock(Handle[S_co]):
         try:
             token = await self._wait_for_token(None if timeout is None else self._clock() + timeout)
         except BaseException as error:
-            # The command of a call that was cancelled can have an effect nevertheless.
+            # The command may take effect even though the call failed or was cancelled.
             self._task = asyncio.create_task(self._unlock(self._give_up(), None))
             if timeout is not None and isinstance(error, ProposalDropped | OutcomeUnknown):
                 kind = _NoQuorum if isinstance(error, ProposalDropped) else _NoAnswer
@@ -127,7 +127,7 @@ class Lock(Handle[S_co]):
         while True:
             if index := await self._hold("lock", deadline):
                 offset = await self._find_offset(deadline)
-                # After a long wait for quorum, little of the lease is known to be left.
+                # After a long wait for quorum, the lease may be nearly used up, so renew it.
                 is_fresh = self._until - self._clock() > self._seconds / 2
                 if is_fresh or await self._hold("renew", deadline):
                     return offset + index
@@ -140,7 +140,7 @@ class Lock(Handle[S_co]):
                     break
 
     async def _find_offset(self, deadline: float | None) -> int:
-        """Return what all owners since the last recovery add to their indexes."""
+        """Return the offset that all owners since the last recovery add to their indexes."""
         recovery_index = self._server._find_run().state.recovery_index
         known_index, offset = self._last_recovery()
         if recovery_index > known_index:
@@ -152,12 +152,12 @@ class Lock(Handle[S_co]):
 
     def _last_recovery(self) -> tuple[int, int]:
         entries = map(decode, self._server.application.state["queue"].get(_RECOVERIES, ()))
-        # Owners of several locks may have recorded the same recovery. The first one counts.
+        # Owners of different locks may have recorded the same recovery. The first record wins.
         index, offset = max(entries, key=lambda it: it[0], default=(0, 0))
         return index, offset
 
     async def _hold(self, action: str, deadline: float | None) -> int:
-        """Take or renew the lock, and return its index, or 0 if another owner has it."""
+        """Acquire or renew the lock, and return its index, or 0 if another owner holds it."""
         now, timeout = self._clock(), self._time_left(deadline)
         index: int = await self._change(action, self._owner, self._seconds, timeout=timeout)
         self._until = now + self._seconds if index else -math.inf
@@ -174,7 +174,7 @@ class Lock(Handle[S_co]):
                 if not await self._hold("renew", None):
                     return
             except RaftError:
-                # The lock expires if this goes on.
+                # Keep trying. If the failure persists, the lock expires.
                 await asyncio.sleep(_RETRY_SECONDS)
 
     async def _release(self, timeout: float | None, *, quietly: bool = False) -> None:
@@ -192,7 +192,7 @@ class Lock(Handle[S_co]):
             )
 
     def _give_up(self) -> str:
-        """Forget the lock, and return the name under which it was held."""
+        """Reset the local lock state, and return the owner ID under which it was held."""
         owner, self._owner, self._until = self._owner, "", -math.inf
         return owner
 
@@ -200,4 +200,4 @@ class Lock(Handle[S_co]):
         try:
             await self._change("unlock", owner, timeout=timeout)
         except RaftError:
-            pass  # It expires.
+            pass  # The lock will expire anyway.

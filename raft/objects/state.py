@@ -1,4 +1,4 @@
-"""The state machine behind the built-in objects. It is also an example of an application."""
+"""The state machine behind the built-in objects, which also serves as an example application."""
 
 import json
 from collections.abc import Iterable, Iterator
@@ -7,9 +7,9 @@ from typing import Any, Final
 from raft.runtime.application import Context
 
 _KINDS: Final = ("counter", "dict", "queue", "lock", "answer")
-# How long the state remembers the answer to a command, so that a retry is not applied again.
+# How long a command's result is remembered, so that a retry is not applied twice.
 _ANSWER_SECONDS: Final = 60
-# Release 1.1 and earlier ones do not know these actions.
+# Actions that release 1.1 and earlier do not support.
 NEW_ACTIONS: Final = frozenset({"compare_and_set", "setdefault", "update"})
 
 
@@ -21,7 +21,7 @@ class Objects:
     """
 
     def __init__(self) -> None:
-        # All objects by kind and name, and the latest answers by token, with their times.
+        # All objects by kind and name. "answer" maps recent tokens to their times and results.
         self.state: dict[str, dict[str, Any]] = {kind: {} for kind in _KINDS}
 
     def apply(self, command: bytes, context: Context) -> Any:
@@ -29,7 +29,7 @@ class Objects:
         answers = self.state["answer"]
         if token not in answers:
             answers[token] = context.seconds, self._change(action, name, arguments, context)
-            # The oldest answers come first.
+            # Expire old results, which come first in insertion order.
             while next(iter(answers.values()))[0] < context.seconds - _ANSWER_SECONDS:
                 del answers[next(iter(answers))]
         return answers[token][1]
@@ -39,7 +39,7 @@ class Objects:
         match action, arguments:
             case "add", [int() | float() as number]:
                 total = counters.get(name, 0) + number
-                # Raises ValueError for infinity, and for more digits than a snapshot can contain.
+                # Raises ValueError for infinity, or for an integer too long to put in a snapshot.
                 json.dumps(total, allow_nan=False)
                 counters[name] = total
                 return total
@@ -98,5 +98,5 @@ class Objects:
 
 
 def decode(text: str | None) -> Any:
-    """Return a stored value, or None without one."""
+    """Decode a stored value, passing None through."""
     return None if text is None else json.loads(text)

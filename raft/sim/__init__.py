@@ -8,13 +8,13 @@ A seed determines everything: the number of servers, their settings, and all fau
 The simulation runs the production code from the consensus core to the log files. Only the clock,
 the network and the disk are simulated. The same seed gives the same `trace_hash` on every machine.
 
-- `simulation` runs a cluster, first with faults and then without. Begin here.
+- `simulation` runs a cluster, first with faults and then without. Start reading there.
 - `clock`, `network` and `disk` replace the real ones. `process` replaces `raft.runtime.node`.
-- `faults` injects the faults, and `checkers` compares every step with the rules of Raft.
+- `faults` injects the faults, and `checkers` verifies Raft's safety properties after every step.
 - `workload` has clients that write and read `registers`. `application` is the interface for other
   state machines; pyetcd uses it too.
 
-tests/faults.md is the manual.
+See tests/faults.md for the manual.
 """
 
 from raft.sim.application import Application, Probe
@@ -28,7 +28,7 @@ from raft.sim.process import Machine, Process
 from raft.sim.simulation import Outcome, Simulation, Verdict, simulate
 from raft.sim.world import Say, World
 
-# Its name in release 1.0
+# An alias for the name used in release 1.0.
 Cluster = SimulatedCluster
 
 __all__ = [

@@ -1,4 +1,4 @@
-"""The interface between the simulation and a replicated state machine with its clients.
+"""The interface between the simulation and a replicated state machine and its clients.
 
 `raft.sim.workload` implements it for simple registers, and `pyetcd.sim` for whole members.
 """
@@ -12,25 +12,25 @@ from raft.types import Entry
 
 
 class Probe(Protocol):
-    """A request that shows whether a process answers."""
+    """A request that tests whether a process is serving clients."""
 
     @property
     def process(self) -> Process:
-        """The process that must answer."""
+        """The process that must respond."""
 
     @property
     def is_answered(self) -> bool:
-        """Whether the process has given the right answer."""
+        """Whether the process has responded correctly."""
 
 
 class Application(Protocol):
-    """A replicated state machine with its clients and operators.
+    """A replicated state machine, together with its clients and operators.
 
-    A method raises Unsafe or Stuck if a rule is broken.
+    Its methods raise Unsafe or Stuck if they detect a safety or liveness violation.
     """
 
     def first_entries(self, voters: tuple[int, ...]) -> list[Entry]:
-        """Return the first entries of a new cluster, which name its voters."""
+        """Return the entries that bootstrap a new cluster with the given voters."""
 
     def make_machine(self, process: Process) -> Machine:
         """Create the state machine of a new process."""
@@ -39,22 +39,22 @@ class Application(Protocol):
         """Start the clients."""
 
     def change(self, process: Process, rng: random.Random) -> None:
-        """Ask a process for a random change of the membership."""
+        """Ask a process to make a random membership change."""
 
     def remove(self, process: Process, server_id: int) -> None:
-        """Ask a process to remove a server with a damaged disk."""
+        """Ask a process to remove a server whose disk is corrupt."""
 
     def heal(self) -> None:
-        """End all faults of the application."""
+        """Clear any faults that the application has injected."""
 
     def stop(self) -> None:
-        """Send no more requests."""
+        """Stop sending requests."""
 
     def unrest(self, leader: Process) -> str:
-        """Return what is not yet in its final state, or ""."""
+        """Describe what has not converged yet, or return "" if everything has."""
 
     def probe(self, process: Process) -> Probe:
-        """Send a request that this process can answer only if the cluster works."""
+        """Send a request that the process can complete only if the cluster is healthy."""
 
     def verify(self, leader: Process) -> None:
-        """Check all answers at the end of the run. Raises Unsafe."""
+        """Verify all responses at the end of the run. Raises Unsafe."""

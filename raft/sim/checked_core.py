@@ -1,4 +1,4 @@
-"""A consensus core that checks the rules of Raft after every input."""
+"""A consensus core that checks Raft's invariants after every input."""
 
 import logging
 import random
@@ -26,7 +26,7 @@ from raft.types import EntryID
 
 
 class CheckedCore(Core):
-    """Calls the real core, then `Facts`. It changes nothing."""
+    """Wraps the real core and reports each step to `Facts`, without changing its behaviour."""
 
     __slots__ = ("_election_ticks", "_facts", "_max_uncommitted_bytes", "_moment", "_silent_ticks")
 
@@ -42,10 +42,10 @@ class CheckedCore(Core):
         super().__init__(config, recovered, rng, clock, log)
         self._facts = facts
         self._moment = observe(self)
-        # Without check_quorum, a vote request can replace a leader at any time.
+        # Without check_quorum, a vote request can depose a leader at any time.
         self._election_ticks = config.election_ticks if config.check_quorum else 0
         self._max_uncommitted_bytes = config.max_uncommitted_bytes
-        # The ticks since the last message from the leader.
+        # Ticks since the last message from the leader.
         self._silent_ticks = 0
         facts.came_up(self)
 
@@ -80,17 +80,17 @@ class CheckedCore(Core):
             raise Unsafe(f"{self.server_id:x} at {before} got {envelope}: {problem}")
 
     def _fits(self, message: Append) -> bool:
-        """Return whether the log has the entry before the new ones (thesis 3.5)."""
+        """Return whether the log contains the entry that precedes the new ones (thesis 3.5)."""
         if message.prev_index < self.log.commit_index:
             return True
         return self.log.matches(message.prev_index, message.prev_term)
 
     def _find_term_fault(self, envelope: Envelope, term: int, vote: int, leader: int) -> str:
-        """Return the rule on terms and votes that the core has broken, or ""."""
+        """Return the term or voting rule that the core has violated, or ""."""
         message = envelope.message
         match message:
             case AppendResponse() | HeartbeatResponse():
-                pass  # Tested first, because these are the most frequent messages.
+                pass  # Matched first for speed, because these are the most frequent messages.
             case Append() | CommitTo() | Heartbeat() | InstallSnapshot():
                 state = self._state
                 if envelope.term == state.term:
@@ -116,7 +116,7 @@ class CheckedCore(Core):
         return ""
 
     def _find_commit_fault(self, message: Append, commit_index: int) -> str:
-        """Return a fault if the core has committed entries that it did not compare, or ""."""
+        """Describe the violation if the core committed entries it has not matched, or return ""."""
         last_new_index = message.prev_index + len(message.entries)
         if self.log.commit_index > max(commit_index, last_new_index):
             return f"{self.log.commit_index} may differ from the leader (thesis figure 3.1)"
@@ -134,7 +134,7 @@ class CheckedCore(Core):
 
 
 def _checked(name: str) -> Callable[..., object]:
-    """Return the method of `Core` with a check after it."""
+    """Wrap a `Core` method so that the invariants are checked after each call."""
 
     def call(core: CheckedCore, *arguments: object, **options: object) -> object:
         result = getattr(super(CheckedCore, core), name)(*arguments, **options)

@@ -1,11 +1,11 @@
-"""Checks the rules of Raft over all servers and the whole run. Raises `Unsafe` if one is broken.
+"""Checks Raft's safety properties across all servers and the whole run, raising `Unsafe`.
 
-- The five rules of the thesis (figure 3.2): Election Safety, Leader Append-Only, Log Matching,
-  Leader Completeness and State Machine Safety.
-- Votes and acknowledgements are on the disk of a server before it sends them.
+- The five properties in the thesis (figure 3.2) hold: Election Safety, Leader Append-Only, Log
+  Matching, Leader Completeness and State Machine Safety.
+- A server's votes and acknowledgements are on its disk before it sends them.
 - A committed entry is on the disks of a quorum.
-- A restarted server finds everything that was durable.
-- Cluster time is never faster than real time.
+- A restarted server recovers everything that was durable.
+- Cluster time never runs faster than real time.
 
 `raft.sim.checked_core`, `raft.sim.process` and `raft.sim.server` report all events.
 """
@@ -24,7 +24,7 @@ from raft.sim.errors import Unsafe
 from raft.storage.recovery import LogImage
 from raft.types import CONFIG, NO_ENTRY, Configuration, Entry, EntryID
 
-# The messages whose content must be durable.
+# Messages that may be sent only once the state they refer to is durable.
 _PROMISES: Final = (AppendResponse, Heartbeat, CommitTo, VoteResponse, TimeoutNow)
 
 
@@ -33,7 +33,7 @@ class Durable:
     """The durable state of one server."""
 
     image: LogImage = field(default_factory=LogImage)
-    # The write in flight. After a crash it is there or not.
+    # The write in flight, which may or may not survive a crash.
     writing: Write | None = None
 
     def holds(self, raft_index: int, term: int) -> bool:
@@ -46,7 +46,7 @@ class Durable:
 
 
 class Facts:
-    """All events of the run that later events must agree with."""
+    """A record of everything so far in the run that later events must be consistent with."""
 
     def __init__(self, clock: Callable[[], int]) -> None:
         """`clock` returns the real time in nanoseconds."""
@@ -97,11 +97,11 @@ class Facts:
         return after
 
     def came_up(self, core: Core) -> None:
-        """Check the committed entries of a server that has started."""
+        """Check the committed entries of a server that has just started."""
         log = core.log
         if len(self.committed) == 1 and log.commit_index:
-            # The first entries of a new cluster are committed from the start. The terms of those in
-            # a snapshot are never used.
+            # A new cluster's bootstrap entries are committed from the start. The terms of those
+            # covered by a snapshot are never used.
             self.committed += [0] * log.base.index
             first_index = log.base.index + 1
             self.committed += [log.term(it) for it in range(first_index, log.commit_index + 1)]
@@ -132,8 +132,8 @@ class Facts:
             raise Unsafe(f"{own:x} leads term {core.term} by the votes of {voters} alone")
         for raft_index in range(log.base.index + 1, len(self.committed)):
             term = self.committed[raft_index]
-            # If the server was paused during its election, later terms can have committed entries
-            # that it does not have.
+            # If the server was paused during its election, leaders of later terms may have
+            # committed entries that it lacks.
             if self.committed_in[raft_index] < core.term and not log.matches(raft_index, term):
                 raise Unsafe(
                     f"{own:x} leads term {core.term} without the committed {raft_index}@{term}"
@@ -146,16 +146,16 @@ class Facts:
             before = EntryID(raft_index - 1, log.term(raft_index - 1))
             before_time, before_at = self._times.get(before, (log.time(raft_index - 1), 0))
             time, most = log.time(raft_index), now - before_at
-            # After a pause, cluster time can be slower. Without a leader it stands still.
+            # Cluster time may fall behind after a pause, and stands still without a leader.
             least = min(most, core._state.config.election_nanoseconds)
             if not (least if before.term == core.term else 0) <= time - before_time <= most:
                 raise Unsafe(f"{most} ns after {before}, cluster time goes {before_time} -> {time}")
             self._times[EntryID(raft_index, core.term)] = time, now
 
     def _see_commit(self, known_index: int, core: Core) -> None:
-        """Check that all servers commit the same entries, and only those of a quorum."""
+        """Check that all servers commit the same entries, and only those that are on a quorum."""
         log, committed = core.log, self.committed
-        # Compacted entries were checked before, or came in a snapshot from another server.
+        # Compacted entries were checked earlier, or arrived in a snapshot from another server.
         first_index = max(known_index, log.base.index) + 1
         if first_index > len(committed):
             raise Unsafe(f"{core.server_id:x} has a snapshot with entries that are not committed")
@@ -204,7 +204,7 @@ class Facts:
             prev_term = entry.term
 
     def _require_one_change(self, core: Core) -> None:
-        """Check that at most one configuration change is not applied yet (thesis 4.1)."""
+        """Check that at most one configuration change is pending (thesis 4.1)."""
         log = core.log
         entries = log.slice(log.applied_index + 1, 1 << 62)
         changes = [entry.index for entry in entries if entry.kind == CONFIG]
@@ -212,14 +212,14 @@ class Facts:
             raise Unsafe(f"{core.server_id:x} has several changes in flight: {changes}")
 
     def end_write(self, server_id: int, write: Write) -> None:
-        """Note that a write is durable."""
+        """Record that a write is durable."""
         durable = self.durable[server_id]
         assert durable.writing is write, f"{write} has ended, but {durable.writing} has begun"
         durable.image.replay(Batch(write.snapshot, write.entries, write.hard_state))
         durable.writing = None
 
     def promised(self, envelope: Envelope, core: Core) -> None:
-        """Check that the content of a message is durable before it is sent."""
+        """Check that the state a message reports is durable before the message is sent."""
         message, sender = envelope.message, envelope.sender
         if not isinstance(message, _PROMISES):
             return
@@ -244,7 +244,7 @@ class Facts:
                 if term and not self.durable[envelope.recipient].holds(commit, term):
                     raise Unsafe(f"{envelope} leaves, and the recipient has no {commit}@{term}")
             case TimeoutNow():
-                # After an aborted transfer, the log can grow.
+                # The log may have grown if the transfer was aborted.
                 status, last = core.status(), core.log.last_id
                 is_current = (status.term, status.transferee) == (envelope.term, envelope.recipient)
                 if is_current and not self.durable[envelope.recipient].holds(*last):
@@ -253,7 +253,7 @@ class Facts:
                 pass
 
     def started(self, server_id: int, recovered: Recovered) -> None:
-        """Check that a server finds its durable state when it starts."""
+        """Check that a server recovers its durable state when it starts."""
         durable = self.durable.get(server_id)
         problem = ""
         if durable is None:
@@ -270,8 +270,8 @@ class Facts:
         base = recovered.snapshot.id if recovered.snapshot else NO_ENTRY
         hard_state = recovered.hard_state
         if hard_state.commit <= base.index:
-            # Only the snapshot may contain this commit index. If the snapshot is damaged later, the
-            # server finds a lower one in its log.
+            # This commit index may come from the snapshot alone. If the snapshot is corrupted
+            # later, the server will recover a lower one from its log.
             known = min(hard_state.commit, durable.image.hard_state.commit)
             hard_state = hard_state._replace(commit=known)
         durable.image = LogImage(
@@ -304,7 +304,7 @@ class Facts:
             raise Unsafe(f"{server_id:x} applies {entry}, another server has {seen[0]}")
 
     def configured(self, raft_index: int, configuration: Configuration) -> None:
-        """Note the newest configuration."""
+        """Record the newest configuration."""
         if raft_index > self.configuration_index:
             self.configuration_index = raft_index
             self.configuration = configuration
@@ -314,7 +314,7 @@ class Facts:
 
 
 def _missing(image: LogImage, recovered: Recovered) -> str:
-    """Return what is in `image` but not in `recovered`, or ""."""
+    """Describe what is in `image` but missing from `recovered`, or return ""."""
     snapshot, hard_state = recovered.snapshot, recovered.hard_state
     base = snapshot.id if snapshot else NO_ENTRY
     if hard_state.term < image.hard_state.term:
@@ -326,7 +326,7 @@ def _missing(image: LogImage, recovered: Recovered) -> str:
     if base.index < image.marker.index:
         return f"the snapshot {image.marker}, found {base}"
     kept = [entry for entry in image.entries if entry.index > base.index]
-    # If the newest snapshot is damaged, the server starts with an older one.
+    # If the newest snapshot is corrupt, the server starts from an older one.
     if kept == [entry for entry in recovered.entries if entry.index > image.base_index]:
         return ""
     if _replaced(image, base) and not recovered.entries:

@@ -12,12 +12,12 @@ NANOSECONDS = 1_000
 
 
 class Clock:
-    """Runs actions in the order of their times. Actions of the same time run in call order."""
+    """Runs actions in time order, breaking ties by the order in which they were scheduled."""
 
     __slots__ = ("_count", "_queue", "now")
 
     def __init__(self) -> None:
-        # The microseconds since the start.
+        # Microseconds since the start of the run.
         self.now = 0
         self._count = 0
         self._queue: list[tuple[int, int, Action]] = []

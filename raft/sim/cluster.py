@@ -11,7 +11,7 @@ from raft.types import Configuration, Entry
 
 
 class SimulatedCluster:
-    """The servers by ID. The ID of a removed server is never used again."""
+    """The servers of a simulation, by ID. A removed server's ID is never reused."""
 
     def __init__(
         self,
@@ -34,7 +34,7 @@ class SimulatedCluster:
         return server.process if server is not None else None
 
     def running(self) -> list[Process]:
-        """Return all running processes in the order of their IDs."""
+        """Return all running processes, ordered by ID."""
         return [server.process for server in self.servers.values() if server.process is not None]
 
     def leader(self) -> Process | None:
@@ -54,7 +54,7 @@ class SimulatedCluster:
             self.servers[server_id].start()
 
     def heal(self) -> None:
-        """End all faults and start all servers."""
+        """Clear all faults and start all servers."""
         self._world.is_healed = True
         self.network.heal()
         for server in self.servers.values():
@@ -66,7 +66,7 @@ class SimulatedCluster:
         self.start_all()
 
     def has_quorum_left(self, configuration: Configuration, *, besides: int = 0) -> bool:
-        """Return whether enough voters have undamaged disks, without the server `besides`."""
+        """Return whether a quorum of voters has intact disks, not counting server `besides`."""
         for voters in (configuration.voters, configuration.voters_outgoing):
             lost = sum(self._is_lost(voter) or voter == besides for voter in voters)
             if voters and 2 * lost >= len(voters):
@@ -74,10 +74,10 @@ class SimulatedCluster:
         return True
 
     def is_stranded(self) -> bool:
-        """Return whether a voter does not know the newest configuration, and cannot learn it.
+        """Return whether some voter has an outdated configuration and cannot learn the newest.
 
-        No leader knows it, and too many servers of the voter's own configuration have damaged
-        disks.
+        This happens if no leader has the newest one, and too many servers in the voter's own
+        configuration have corrupt disks.
         """
         newest, leader = self._world.facts.configuration, self.leader()
         if leader is not None and leader.core.configuration == newest:
@@ -89,7 +89,7 @@ class SimulatedCluster:
         )
 
     def transfer(self, process: Process, transferee: int) -> None:
-        """Ask a process to transfer the leadership."""
+        """Ask a process to transfer leadership."""
         try:
             process.core.transfer_leadership(transferee)
         except (NotLeader, ProposalDropped):
@@ -99,7 +99,7 @@ class SimulatedCluster:
         self._world.count("transfers")
 
     def find_damaged(self) -> tuple[Process, int] | None:
-        """Return the leader and a server of its configuration with a damaged disk, or None."""
+        """Return the leader and a server in its configuration whose disk is corrupt, or None."""
         leader = self.leader()
         if leader is None:
             return None

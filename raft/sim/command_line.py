@@ -1,4 +1,4 @@
-"""The command line of `raft.sim` and `pyetcd.sim`."""
+"""The command-line interface of `raft.sim` and `pyetcd.sim`."""
 
 import argparse
 import logging
@@ -11,24 +11,24 @@ from typing import Generic, TypeVar
 from raft.sim.simulation import Outcome, Verdict
 from raft.sim.world import Say
 
-# The options of a run. Their text is enough to repeat it.
+# The options of a run, whose string form is enough to reproduce it.
 W = TypeVar("W")
 
 
 @dataclass(frozen=True, slots=True)
 class Program(Generic[W]):
-    """A simulation and the texts of its command line."""
+    """A simulation, and the strings that its command-line interface shows."""
 
     name: str
     description: str
     # The command that replays a seed, without the seed.
     replay: str
-    # Returns the options of a seed.
+    # Generates the options for a seed.
     draw: Callable[[int], W]
     simulate: Callable[[W, Say | None], Outcome]
-    # The loggers that are silent, because errors are expected here.
+    # Loggers to silence, because errors are expected in a simulation.
     loggers: tuple[str, ...]
-    # Other functions like `draw`, by the names of their flags.
+    # Alternatives to `draw`, keyed by the flag that selects them.
     others: Mapping[str, Callable[[int], W]] = field(default_factory=dict)
 
 
@@ -76,7 +76,7 @@ def _parse(program: Program[W]) -> _Arguments:
 
 
 def _seed(text: str) -> int:
-    """Convert a number, or the first digits of a commit's hash."""
+    """Parse a seed, which is either a number or a commit hash."""
     return int(text) if text.isdecimal() and len(text) < 19 else int(text[:12], 16)
 
 

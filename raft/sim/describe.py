@@ -1,4 +1,4 @@
-"""Describes messages, entries and configurations, in the lab and in simulations."""
+"""Formats messages, entries and configurations for the lab and for simulation traces."""
 
 from raft.messages import (
     Append,
@@ -29,7 +29,7 @@ def describe_configuration(configuration: Configuration) -> str:
 
 
 def describe_entries(entries: list[Entry]) -> str:
-    """Return entries as [index@term data]."""
+    """Format each entry as [index@term data]."""
     names = {NOOP: " noop", CONFIG: " config"}
     return " ".join(
         f"[{entry.index}@{entry.term}{names.get(entry.kind, ' ' + describe_data(entry.data))}]"
@@ -43,7 +43,7 @@ def describe_data(data: bytes) -> str:
 
 
 def describe_envelope(envelope: Envelope, *, complete: bool = False) -> str:
-    """Return a message in one line. Only with `complete`, it has what reads and proposals need."""
+    """Format a message as one line. `complete` adds the fields used by reads and proposals."""
     name = type(envelope.message).__name__
     details = _details(envelope.message)
     text = f"{envelope.sender:x} -> {envelope.recipient:x} T{envelope.term} {name}"

@@ -1,7 +1,7 @@
-"""A disk in memory that can lose power, fail, fill up and flip bits.
+"""An in-memory disk that can lose power, fail, fill up and flip bits.
 
-After a power loss, unflushed sectors of files and the last unflushed changes of names can be gone.
-A killed process loses nothing.
+A power loss can drop unflushed sectors and the most recent unflushed directory changes. Killing a
+process loses nothing.
 """
 
 import errno
@@ -15,19 +15,19 @@ SECTOR: Final = 512
 
 
 class PowerLoss(Exception):
-    """The server has lost power during an operation."""
+    """The server lost power during an operation."""
 
 
 @dataclass(slots=True)
 class _File:
-    # The bytes that a process reads.
+    # The contents that reads return, including unflushed writes.
     content: bytearray = field(default_factory=bytearray)
     durable: bytearray = field(default_factory=bytearray)
     # The offset and size of each unflushed write.
     dirty: list[tuple[int, int]] = field(default_factory=list)
 
     def settle(self, offset: int, size: int) -> None:
-        """Make a part of the content durable."""
+        """Make a range of the file durable."""
         _put(self.durable, self.content[offset : offset + size], offset)
 
 
@@ -35,7 +35,7 @@ class _File:
 class _Directory:
     names: dict[str, _File] = field(default_factory=dict)
     durable: dict[str, _File] = field(default_factory=dict)
-    # The unflushed changes in their order. A rename consists of two.
+    # The unflushed operations, in order. A rename changes two names atomically.
     dirty: list[list[tuple[str, _File | None]]] = field(default_factory=list)
 
     def change(self, *names: tuple[str, _File | None]) -> None:
@@ -59,7 +59,7 @@ class SimulatedDisk:
         self.is_broken = False
         # Whether files cannot grow (ENOSPC).
         self.is_full = False
-        # The room for all files; 0 for any number of bytes.
+        # The capacity of the disk, or 0 for unlimited.
         self.size_bytes = 0
 
     # --------------------------------------------------------------------------------- faults
@@ -90,7 +90,7 @@ class SimulatedDisk:
         self.is_broken = False
 
     def flip_bit(self) -> str:
-        """Flip a random bit and return its place, or "" if there is no data."""
+        """Flip a random bit and return its location, or "" if there is no data."""
         files = [
             (path / name, file)
             for path, directory in self._directories.items()
@@ -101,7 +101,7 @@ class SimulatedDisk:
             return ""
         path, file = self._random.choice(files)
         size = len(file.durable.rstrip(b"\0"))
-        # In the data, near its end, or anywhere in the file.
+        # Pick a position in the data, near the end of the data, or anywhere in the file.
         begin, end = self._random.choice(
             ((0, size), (max(0, size - 100), size), (0, len(file.durable)))
         )
@@ -119,7 +119,7 @@ class SimulatedDisk:
             at = stop
 
     def _operate(self, *, grows: bool = False, new_bytes: int = 0) -> None:
-        """Count an operation that changes the disk, or fail."""
+        """Account for an operation that modifies the disk, raising any injected fault."""
         if self.operations_left is not None:
             if self.operations_left == 0:
                 raise PowerLoss
@@ -229,7 +229,7 @@ class SimulatedDisk:
 
     def make_directory(self, path: Path) -> None:
         self._operate(grows=True)
-        # Directories are durable at once, because servers create them before they write any data.
+        # New directories are durable immediately, since servers create them before writing data.
         self._directories[path] = _Directory()
 
     def flush_directory(self, path: Path) -> None:
@@ -243,7 +243,7 @@ class SimulatedDisk:
     # ---------------------------------------------------------------------------------- parts
 
     def _fail(self, file: _File) -> None:
-        """Lose a part of the unflushed data, as the kernel does after a failed flush."""
+        """Raise EIO and drop some unflushed data, as the kernel does after a failed flush."""
         for offset, size in file.dirty:
             self._keep_sectors(file, offset, size, 0.5)
         file.dirty = []

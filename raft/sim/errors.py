@@ -1,12 +1,12 @@
-"""The failures of a simulation.
+"""The ways in which a simulation can fail.
 
-Any other exception is a crash of the code under test.
+Any other exception counts as a crash in the code under test.
 """
 
 
 class Unsafe(AssertionError):
-    """A rule was broken: the cluster lost something, or two servers disagree."""
+    """A safety property was violated: the cluster lost data, or two servers disagree."""
 
 
 class Stuck(AssertionError):
-    """The cluster did not recover after all faults had ended."""
+    """The cluster did not recover after all faults were cleared."""

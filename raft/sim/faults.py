@@ -1,4 +1,4 @@
-"""Injects faults at random times during the first part of a run."""
+"""Injects faults at random times during the first phase of a run."""
 
 from collections.abc import Callable
 from functools import partial
@@ -11,7 +11,7 @@ from raft.sim.world import World
 
 
 class FaultInjector:
-    """Injects faults into a cluster, and makes operators act, until `stop`."""
+    """Injects faults and operator actions into a cluster until `stop` is called."""
 
     def __init__(self, world: World, cluster: SimulatedCluster, application: Application) -> None:
         self._world = world
@@ -42,7 +42,7 @@ class FaultInjector:
                 self._plan(seconds, fault)
 
     def stop(self) -> None:
-        """Inject no more faults."""
+        """Stop injecting faults."""
         self._is_over = True
 
     def _plan(self, seconds: float, fault: Callable[[], None]) -> None:
@@ -61,7 +61,7 @@ class FaultInjector:
     # ------------------------------------------------------------------------------- network
 
     def _partition(self) -> None:
-        """Separate two groups of servers for some time."""
+        """Temporarily split the servers into two groups."""
         ids = list(self._cluster.servers)
         group = {server_id for server_id in ids if self._random.random() < 0.5}
         if (leader := self._cluster.leader()) and self._random.random() < 0.5:
@@ -70,7 +70,7 @@ class FaultInjector:
         self._block(links, f"partition {sorted(group)}")
 
     def _block_one_way(self) -> None:
-        """Block all messages from a server, all to it, or those to one other server."""
+        """Block all messages from a server, all messages to it, or those on one of its links."""
         ids = list(self._cluster.servers)
         victim, other = self._random.choice(ids), self._random.choice(ids)
         if (leader := self._cluster.leader()) and self._random.random() < 0.5:
@@ -93,7 +93,7 @@ class FaultInjector:
         self._until_later(lambda: blocked.difference_update(links), most_seconds=8)
 
     def _clog(self) -> None:
-        """Hold back all messages of a link and deliver them at once later."""
+        """Hold back all messages on a link, and deliver them later in a burst."""
         ids = list(self._cluster.servers)
         link = (self._random.choice(ids), self._random.choice(ids))
         delay = round(self._random.uniform(0.05, 3) * SECOND)
@@ -111,7 +111,7 @@ class FaultInjector:
                 self._world.count("slow disks")
 
     def _hang(self) -> None:
-        """Hold back a server's writes to its log, while it still saves snapshots."""
+        """Stall a server's log writes, while still letting it save snapshots."""
         if (server := self._any_running()) and server.process is not None:
             storage = server.process.storage
             storage.hangs = True
@@ -119,13 +119,13 @@ class FaultInjector:
             self._until_later(partial(setattr, storage, "hangs", False), most_seconds=10)
 
     def _break_disk(self) -> None:
-        """Make the next write or flush of a server fail, so that the server stops."""
+        """Make a server's next write or flush fail, which stops the server."""
         if server := self._any_running():
             server.disk.is_broken = True
             self._start_later(server)
 
     def _fill_disk(self) -> None:
-        """Fill the disk of a server for some time. The server must go on."""
+        """Temporarily fill a server's disk. The server must keep running."""
         if server := self._any_running():
             server.disk.is_full = True
             self._world.count("full disks")
@@ -137,7 +137,7 @@ class FaultInjector:
             self._until_later(make_room, most_seconds=self._random.choice((3, 20)))
 
     def _flip(self) -> None:
-        """Flip a bit on the disk of a stopped server, if enough others are undamaged."""
+        """Flip a bit on a stopped server's disk, provided that a quorum remains intact."""
         cluster = self._cluster
         servers = [
             server
@@ -192,7 +192,7 @@ class FaultInjector:
     # ----------------------------------------------------------------------------- operators
 
     def _change(self) -> None:
-        """Ask any server for a change of the membership."""
+        """Ask a random server to make a membership change."""
         running = self._cluster.running()
         if not running:
             return
@@ -207,7 +207,7 @@ class FaultInjector:
             self._application.remove(*found)
 
     def _any_running(self) -> SimulatedServer | None:
-        """Return a random running server, often the leader."""
+        """Return a random running server, with a bias towards the leader."""
         running = [it for it in self._cluster.servers.values() if it.process is not None]
         if (leader := self._cluster.leader()) and self._random.random() < 0.4:
             return self._cluster.servers[leader.server_id]

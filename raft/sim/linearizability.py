@@ -1,11 +1,11 @@
-"""Checks whether the history of a register is linearizable (Wing and Gong; Lowe; Porcupine).
+"""Checks whether a register's history is linearizable (Wing and Gong; Lowe; Porcupine).
 
-A history is linearizable if each operation can have happened at one moment between its request and
-its answer, so that the operations in this order give the same answers. An operation without an
-answer can have happened at any time after its request, or never.
+A history is linearizable if each operation can be assigned an instant between its request and its
+response, such that running the operations in that order gives the same responses. An operation
+without a response may take effect at any time after its request, or never.
 
-The search tries the operations in every possible order. It remembers each set of completed
-operations with the resulting value, so that it tries none twice.
+The search tries every possible order. It memoizes each set of completed operations together with
+the resulting value, so that no state is explored twice.
 """
 
 from collections.abc import Callable, Mapping
@@ -28,29 +28,29 @@ class Operation:
     """One operation on one register."""
 
     kind: int
-    # Times of one clock. `answered` is NEVER if there was no answer.
+    # Timestamps from a single clock. `answered` is NEVER if there was no response.
     asked: int
     answered: int = NEVER
-    # The value that a READ or a SWAP found. None for PUT, or without an answer.
+    # The value that a READ or SWAP observed. None for a PUT, or if there was no response.
     found: int | None = None
-    # The new value of PUT and SWAP.
+    # The value that a PUT or SWAP writes.
     value: int = 0
-    # The old value that SWAP replaces.
+    # The value that a SWAP expects to replace.
     expected: int = 0
 
 
 class Undecided(Exception):
-    """The search would take too long."""
+    """The search exceeded its budget without reaching a verdict."""
 
 
 def is_linearizable(history: list[Operation], initial: int = 0, budget: int = 500_000) -> bool:
-    """Search for an order that explains all answers. Raises Undecided after `budget` steps."""
+    """Search for an order that explains all responses. Raises Undecided after `budget` steps."""
     operations = _without_unseen(history)
     operations.sort(key=lambda operation: operation.asked)
     count = len(operations)
     answered_count = sum(operation.answered != NEVER for operation in operations)
-    # The first operation that has not happened yet, a bit mask of later ones that have, the value,
-    # and the number of operations with an answer.
+    # A search state is the first operation not yet linearized, a bit mask of the later ones that
+    # are, the register's value, and how many of the linearized operations had a response.
     state = (0, 0, initial, 0)
     stack = [state]
     tried = {state[:3]}
@@ -61,7 +61,7 @@ def is_linearizable(history: list[Operation], initial: int = 0, budget: int = 50
         budget -= 1
         if budget == 0:
             raise Undecided(f"{count} operations")
-        # The next operation must begin before any other one ends.
+        # An operation can go next only if it began before every other remaining one ended.
         candidates, latest = [], NEVER
         for i in range(first, count):
             operation = operations[i]
@@ -70,7 +70,7 @@ def is_linearizable(history: list[Operation], initial: int = 0, budget: int = 50
             if not done >> (i - first) & 1:
                 candidates.append(i)
                 latest = min(latest, operation.answered)
-        # The earliest operation is tried first.
+        # Push in reverse, so that the earliest operation is tried first.
         for i in reversed(candidates):
             operation = operations[i]
             after = _result(operation, value)
@@ -100,7 +100,7 @@ def require_linearizable(
 
 
 def _result(operation: Operation, value: int) -> int | None:
-    """Return the value after an operation, or None if its answer contradicts the value before."""
+    """Return the value after an operation, or None if its response contradicts `value`."""
     if operation.found is not None and operation.found != value:
         return None
     if operation.kind == PUT:
@@ -111,9 +111,9 @@ def _result(operation: Operation, value: int) -> int | None:
 
 
 def _without_unseen(history: list[Operation]) -> list[Operation]:
-    """Return the history without unanswered operations whose value was never found.
+    """Drop the operations that got no response and whose value was never observed.
 
-    All values are unique. So no answer depends on whether such an operation has happened.
+    All values are unique, so no response depends on whether such an operation took effect.
     """
     found = {operation.found for operation in history if operation.found is not None}
     kept = [operation for operation in history if operation.answered != NEVER]
@@ -123,6 +123,6 @@ def _without_unseen(history: list[Operation]) -> list[Operation]:
     while seen := [operation for operation in unknown if operation.value in found]:
         unknown = [operation for operation in unknown if operation.value not in found]
         kept += seen
-        # If a swap has happened, it has found the value that it expected.
+        # A swap that took effect must have observed the value that it expected.
         found |= {operation.expected for operation in seen if operation.kind == SWAP}
     return kept

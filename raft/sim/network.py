@@ -16,29 +16,29 @@ from raft.sim.process import Process
 from raft.sim.world import World
 from raft.storage.snapshots import SnapshotReceiver
 
-# A sender aborts a snapshot transfer after this time without an answer.
+# A sender aborts a snapshot transfer after this long without a response.
 _TRANSFER_TIMEOUT_US: Final = 2 * SECOND
 
 Find = Callable[[int], Process | None]
 
 
 class Network:
-    """The links between the servers. Each direction is a link of its own."""
+    """The links between the servers. Each direction is a separate link."""
 
     def __init__(self, world: World, find: Find) -> None:
         """`find` returns the running process of a server, or None."""
         self._world = world
         self._random = world.stream("network")
         self._find = find
-        # The links (sender, recipient) that lose all messages.
+        # The (sender, recipient) links that drop all messages.
         self.blocked: set[tuple[int, int]] = set()
-        # The links that hold back all messages until this time.
+        # Maps each clogged link to the time until which it holds back messages.
         self.clogged: dict[tuple[int, int], int] = {}
         # The servers that are receiving a snapshot. Each receives one at a time.
         self._receiving: set[int] = set()
 
     def transmit(self, envelopes: list[Envelope]) -> None:
-        """Send the messages of a process."""
+        """Send a process's outgoing messages."""
         for envelope in envelopes:
             if isinstance(envelope.message, InstallSnapshot):
                 self._begin_transfer(envelope)
@@ -46,7 +46,7 @@ class Network:
                 self._transmit(envelope)
 
     def heal(self) -> None:
-        """End all partitions and delays."""
+        """Clear all partitions and clogged links."""
         self.blocked.clear()
         self.clogged.clear()
 
@@ -54,7 +54,7 @@ class Network:
 
     def _transmit(self, envelope: Envelope) -> None:
         world, link = self._world, _link(envelope)
-        # Nothing may depend on messages that an old release lacks.
+        # Correctness must not depend on messages that old releases do not support.
         is_old = world.options.mixed_versions and any(it % 2 for it in link)
         version = OLDEST_VERSION if is_old else NEWEST_VERSION
         frame = encode_envelopes([envelope], version)
@@ -115,7 +115,7 @@ class Network:
         go_on()
 
     def _transfer(self, envelope: Envelope) -> Iterator[int]:
-        """Deliver a snapshot in pieces, and yield how long each one is on its way."""
+        """Deliver a snapshot piece by piece, yielding the transit time of each piece."""
         link, message = _link(envelope), envelope.message
         sender, receiver = self._find(link[0]), self._find(link[1])
         assert sender is not None, f"a snapshot from {link[0]:x}, which does not run"
@@ -144,7 +144,7 @@ class Network:
                 else:
                     file.write(piece)
             except (CorruptRecord, OSError) as error:
-                # The receiver refuses the snapshot and goes on.
+                # The receiver rejects the snapshot but keeps running.
                 self._world.count("snapshots refused")
                 self._world.trace(f"{link[1]:x} refuses the snapshot: {type(error).__name__}")
                 delay = 0
@@ -152,13 +152,13 @@ class Network:
         else:
             file = None
             receiver.receive(encode_envelopes([envelope]))
-            # The answer can get lost.
+            # The response may be lost.
             delivered, delay = not self._is_lost((link[1], link[0])), MILLISECOND
         if file is not None and not receiver.ended:
             try:
                 file.abort()
             except OSError:
-                pass  # The next start removes the file.
+                pass  # The file will be removed at the next startup.
         self._receiving.discard(receiver.server_id)
         self._report(sender, link, delivered=delivered, delay=delay)
 

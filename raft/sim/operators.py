@@ -1,4 +1,4 @@
-"""Operators who add and remove the servers of a cluster at random."""
+"""Simulated operators who add and remove servers at random."""
 
 import random
 from typing import Final
@@ -13,7 +13,7 @@ _MAX_VOTERS: Final = 5
 
 
 class Operators:
-    """Proposes changes of one or two servers."""
+    """Proposes membership changes that affect one or two servers."""
 
     def __init__(self, world: World, cluster: SimulatedCluster) -> None:
         self._world = world
@@ -23,7 +23,7 @@ class Operators:
         self._spares = [last_id + 1 + i for i in range(world.options.spares)]
 
     def change(self, process: Process, rng: random.Random) -> None:
-        """Ask a process for a random change."""
+        """Ask a process to make a random membership change."""
         configuration = process.core.configuration
         changes = [self._draw(configuration.servers, rng)]
         if rng.random() < 0.3:

@@ -1,6 +1,6 @@
-"""The options of a run, and the functions that draw them from a seed.
+"""The options of a run, and the functions that generate them from a seed.
 
-Each run has only some of the faults, because one fault can hide the effect of another (swarm
+Each run enables only some kinds of fault, because one fault can mask the effect of another (swarm
 testing).
 """
 
@@ -18,18 +18,18 @@ if TYPE_CHECKING:
 class Options:
     """The options of a run.
 
-    Each fault has the mean time between two occurrences in seconds; 0 turns the fault off.
+    A fault's `*_seconds` field is the mean time between its occurrences, and 0 disables it.
     """
 
     seed: int
-    # The number of voters at the start.
+    # The initial number of voters.
     servers: int = 3
     # The number of servers that can be added later.
     spares: int = 3
-    # The time with faults, and the time in which the cluster must recover afterwards.
+    # How long faults are injected, and how long the cluster then has to recover.
     fault_seconds: int = 30
     heal_seconds: int = 60
-    # The settings of raft.
+    # Raft settings.
     tick_us: int = 100 * MILLISECOND
     election_ticks: int = 10
     heartbeat_ticks: int = 1
@@ -47,9 +47,9 @@ class Options:
     # The number of entries that stay in the log after a snapshot.
     catch_up_entries: int = 50
     segment_bytes: int = 16 * 1024
-    # The largest error of a server's clock, as a part of 1.
+    # The maximum drift of a server's clock, as a fraction.
     drift: float = 0.0
-    # The longest iteration of a server's event loop.
+    # The maximum duration of one event-loop iteration.
     loop_us: int = 0
     # Whether steps, pages and batches have at most three items. See `small_steps.py`.
     small_steps: bool = False
@@ -57,7 +57,7 @@ class Options:
     clients: int = 5
     keys: int = 5
     think_us: int = 100 * MILLISECOND
-    # The least share of the changes that can be larger than a sector.
+    # The minimum fraction of writes that are padded, possibly to more than a sector.
     large_share: float = 0.1
     # The network.
     delay_us: int = 2 * MILLISECOND
@@ -72,7 +72,7 @@ class Options:
     write_us: int = 1 * MILLISECOND
     slow_seconds: float = 0.0
     slow_us: int = 200 * MILLISECOND
-    # The server with a slow disk; 0 for none.
+    # The server whose disk is always slow, or 0 for none.
     laggard: int = 0
     hang_seconds: float = 0.0
     eio_seconds: float = 0.0
@@ -89,17 +89,17 @@ class Options:
 
     @property
     def fault_us(self) -> int:
-        """The time with faults."""
+        """How long faults are injected, in microseconds."""
         return self.fault_seconds * SECOND
 
     @property
     def election_us(self) -> int:
-        """The longest election timeout."""
+        """The longest election timeout, in microseconds."""
         return 2 * self.election_ticks * self.tick_us
 
     @property
     def heal_us(self) -> int:
-        """The time in which the cluster must recover."""
+        """How long the cluster has to recover, in microseconds."""
         return self.heal_seconds * SECOND
 
     def __str__(self) -> str:
@@ -118,7 +118,7 @@ def show(options: "DataclassInstance") -> str:
 
 
 def read(kind: "type[DataclassInstance]", words: list[str]) -> dict[str, Any]:
-    """Remove the fields of a class from the words of `show`, and return them. Raises ValueError."""
+    """Remove the fields of `kind` from the output of `show`, and parse them. Raises ValueError."""
     values: dict[str, Any] = {}
     defaults = {it.name: it.default for it in fields(kind)}
     for word in list(words):
@@ -133,7 +133,7 @@ def read(kind: "type[DataclassInstance]", words: list[str]) -> dict[str, Any]:
 
 
 def parse(text: str) -> Options:
-    """Return the options of a text from `str`. Raises ValueError."""
+    """Parse the string form of `Options`. Raises ValueError."""
     words = text.split()
     values = read(Options, words)
     if words:
@@ -158,7 +158,7 @@ def draw_contested(seed: int) -> Options:
         election_ticks=choice((4, 10)),
         pre_vote=choice((True, False, False)),
         check_quorum=choice((True, False, False)),
-        # Few entries in a message, so that logs often agree with only a part of it.
+        # Keep messages small, so that a log often matches the leader's only in part.
         max_append_bytes=200,
         max_inflight_messages=choice((1, 4, 256)),
         snapshot_entries=200,
@@ -184,12 +184,12 @@ def draw_flipped(seed: int) -> Options:
     choice = random.Random(f"flipped {seed}").choice
     return Options(
         seed,
-        # Two of five servers can have damaged disks.
+        # With five servers, two can have corrupt disks.
         servers=5,
         fault_seconds=8,
         segment_bytes=choice((4096, 16384)),
         snapshot_entries=choice((50, 200)),
-        # Few writes, so that a flipped bit often hits the last record.
+        # Keep writes rare, so that a flipped bit often hits the last record.
         clients=choice((1, 3)),
         think_us=choice((100, 300)) * MILLISECOND,
         flip_seconds=choice((0.3, 1.0)),
@@ -209,7 +209,7 @@ def draw_full(seed: int) -> Options:
         snapshot_entries=choice((5, 20, 200)),
         catch_up_entries=choice((0, 5, 50, 5000)),
         think_us=choice((10, 20)) * MILLISECOND,
-        # Batches that are larger than the rest of a log file.
+        # Produce batches that do not fit in the rest of a log file.
         large_share=choice((0.1, 0.5)),
         flip_seconds=0.0,
     )
@@ -224,7 +224,7 @@ def draw(seed: int) -> Options:
     """Return a run with random options and faults."""
     rng = random.Random(f"options {seed}")
     choice = rng.choice
-    # Some runs have few faults, because some bugs need time without faults.
+    # Some runs have few faults, because some bugs only appear after a quiet period.
     fewer = choice((0.5, 1.0, 1.0, 4.0))
 
     def rate(likelihood: float, *seconds: float) -> float:
@@ -272,16 +272,16 @@ def draw(seed: int) -> Options:
         pause_seconds=rate(0.4, 3, 6),
         change_seconds=rate(0.5, 0.5, 2, 6),
         transfer_seconds=rate(0.4, 1, 4),
-        # Does not change the other options of a seed.
+        # Use a separate generator, so that this does not affect the seed's other options.
         small_steps=random.Random(f"steps {seed}").random() < 0.25,
     )
     if options.laggard:
-        # The slow server gets one snapshot after another, before the first one is on its disk.
+        # Make the slow server receive new snapshots before it has written the previous one.
         options.slow_us = 1500 * MILLISECOND
         options.snapshot_entries, options.catch_up_entries = 5, 0
         options.think_us = 20 * MILLISECOND
     elif choice((True, *[False] * 9)):
-        # Late answers, so that requests are retried and both are answered.
+        # Delay responses, so that requests are retried and both attempts get a response.
         options.reorder, options.loop_us = 0.2, 20 * MILLISECOND
         options.clients, options.think_us = 8, 10 * MILLISECOND
         options.election_ticks, options.delay_us = 4, 10 * MILLISECOND
@@ -290,7 +290,7 @@ def draw(seed: int) -> Options:
         options.hang_seconds = rate(0.6, 3, 8)
         options.mixed_versions = choice((True, False, False))
     if options.full_seconds:
-        # Many writes to small files, because a server notices a full disk only at a new file.
+        # Write often to small files, because a server only notices a full disk when it creates one.
         options.segment_bytes = 4096
         options.think_us = min(options.think_us, 20 * MILLISECOND)
     return options

@@ -1,7 +1,6 @@
-"""Runs a server from its start to a crash, as `raft.runtime.node` does in a real process.
+"""Runs a server from startup until it crashes, as `raft.runtime.node` does in a real process.
 
-It connects the production core, driver and storage to virtual time. After a crash, only the disk is
-left.
+It connects the production core, driver and storage to virtual time. Only the disk survives a crash.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -28,12 +27,12 @@ if TYPE_CHECKING:
 
 Action = Callable[[], None]
 
-# A process restores a snapshot in at most so many steps.
+# The maximum number of steps in which a process restores a snapshot.
 _MOST_STEPS: Final = 5
 
 
 class Machine(StateMachine, Protocol):
-    """A state machine with a checksum."""
+    """A state machine that can compute a checksum of its state."""
 
     def fingerprint(self) -> int:
         """Return a checksum of the state."""
@@ -43,8 +42,9 @@ class Process:
     """A running server.
 
     Invariants:
-      1. After its end, none of its actions run.
-      2. During a pause, its actions wait. Then they run in order.
+
+    1. Once the process has exited, none of its actions run.
+    2. While it is paused, its actions are queued, and they run in order when it resumes.
     """
 
     def __init__(
@@ -56,12 +56,12 @@ class Process:
         machine: Callable[["Process"], Machine],
         server: "SimulatedServer",
     ) -> None:
-        """Start with the state of the disk."""
+        """Start a process from the state recovered from its disk."""
         self.server_id = config.server_id
         self.ended = False
-        # The end of the last pause.
+        # The time at which the latest pause ends.
         self.paused_until = 0
-        # The actions that wait for the end of a pause.
+        # Actions that were queued during a pause.
         self._backlog: list[Action] = []
         # The disk is slow until this time.
         self.slow_until = 0
@@ -75,14 +75,14 @@ class Process:
         self._ticks = 0
         # The tick of the last message from each server.
         self._heard: dict[int, int] = {}
-        # The last term in which this server led, and the tick since when it leads.
+        # The last term in which this server led, and the tick at which it started leading.
         self._led = (0, 0)
         self._led_configuration = Configuration()
-        # Called after each step of the driver. There, `raft.runtime.node` looks for a new leader.
+        # Called after each driver step, which is when `raft.runtime.node` checks for a new leader.
         self.on_step: Action = _do_nothing
-        # Called after the end of the process.
+        # Called when the process exits.
         self.on_end: Action = _do_nothing
-        # Whether the process can send messages to a server. A transport may not know its address.
+        # Whether the process can send to a server. A real transport may not know its address.
         self.knows: Callable[[int], bool] = _knows_all
         self.later(0, self.pump)
         self.storage = TimedStorage(disk, self)
@@ -90,7 +90,7 @@ class Process:
         snapshot = recovered.snapshot
         if snapshot is not None:
             self.machine.restore(snapshot, disk.read_snapshot(snapshot))
-        # Each process has another offset, because monotonic clocks start at any number.
+        # Each process gets a different offset, because a monotonic clock's origin is arbitrary.
         offset = world.stream(f"clock {config.server_id} {world.clock.now}").getrandbits(50)
         self.core = CheckedCore(
             config,
@@ -131,7 +131,7 @@ class Process:
         self.arm()
 
     def read_index(self, done: Action) -> None:
-        """Call `done` when all entries that are committed now are applied."""
+        """Call `done` once all currently committed entries have been applied."""
         self.driver.read_index(done)
         self.arm()
 
@@ -163,20 +163,20 @@ class Process:
         self._clock.after(delay, partial(self._run, action))
 
     def _run_soon(self, step: Action) -> None:
-        """Run a step of the driver after some others. The loop can be busy for up to a tick."""
+        """Run a driver step after a random delay, as if the loop were busy for up to a tick."""
         self.later(self._random.randrange(self._world.options.tick_us), partial(self.enter, step))
 
     def pause(self, delay: int) -> None:
-        """Pause the process for some time."""
+        """Pause the process for `delay` microseconds."""
         self.paused_until = self._clock.now + delay
 
     def resume(self) -> None:
-        """End a pause."""
+        """Resume a paused process."""
         self.paused_until = min(self.paused_until, self._clock.now)
         self._clock.after(0, self._wake)
 
     def end(self) -> None:
-        """End the process."""
+        """Terminate the process."""
         self.ended = True
         self.on_end()
 
@@ -228,7 +228,7 @@ class Process:
             self._do(action)
 
     def _wake(self) -> None:
-        """Run the waiting actions, unless there is another pause."""
+        """Run the queued actions, unless the process has been paused again."""
         wait = self.paused_until - self._clock.now
         if wait > 0:
             self._clock.after(wait, self._wake)
@@ -262,11 +262,11 @@ class Process:
         self.arm()
 
     def _require_hearers(self) -> None:
-        """Check that a leader without answers from a quorum has stepped down (thesis 6.2)."""
+        """Check that a leader steps down if it stops hearing from a quorum (thesis 6.2)."""
         core, now = self.core, self._ticks
         configuration = core.configuration
         if self._led[0] != core.term or configuration != self._led_configuration:
-            # The other servers need time to answer.
+            # Give the other servers time to respond to a new leader or configuration.
             self._led, self._led_configuration = (core.term, now), configuration
         oldest = now - 2 * self._world.options.election_ticks - 1
         if self._led[1] >= oldest:
@@ -296,7 +296,7 @@ class CheckedMachine:
         self._index = process.core.applied_index
 
     def apply(self, entries: list[Entry]) -> int:
-        """Apply some entries or all, as if they took long."""
+        """Apply the entries, sometimes stopping early as a slow state machine would."""
         count = self._random.randint(1, len(entries)) if self._random.random() < 0.2 else None
         entries = entries[:count]
         for entry in entries:
@@ -327,7 +327,7 @@ class CheckedMachine:
         self._trace(f"{self._server_id:x} restored {meta.id}")
 
     def restore_in_steps(self, meta: SnapshotMeta, chunks: Iterable[bytes]) -> Iterator[None]:
-        """Take as long as for a large state."""
+        """Restore after a random number of steps, as if the state were large."""
         for _ in range(self._random.randrange(_MOST_STEPS)):
             yield
         self.restore(meta, chunks)

@@ -1,7 +1,7 @@
-"""The state machine of the simulation: registers that contain numbers.
+"""The simulation's state machine: a set of integer registers.
 
-Each request has a unique ID, and its answer contains the value before. The state includes the IDs
-of all requests, so that a repeated request is noticed.
+Each request has a unique ID, and its result contains the register's previous value. The state
+includes the IDs of all applied requests, so that duplicates are detected.
 """
 
 import zlib
@@ -24,20 +24,20 @@ _CHUNK_ITEMS: Final = 16
 
 
 class RegisterWrite(NamedTuple):
-    """One change of one register."""
+    """A request that modifies one register."""
 
     request_id: int
     kind: int
     key: int
     value: int
     expected: int  # for SWAP
-    filling: bytes = b""  # makes the entry larger
+    filling: bytes = b""  # padding that makes the entry larger
 
 
 class Answer(NamedTuple):
     """The result of a request."""
 
-    # The value before; 0 at first.
+    # The register's previous value, which is initially 0.
     found: int
     raft_index: int
 
@@ -104,6 +104,6 @@ class Registers:
 
 
 def decode(data: bytes) -> RegisterWrite:
-    """Return the request of these bytes."""
+    """Decode a request from an entry's data."""
     row: tuple[int, int, int, int, int, bytes] = msgpack.unpackb(data, use_list=False)
     return RegisterWrite(*row)

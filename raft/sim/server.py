@@ -1,4 +1,4 @@
-"""A server with its disk, on which one process runs after another."""
+"""A simulated server: a disk, and the successive processes that run on it."""
 
 from collections.abc import Callable
 from pathlib import Path
@@ -19,10 +19,11 @@ from raft.types import Entry, HardState
 
 
 class SimulatedServer:
-    """One server of the cluster.
+    """One server in the cluster.
 
     Invariants:
-      1. A server with a damaged disk never runs again, because it may have lost a vote.
+
+    1. A server with a corrupt disk never runs again, because it may have lost a vote.
     """
 
     def __init__(
@@ -38,9 +39,9 @@ class SimulatedServer:
         self.server_id = server_id
         self.disk = SimulatedDisk(world.stream(f"disk {server_id}"), root)
         self.process: Process | None = None
-        # Whether a bit of the disk was flipped.
+        # Whether a bit on the disk has been flipped.
         self.is_spoiled = False
-        # Whether a start has found the damage.
+        # Whether the corruption has been detected at startup.
         self.is_damaged = False
         self._is_retired = False
         self.transmit = transmit
@@ -58,7 +59,7 @@ class SimulatedServer:
         return self.is_damaged or self._is_retired
 
     def start(self) -> None:
-        """Start a process, unless one is running or the disk is damaged."""
+        """Start a process, unless one is running or the server is permanently gone."""
         if self.process is not None or self.is_gone:
             return
         world, disk = self._world, self.disk
@@ -107,7 +108,7 @@ class SimulatedServer:
             disk.lose_power()
 
     def retire(self) -> None:
-        """End the process for good, as a removed member does."""
+        """Stop the process permanently, as a removed member does."""
         self._is_retired = True
         if self.process is not None:
             self._world.trace(f"{self.server_id:x} retires")

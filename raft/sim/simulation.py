@@ -21,7 +21,7 @@ from raft.sim.world import Say, World
 
 _LOOK_US = SECOND // 2
 _PROBE_US = 3 * SECOND
-# A run creates some 100,000 objects and keeps nearly all of them.
+# A run creates about 100,000 objects, and nearly all of them stay alive.
 _OBJECTS_BEFORE_COLLECTION = 50_000
 
 
@@ -29,9 +29,9 @@ class Verdict(IntEnum):
     """The result of a run. The value is the exit code."""
 
     PASSED = 0
-    # The code under test has raised an unexpected exception.
+    # The code under test raised an unexpected exception.
     CRASH = 10
-    # A rule was broken.
+    # A safety property was violated.
     UNSAFE = 11
     # The cluster did not recover.
     STUCK = 12
@@ -39,11 +39,11 @@ class Verdict(IntEnum):
 
 @dataclass(slots=True)
 class Outcome:
-    """The result of a run with its details."""
+    """The verdict and statistics of a run."""
 
     options: Options
     verdict: Verdict
-    # The reason of a failure, or "".
+    # The reason for the failure, or "" if the run passed.
     problem: str
     # Two runs with the same events have the same hash.
     trace_hash: str
@@ -53,7 +53,7 @@ class Outcome:
 
 
 class Simulation:
-    """A cluster with its application and its faults."""
+    """A simulated cluster, its application, and the faults injected into it."""
 
     def __init__(
         self,
@@ -69,7 +69,7 @@ class Simulation:
         )
 
     def run(self) -> None:
-        """Run both parts. Raises Unsafe, Stuck, and exceptions of the code under test."""
+        """Run both phases. Raises Unsafe, Stuck, or any exception from the code under test."""
         world, cluster = self.world, self.cluster
         cluster.start_all()
         self.application.start(cluster)
@@ -79,7 +79,7 @@ class Simulation:
         world.trace("all faults end")
         cluster.heal()
         self.application.heal()
-        # The clients go on for some time, so that the cluster must recover under load.
+        # Keep the clients running for a while, so that the cluster must recover under load.
         world.clock.run_until(world.clock.now + 3 * SECOND)
         self.application.stop()
         if not self._recover():
@@ -91,7 +91,7 @@ class Simulation:
             self.application.verify(self._leader())
 
     def _recover(self) -> bool:
-        """Wait until all servers agree and answer. Return False if too many are damaged."""
+        """Wait until all servers converge and respond. Return False if too many are corrupt."""
         world = self.world
         clock = world.clock
         deadline = clock.now + world.options.heal_us
@@ -112,7 +112,7 @@ class Simulation:
                 raise Stuck(problem)
 
     def _check_transfer(self) -> None:
-        """Check that another voter leads after a leadership transfer (thesis 3.10)."""
+        """Check that a leadership transfer makes the chosen voter the leader (thesis 3.10)."""
         leader = self._leader()
         others = [it for it in leader.core.configuration.voters if it != leader.server_id]
         if others:
@@ -122,23 +122,23 @@ class Simulation:
             self.world.clock.run_until(self.world.clock.now + self.world.options.election_us)
             # The new leader may have been removed since then.
             later = [who for led, who in self.world.facts.leaders.items() if led > term]
-            # Before the new leader is elected, a removed server can disturb the election.
+            # A removed server can disrupt the election before the transferee wins it.
             is_undisturbed = self.world.options.pre_vote or not self._has_outsiders()
             if transferee not in later and is_undisturbed and self._is_protected():
                 raise Stuck(f"{transferee:x} did not take over the leadership")
 
     def _is_protected(self) -> bool:
-        """Return whether no removed server can replace the leader."""
+        """Return whether the leader is safe from being deposed by a removed server."""
         return self.world.options.check_quorum or not self._has_outsiders()
 
     def _has_outsiders(self) -> bool:
-        """Return whether a server is running that is not a voter."""
+        """Return whether any running server is not a voter."""
         leader = self.cluster.leader()
         insiders = leader.core.configuration.voters if leader is not None else ()
         return any(it.server_id not in insiders for it in self.cluster.running())
 
     def _check_stable_leader(self) -> None:
-        """Check that the leader stays without faults."""
+        """Check that the leader does not change in the absence of faults."""
         options = self.world.options
         leader = self._leader()
         if not self._is_protected():
@@ -154,14 +154,14 @@ class Simulation:
         return leader
 
     def _unrest(self) -> str:
-        """Return what is not yet in its final state, or ""."""
+        """Describe what has not converged yet, or return "" if everything has."""
         leader = self.cluster.leader()
         if leader is None:
             return "there is no leader"
         core = leader.core
         if core.configuration.voters_outgoing:
             return f"the configuration is still joint: {core.configuration}"
-        # The leader first, because the states of the others are compared with its state.
+        # Check the leader first, because the other servers are compared with it.
         if core.applied_index != core.log.last_index:
             return f"the leader has applied {core.applied_index} of {core.log.last_index}"
         for server_id in core.configuration.servers:
@@ -182,7 +182,7 @@ class Simulation:
         return self.application.unrest(leader)
 
     def _unanswered(self, probes: dict[int, tuple[Probe, int]]) -> str:
-        """Send a request to each server, and return which one has not answered, or ""."""
+        """Probe each server, and describe one that has not responded, or return ""."""
         leader = self._leader()
         silent = ""
         for server_id in leader.core.configuration.servers:
@@ -202,7 +202,7 @@ def simulate(
     say: Say | None = None,
     application: Callable[[World], Application] = Workload,
 ) -> Outcome:
-    """Run one simulation. Any failure, also an exception, is in the result."""
+    """Run one simulation. All failures, including exceptions, are reported in the result."""
     verdict, problem = Verdict.PASSED, ""
     with _rare_collections(), limits_of(options):
         simulation = Simulation(options, say, application)

@@ -1,8 +1,8 @@
-"""Shrinks step sizes, so that the few keys of a test reach the code that handles thousands.
+"""Shrinks step sizes, so that a test with a few keys reaches the code that handles thousands.
 
-Long work is divided into steps, responses into pages, and snapshots into chunks. With the usual
-sizes, a test never gets past the first one. Constants opt in with the annotation `StepSize`.
-Compiled modules have their constants inlined and are not affected.
+Long-running work is split into steps, responses into pages, and snapshots into chunks. At the
+default sizes, a test never gets past the first one. Constants opt in with the `StepSize`
+annotation. Compiled modules inline their constants, so they are not affected.
 """
 
 import sys
@@ -21,7 +21,7 @@ _MARKS: Final[tuple[object, ...]] = (StepSize, Final[StepSize])
 
 
 def _step_sizes() -> list[tuple[ModuleType, str, int]]:
-    """Return the step sizes of all loaded modules, including the copies that imports have made."""
+    """Return the step sizes in all loaded modules, including copies made by `from ... import`."""
     modules = [
         (module, vars(module), get_annotations(module))
         for path, module in list(sys.modules.items())
@@ -43,7 +43,7 @@ def _step_sizes() -> list[tuple[ModuleType, str, int]]:
 
 
 def shrink_steps(seed: int) -> list[tuple[ModuleType, str, int]]:
-    """Set the step sizes of all loaded modules to 1, 2 or 3, and return the usual values."""
+    """Set the step sizes in all loaded modules to 1, 2 or 3, and return the original values."""
     sizes = _step_sizes()
     for module, name, _ in sizes:
         setattr(module, name, crc32(f"{seed} {name}".encode()) % _LARGEST + 1)
@@ -52,7 +52,7 @@ def shrink_steps(seed: int) -> list[tuple[ModuleType, str, int]]:
 
 @contextmanager
 def limits_of(options: Options) -> Iterator[None]:
-    """Shrink all steps during a run with `small_steps`."""
+    """Shrink the step sizes for the duration of a run, if it enables `small_steps`."""
     sizes = shrink_steps(options.seed) if options.small_steps else []
     try:
         yield

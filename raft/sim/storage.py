@@ -18,9 +18,9 @@ if TYPE_CHECKING:
 
 Done = Callable[[], None]
 
-# The time between two attempts to use a full disk.
+# The interval between retries on a full disk.
 ROOM_US: Final = 1 * SECOND
-# How often a write checks whether its disk still hangs.
+# How often a write checks whether its disk is still hung.
 _HANG_US: Final = SECOND // 10
 
 
@@ -32,7 +32,7 @@ class TimedStorage:
         self.durations = DiskDurations()
         # While this is set, writes to the log do not finish.
         self.hangs = False
-        # The write in flight. A crash can interrupt it.
+        # The write in flight, which a crash can interrupt.
         self.writing: Write | None = None
         self._process = process
         self._is_full = False
@@ -69,7 +69,7 @@ class TimedStorage:
         process.later(0, go_on)
 
     def _write_snapshot(self, meta: SnapshotMeta, chunks: Iterator[bytes]) -> Iterator[int]:
-        """Write one chunk after another, and yield how long each one takes."""
+        """Write the snapshot chunk by chunk, yielding the duration of each write."""
         writer = self.disk.begin_snapshot(meta)
         try:
             for chunk in chunks:
@@ -101,7 +101,8 @@ class TimedStorage:
         process.end_write(write)
         if self.disk.wants_room:
             process.later(0, self._look_for_room)
-        # Later, so that a crash can happen between the write and the reaction of the driver.
+        # Defer the callback, so that a crash can strike between the write and the driver's
+        # handling.
         process.later(0, lambda: process.enter(done))
 
     def _look_for_room(self) -> None:

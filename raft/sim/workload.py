@@ -1,7 +1,7 @@
-"""Clients that write and read registers, and check the answers at the end.
+"""Clients that write and read registers, and verify the responses at the end of the run.
 
-Each client sends one request at a time to any server. After a timeout, the outcome of the request
-is unknown. A refused request must never be applied.
+Each client sends one request at a time to a random server. If a request times out, its outcome is
+unknown. A rejected request must never be applied.
 """
 
 import random
@@ -65,7 +65,7 @@ class Workload:
         self._operators.remove(process, server_id)
 
     def heal(self) -> None:
-        pass  # There are no other faults.
+        pass  # This application injects no faults of its own.
 
     def stop(self) -> None:
         self.is_over = True
@@ -118,7 +118,7 @@ class Workload:
     def _read(self, client: int, process: Process, key: int) -> None:
         facts = self._world.facts
         operation = Operation(READ, next(self._moments))
-        # The read must include all entries that are committed now (thesis 6.4).
+        # The read must reflect all currently committed entries (thesis 6.4).
         least_index = facts.last_committed
         is_open = [True]
 
@@ -156,7 +156,7 @@ class Workload:
         if rng.random() < 0.3:
             kind = SWAP
             expected = history[-1].value or history[-1].found or 0 if history else 0
-        # Some requests are larger than a sector, and some consist of zeros, as after a crash.
+        # Pad some requests beyond a sector, sometimes with zeros that resemble a torn write.
         filling = b""
         options = self._world.options
         if rng.random() < max(options.large_share, 0.3 if options.flip_seconds else 0.0):
@@ -219,11 +219,11 @@ class _Waiting(NamedTuple):
     process: Process
     operation: Operation
     key: int
-    asker: "int | Probe"  # a client
+    asker: "int | Probe"  # an int is a client number
 
 
 class Probe:
-    """A write and a read on one server, which show whether it answers."""
+    """A write and a read on one server, which test whether it is serving clients."""
 
     def __init__(self, process: Process) -> None:
         self.process = process
@@ -235,5 +235,5 @@ class Probe:
         return self.has_read and self.has_put
 
     def read(self) -> None:
-        """Note the answer to the read."""
+        """Record that the read has completed."""
         self.has_read = True

@@ -1,7 +1,7 @@
-"""The parts that a whole simulation shares: clock, random numbers, checkers and trace.
+"""The state that a whole simulation shares: its clock, random numbers, checkers and trace.
 
-Each part of the simulation has its own stream of random numbers, so that one part does not change
-the numbers of another. The trace has a line for each event. It is the same on every machine.
+Each component has its own random number generator, so that one component does not affect another's
+numbers. The trace has one line per event, and is identical on every machine.
 """
 
 import hashlib
@@ -20,14 +20,14 @@ Say = Callable[[str], None]
 
 
 class World:
-    """The shared parts of one simulation."""
+    """The shared state of one simulation."""
 
     def __init__(self, options: Options, say: Say | None = None) -> None:
         """`say` receives each line of the trace."""
         self.options = options
         self.clock = Clock()
         self.facts = Facts(lambda: self.clock.now * NANOSECONDS)
-        # Whether all faults have ended.
+        # Whether all faults have been cleared.
         self.is_healed = False
         # The number of events by kind.
         self.counts: Counter[str] = Counter()
@@ -38,7 +38,7 @@ class World:
             self.logger.addHandler(_Lines(self.show))
 
     def stream(self, name: str) -> random.Random:
-        """Return a new stream of random numbers for the seed and the name."""
+        """Return a new random number generator, seeded from the run's seed and `name`."""
         return random.Random(f"{name} {self.options.seed}")
 
     def trace(self, line: str) -> None:
@@ -70,7 +70,7 @@ class World:
 
 
 class _Lines(logging.Handler):
-    """Shows the log lines of raft, which are not part of the trace."""
+    """Shows the log messages of `raft`, which are not part of the trace."""
 
     def __init__(self, say: Say) -> None:
         super().__init__()

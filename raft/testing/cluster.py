@@ -1,4 +1,4 @@
-"""Several `raft.Server`s in memory, and the faults that a test can choose."""
+"""An in-memory cluster of `raft.Server`s, and the faults that a test can inject into it."""
 
 import asyncio
 from collections.abc import Callable, Collection
@@ -44,13 +44,13 @@ class Cluster(Generic[A]):
         self.applications: dict[int, A] = {}
         self.network = MemoryNetwork(seed)
         self._seed = seed
-        # What `start` uses for a server, unless it has received something else.
+        # The application factory and options that `start` uses unless it is given others.
         self._program = make_application, options
         self._programs: dict[int, tuple[Callable[[], Any], dict[str, Any]]] = {}
         self._mistakes: list[str] = []
         self._founders = {it: self.url(it) for it in range(1, servers + 1)}
         self._computers: dict[int, Computer] = {}
-        # Killed servers, whose tasks must end.
+        # Tasks that are cleaning up after killed servers.
         self._ending: set[asyncio.Task[None]] = set()
 
     async def __aenter__(self) -> Self:
@@ -87,16 +87,16 @@ class Cluster(Generic[A]):
                 if isinstance(error.__cause__, StatesDiffer):
                     raise AssertionError(str(error.__cause__)) from error
             except RaftError:
-                pass  # For example, there is no majority.
+                pass  # For example, there is no quorum.
         states: dict[int, dict[int, State]] = {}
         for server_id, server in self.servers.items():
             try:
-                # Some may be behind, because the test still proposes.
+                # Group servers by applied index, since some may lag if the test is still proposing.
                 index = server.status().applied_index
                 chunks, _ = server._application.capture()
                 states.setdefault(index, {})[server_id] = self._programs[server_id][0], list(chunks)
             except RaftError:
-                pass  # The server has ended, or its program cannot capture its state.
+                pass  # The server has stopped, or its application cannot capture its state.
         for same_index in states.values():
             difference = find_difference(same_index)
             assert not difference, (
@@ -106,7 +106,7 @@ class Cluster(Generic[A]):
             )
 
     def _slow_down_threads(self) -> None:
-        """Let commands be applied between the chunks of a snapshot, also if disks are slow."""
+        """Keep snapshot threads slower than the disks, so that commands apply between chunks."""
         loop = asyncio.get_running_loop()
         if isinstance(loop, VirtualLoop):
             loop.thread_seconds = 5 * max(it.write_seconds for it in self._computers.values())

@@ -1,4 +1,4 @@
-"""The computer of one server in a test: its disk, and the thread that writes to it."""
+"""The simulated machine of one test server: its disk, and the thread that writes to it."""
 
 import asyncio
 import random
@@ -16,10 +16,11 @@ _SEGMENT_BYTES: Final = 256 * 1024
 
 
 class Computer:
-    """A disk that survives its processes, and at most one running process.
+    """A disk that outlives the processes that use it, and at most one running process.
 
     Invariants:
-      1. Nothing that a killed process still does reaches the disk.
+
+    1. Once a process has been killed, nothing that it does reaches the disk.
     """
 
     # How long one write takes.
@@ -33,7 +34,7 @@ class Computer:
         self._process: _Process | None = None
 
     def start_process(self) -> Environment:
-        """Return what a new process uses of this computer."""
+        """Start a new process, and return the environment for its server."""
         loop = asyncio.get_running_loop()
         process = self._process = _Process(self)
         return Environment(
@@ -46,7 +47,7 @@ class Computer:
         )
 
     def kill(self, *, lose_power: bool) -> None:
-        """End the process, often in the middle of a write."""
+        """Kill the process, often in the middle of a write."""
         process, self._process = self._process, None
         if process is not None:
             process.end(self._random)
@@ -57,7 +58,7 @@ class Computer:
 
 
 class _Process:
-    """The files of the disk as one process sees them. After its end, no operation has an effect."""
+    """One process's view of the disk. Once the process is killed, every operation fails."""
 
     def __init__(self, computer: Computer) -> None:
         self.computer = computer
@@ -81,7 +82,7 @@ class _Process:
         return self._worker
 
     def end(self, rng: random.Random) -> None:
-        """Carry out a part of the write in flight, then nothing more."""
+        """Perform part of the write in flight, then block all further operations."""
         if self._worker is not None and self._worker.jobs:
             self.computer.disk.operations_left = rng.choice((0, 0, 1, 2, 3))
             try:

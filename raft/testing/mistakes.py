@@ -1,4 +1,4 @@
-"""Makes the usual mistakes of applications visible, although all servers share one process.
+"""Exposes common application bugs that would stay hidden when all servers share one process.
 
 Real servers have different clocks, and iterate over equal sets in different orders.
 """
@@ -13,15 +13,15 @@ from raft.types import Entry
 
 _HOUR: Final = 3_600
 _CLOCK: Final = time.time
-# Also for a large state, a command must not take long.
+# Limits the work per command, so that tests with a large state stay fast.
 _MOST_VALUES: Final = 64
 
-# A function that returns a new application, and the chunks of `capture`.
+# An application factory, and the chunks that `capture` returned.
 State: TypeAlias = tuple[Callable[[], Any], list[bytes]]
 
 
 class Disturbed(Runner[Any]):
-    """Calls an application so that its mistakes change its state."""
+    """Runs an application in a way that makes nondeterminism show up in its state."""
 
     def __init__(
         self,
@@ -30,17 +30,17 @@ class Disturbed(Runner[Any]):
         make_application: Callable[[], Any],
         mistakes: list[str],
     ) -> None:
-        """`mistakes` receives what was wrong with the chunks of a `Frozen`."""
+        """Problems found in the chunks of a `Frozen` are appended to `mistakes`."""
         super().__init__(application)
         self._mistakes = mistakes
         self._server_id = server_id
         self._make_application = make_application
 
     def apply(self, entry: Entry, command: bytes, version: int = 1) -> Any:
-        """Apply a command with another clock and other orders of the sets on each server."""
+        """Apply a command, with a different clock and set ordering on each server."""
         _reorder_sets(getattr(self.application, "__dict__", {}).values(), 3**self._server_id)
         clock = time.time
-        if clock is _CLOCK:  # The test has no clock of its own.
+        if clock is _CLOCK:  # The test has not patched the clock itself.
             time.time = lambda: _CLOCK() + self._server_id * _HOUR
         try:
             return super().apply(entry, command, version)
@@ -48,7 +48,7 @@ class Disturbed(Runner[Any]):
             time.time = clock
 
     def capture(self) -> tuple[Iterator[bytes], bool]:
-        """Compare the chunks of a `Frozen` with those that were right when it was made."""
+        """Capture the state, checking that the chunks of a `Frozen` do not change afterwards."""
         chunks, can_change = super().capture()
         if can_change:
             return chunks, can_change
@@ -70,7 +70,7 @@ class Disturbed(Runner[Any]):
 def _reorder_sets(values: Iterable[object], factor: int, depth: int = 2) -> None:
     for value in islice(values, _MOST_VALUES):
         if type(value) is set and len(value) <= _MOST_VALUES:
-            # The order depends on the largest size that the set has had.
+            # A set's iteration order depends on the largest size that it has ever had.
             others = [object() for _ in range(len(value) * factor)]
             value.update(others)
             value.difference_update(others)
@@ -79,17 +79,17 @@ def _reorder_sets(values: Iterable[object], factor: int, depth: int = 2) -> None
 
 
 def find_difference(states: dict[int, State]) -> str:
-    """Return how the states of two servers differ, or "".
+    """Describe how the states of two servers differ, or return "" if they all match.
 
-    Equal states can have other chunks, for example if a set or a pickle is among them. So the
-    attributes that both applications have are compared after a restore.
+    Equal states can produce different chunks, for example if they contain a set or a pickle, so
+    this restores each state and compares the attributes that both applications have.
     """
     (first_id, first), *others = states.items()
     for server_id, other in others:
         if b"".join(other[1]) == b"".join(first[1]):
             continue
         mine, same, theirs = _load(*first), _load(*first), _load(*other)
-        # Objects without `__eq__` cannot be compared.
+        # Skip attributes that differ between two restores, such as objects without `__eq__`.
         names = [it for it in mine if it in theirs and mine[it] == same[it] != theirs[it]]
         if names:
             return f"servers {first_id} and {server_id} have different {', '.join(names)}"

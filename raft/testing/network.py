@@ -1,4 +1,4 @@
-"""Connects servers in memory. It behaves like TCP: nothing is lost while a connection lives."""
+"""An in-memory network. Like TCP, it loses no data as long as a connection stays open."""
 
 import asyncio
 import errno
@@ -10,26 +10,26 @@ from typing import Any, Final, TypeVar, cast
 
 P = TypeVar("P", bound=asyncio.Protocol)
 
-# The end of a connection, after all data.
+# The end-of-stream marker, which follows all data.
 _END: Final = b""
 
 
 class MemoryNetwork:
-    """All connections between the servers, each of which has an address of its own."""
+    """The connections between all servers, each of which has its own address."""
 
-    # How long data takes from one server to another, in seconds: at least and at most.
+    # The minimum and maximum one-way delay, in seconds.
     delay_seconds = (0.0005, 0.002)
 
     def __init__(self, seed: int) -> None:
         self._seed = seed
         self._ports: dict[tuple[str, int], _Port] = {}
         self._ends: list[_End] = []
-        # The groups of servers that cannot reach each other.
+        # The sides of the current partition, which cannot reach each other.
         self._groups: list[set[int]] = []
         self._random: dict[tuple[int, int], random.Random] = {}
 
     def partition(self, groups: Collection[Collection[int]]) -> None:
-        """Hold back everything between different groups. Other servers are in a group together."""
+        """Hold back all traffic between the groups. Unlisted servers form one more group."""
         self._groups = [set(group) for group in groups]
         for end in list(self._ends):
             end.deliver()
@@ -39,9 +39,9 @@ class MemoryNetwork:
         return self._group(source) != self._group(target)
 
     def disconnect(self, server_id: int, *, silently: bool) -> None:
-        """Close all connections of a server and its port, as the kernel of a killed process does.
+        """Close a server's port and connections, as the kernel does for a killed process.
 
-        A server without power does it silently.
+        With `silently`, the peers are not notified, as after a power failure.
         """
         for address, port in list(self._ports.items()):
             if port.server_id == server_id:
@@ -53,32 +53,32 @@ class MemoryNetwork:
                     end.forget()
 
     def draw_delay(self, source: int, target: int) -> float:
-        """Return how long the next data takes."""
-        # Each direction has its own numbers, so that one does not change the other.
+        """Return a random delay for the next data sent on a link."""
+        # Each direction has its own generator, so that traffic one way does not affect the other.
         link = (source, target)
         if link not in self._random:
             self._random[link] = random.Random(f"link {link} {self._seed}")
         return self._random[link].uniform(*self.delay_seconds)
 
     def open(self, port: "_Port") -> None:
-        """Accept connections at a port."""
+        """Start accepting connections on a port."""
         self._ports[port.getsockname()] = port
 
     def close(self, port: "_Port") -> None:
-        """Accept no more connections."""
+        """Stop accepting connections on a port."""
         if self._ports.get(port.getsockname()) is port:
             del self._ports[port.getsockname()]
 
     def find(self, host: str, port: int) -> "_Port | None":
-        """Return the server's port at an address."""
+        """Return the port that is listening at an address, or None."""
         return self._ports.get((host, port))
 
     def add(self, end: "_End") -> None:
-        """Remember an open connection."""
+        """Register one end of an open connection."""
         self._ends.append(end)
 
     def remove(self, end: "_End") -> None:
-        """Forget a closed connection."""
+        """Unregister one end of a closed connection."""
         if end in self._ends:
             self._ends.remove(end)
 
@@ -96,7 +96,7 @@ class Host:
     def bind(self, host: str, port: int) -> socket.socket:
         if self._network.find(host, port) is not None:
             raise OSError(errno.EADDRINUSE, f"listen {host}:{port}: address already in use")
-        # The transport only passes it on to `serve`.
+        # A fake socket is enough, because the transport only passes it on to `serve`.
         return cast(socket.socket, _Port(self._network, self._server_id, (host, port)))
 
     async def serve(
@@ -118,7 +118,7 @@ class Host:
         network, own = self._network, self._server_id
         found = network.find(host, port)
         while found is not None and network.is_blocked(own, found.server_id):
-            # The caller gives up after some time.
+            # Hang until the partition heals or the caller times out.
             await asyncio.sleep(0.1)
             found = network.find(host, port)
         await asyncio.sleep(network.draw_delay(own, found.server_id if found else 0))
@@ -132,10 +132,10 @@ class Host:
 
 
 class _Port:
-    """A listening socket and its `asyncio.Server` in one."""
+    """A stand-in for both a listening socket and its `asyncio.Server`."""
 
     make_protocol: Callable[[], asyncio.Protocol]
-    # An `asyncio.Server` has real sockets here.
+    # Always empty, unlike the attribute of a real `asyncio.Server`.
     sockets: tuple[socket.socket, ...] = ()
 
     def __init__(self, network: MemoryNetwork, server_id: int, address: tuple[str, int]) -> None:
@@ -154,8 +154,9 @@ class _End(asyncio.Transport):
     """One end of a connection.
 
     Invariants:
-      1. The other end receives all data in order, then the end of the connection.
-      2. `connection_lost` is called once.
+
+    1. The other end receives all data in order, followed by the end of the stream.
+    2. `connection_lost` is called exactly once.
     """
 
     _other: "_End"
@@ -169,14 +170,14 @@ class _End(asyncio.Transport):
         self._network = network
         self._loop = asyncio.get_running_loop()
         self._protocol = cast(asyncio.Protocol, protocol)
-        # What the other end has not received yet, with the times of arrival.
+        # (arrival time, data) for everything that the other end has not received yet.
         self._sent: list[tuple[float, bytes]] = []
         self._is_closing = False
         self._is_lost = False
         self._is_reading = True
 
     def join(self, other: "_End") -> None:
-        """Connect both ends, and tell their protocols."""
+        """Connect the two ends, and notify their protocols."""
         self._other, other._other = other, self
         for end in (self, other):
             self._network.add(end)
@@ -222,8 +223,8 @@ class _End(asyncio.Transport):
         self._sent.clear()
 
     def deliver(self) -> None:
-        """Pass on what has arrived, unless a partition holds it back."""
-        # The clock of the loop is not exact.
+        """Deliver the data that is due, unless a partition is holding it back."""
+        # Allow for rounding errors in the loop's clock.
         other, now = self._other, self._loop.time() + 1e-6
         while self._sent and self._sent[0][0] <= now and other._is_reading:
             if self._network.is_blocked(self.source, self._target):
@@ -252,6 +253,6 @@ class _End(asyncio.Transport):
             self._protocol.connection_lost(None)
 
     def _forget_if_done(self) -> None:
-        # A partition may still hold back what this end has sent.
+        # A partition may still be holding back data that this end has sent.
         if self._is_lost and not self._sent:
             self._network.remove(self)

@@ -1,4 +1,4 @@
-"""Runs functions without asyncio in a thread, which takes turns with the event loop of a test."""
+"""Runs blocking code in a thread, in lockstep with the test's event loop."""
 
 import threading
 from collections.abc import Callable, Coroutine
@@ -15,13 +15,13 @@ _END: Final = None
 
 
 class TestedServer(BlockingServer[Any]):
-    """A `BlockingServer` for a server that runs in the event loop of a test.
+    """A `BlockingServer` for a server that runs on a test's event loop.
 
-    The event loop stands still until the function calls the server, and the function until it has
-    the result. So each run of a test is the same.
+    The event loop is blocked until the function calls the server, and the function is blocked until
+    it gets the result. Only one runs at a time, so tests are deterministic.
     """
 
-    __test__ = False  # pytest would take it for a test.
+    __test__ = False  # Stops pytest from collecting this class as a test.
 
     def __init__(self, server: Server[Any]) -> None:
         super().__init__(server)

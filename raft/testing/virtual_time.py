@@ -11,15 +11,15 @@ P = ParamSpec("P")
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
 
-# A test that takes longer in virtual time waits for something that will never happen. Three servers
-# need some 20 seconds of real time for it.
+# A test that exceeds this much virtual time is assumed to be stuck. With three servers, reaching
+# the limit takes about 20 seconds of real time.
 LIMIT_SECONDS: Final = 3600.0
 
 
 class VirtualLoop(asyncio.SelectorEventLoop):
     """An event loop whose clock jumps to the next timer instead of waiting."""
 
-    # How long a thread needs to write a chunk of a snapshot. Meanwhile, servers apply commands.
+    # How long a thread takes to write one snapshot chunk. Servers keep applying commands meanwhile.
     thread_seconds = 0.005
 
     def __init__(self) -> None:
@@ -36,7 +36,7 @@ class VirtualLoop(asyncio.SelectorEventLoop):
     def run_in_executor(
         self, executor: Executor | None, func: Callable[[Unpack[Ts]], T], *args: *Ts
     ) -> asyncio.Future[T]:
-        """Run `func` in the loop, because the time of a thread cannot jump."""
+        """Run `func` on the event loop, because a real thread cannot follow virtual time."""
         future: asyncio.Future[T] = self.create_future()
 
         def work() -> None:
@@ -52,7 +52,7 @@ class VirtualLoop(asyncio.SelectorEventLoop):
 
 
 class _Jump(selectors.SelectSelector):
-    """Does not wait."""
+    """A selector that advances the virtual clock instead of blocking."""
 
     def __init__(self, loop: VirtualLoop) -> None:
         super().__init__()

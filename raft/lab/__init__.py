@@ -1,9 +1,9 @@
 """An interactive lab that runs real Raft servers in a terminal. Run `python -m raft.lab`.
 
-docs/learn-raft.md explains Raft with it. The tests of the consensus core use it, too.
+docs/learn-raft.md uses it to teach Raft, and the consensus core's tests use it too.
 
-- `cluster` has the language: commands such as `deliver 1 2`, and their output. Begin here.
-- `server` is one server with its disk in memory.
-- `library` reads the scripts in the directory `scripts`, and `mutants` removes rules of Raft.
-- `session` adds commands for the reader, `drawing` draws the logs, and `prompt` is the program.
+- `cluster` defines the commands, such as `deliver 1 2`, and their output. Start reading there.
+- `server` is a single server with an in-memory disk.
+- `library` loads the scripts in the `scripts` directory, and `mutants` disables rules of Raft.
+- `session` adds the interactive commands, `drawing` renders the logs, and `prompt` is the REPL.
 """

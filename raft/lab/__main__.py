@@ -1,7 +1,7 @@
 """Starts the lab. Run `python -m raft.lab help`.
 
-The lab replaces methods of `raft`, which compiled classes do not allow. If the installed
-modules are compiled, this file starts itself again as a script and loads the sources instead.
+The lab patches methods in `raft`, which compiled classes do not allow. If the installed modules are
+compiled, this file re-executes itself as a script and loads the sources instead.
 """
 
 import os
@@ -13,13 +13,13 @@ from types import ModuleType
 
 
 class _Sources:
-    """Finds the `.py` file of each module of `raft`, and never its compiled form."""
+    """An import hook that loads the modules of `raft` from source, ignoring compiled versions."""
 
     @staticmethod
     def find_spec(
         name: str, path: Sequence[str] | None = None, _target: ModuleType | None = None
     ) -> ModuleSpec | None:
-        """Return where a module is; None if it does not belong to `raft`."""
+        """Return a module's spec, or None if the module is not part of `raft`."""
         if name.partition(".")[0] != "raft":
             return None
         (folder,) = path or [str(Path(__file__).resolve().parents[2])]

@@ -5,7 +5,7 @@ from raft.sim.describe import describe_configuration, describe_data, describe_en
 
 
 class View:
-    """The parts of a server whose changes are shown, as they are now."""
+    """A copy of the server state that is compared before and after a command."""
 
     def __init__(self, server: LabServer) -> None:
         core = server.core
@@ -22,7 +22,7 @@ class View:
 
 
 def describe_changes(server: LabServer, before: View) -> list[str]:
-    """Return a line with everything that has changed since `before`, or nothing."""
+    """Return one line describing all changes since `before`, or an empty list if there are none."""
     after = View(server)
     words = []
     if (before.role, before.term) != (after.role, after.term):

@@ -1,8 +1,8 @@
-"""A cluster that does only what its commands say: the language of the lab.
+"""The lab's command language, and a cluster that only acts when a command tells it to.
 
-`LabCluster.execute` carries out one line, such as `deliver 1 2`. It returns lines that show what
-the servers have sent, and what has changed on them. Entries are written as index@term. `COMMANDS`
-lists all commands.
+`LabCluster.execute` runs one line, such as `deliver 1 2`, and returns lines that show what the
+servers sent and how their state changed. Entries are written as index@term. `COMMANDS` lists all
+commands.
 """
 
 import logging
@@ -38,25 +38,25 @@ from raft.sim.describe import (
 )
 from raft.types import NORMAL, Entry, EntryID, HardState
 
-# The data of the entries that `given` writes.
+# The payload of the entries that `given` writes.
 GIVEN: Final = b"given"
 _KINDS: Final = {"add": ADD_VOTER, "learner": ADD_LEARNER, "remove": REMOVE}
 # The settings that `cluster` accepts.
 _OPTIONS: Final = {
     it.name: it.type for it in fields(CoreConfig) if it.name not in ("server_id", "tick_seconds")
 }
-# `stabilize` gives up after this many messages, because a broken core can send them forever.
+# `stabilize` gives up after this many messages, because a buggy core could send them forever.
 _MAX_DELIVERIES: Final = 3_000
 _REPLAYED: Final = 8
 
 
 @dataclass(frozen=True, slots=True)
 class Command:
-    """A command of the language."""
+    """A command in the lab's language."""
 
     usage: str
     help: str
-    # Returns the lines of the output, or None if there is none.
+    # Returns the output lines, or None if there is no output.
     method: Callable[..., Iterable[str] | None]
 
 
@@ -65,7 +65,7 @@ _Method = TypeVar("_Method", bound=Callable[..., list[str] | None])
 
 
 def _command(usage: str, text: str) -> Callable[[_Method], _Method]:
-    """Add a method of `LabCluster` to the language. Its parameters are the words of the line."""
+    """Register a `LabCluster` method as a command, which receives the line's words as arguments."""
 
     def add(method: _Method) -> _Method:
         COMMANDS[usage.split()[0]] = Command(usage, text, method)
@@ -75,7 +75,7 @@ def _command(usage: str, text: str) -> Callable[[_Method], _Method]:
 
 
 class _Collector(logging.Handler):
-    """Collects warnings and errors of the cores."""
+    """Collects the warnings and errors that the cores log."""
 
     def __init__(self, lines: list[str]) -> None:
         super().__init__(logging.WARNING)
@@ -87,39 +87,39 @@ class _Collector(logging.Handler):
 
 @dataclass(slots=True)
 class LabCluster:
-    """Servers, and the messages in flight between them."""
+    """A set of servers, and the messages in flight between them."""
 
     make_core: MakeCore = Core
     make_checks: Callable[[], Checks] = Invariants
     servers: dict[int, LabServer] = field(default_factory=dict)
     disks: dict[int, Disk] = field(default_factory=dict)
     in_flight: list[Envelope] = field(default_factory=list)
-    # The last messages that each server has received
+    # The most recent messages that each server has received.
     received: dict[int, deque[Envelope]] = field(default_factory=dict)
-    # The part of a partitioned network that each server is in.
+    # Maps each server to its side of the network partition.
     parts: dict[int, int] = field(default_factory=dict)
     voters: tuple[int, ...] = ()
     options: dict[str, Any] = field(default_factory=dict)
     snapshots: dict[EntryID, State] = field(default_factory=dict)
     logged: list[str] = field(default_factory=list)
     starts: int = 0
-    # The number of reads so far, which identifies the next one.
+    # The number of reads so far, used to generate read contexts.
     reads: int = 0
     # Whether the output includes the messages.
     shows_messages: bool = True
-    # Whether commands return no lines about the servers, which makes them faster.
+    # Whether to skip describing server changes, which makes commands faster.
     is_silent: bool = False
-    # The first server that applied each index, and the entry.
+    # For each index, the first server that applied it and the entry that it applied.
     applied: dict[int, tuple[int, Entry]] = field(default_factory=dict)
-    # The message that a server handles at the moment, or whose handling has failed.
+    # The message that is being handled, or whose handling failed.
     receiving: Envelope | None = None
-    # Why the last server has stopped; "" if none has.
+    # The reason for the most recent server failure, or "" if there has been none.
     failure: str = ""
     # Whether two servers have applied different entries.
     differs: bool = False
 
     def execute(self, line: str) -> list[str]:
-        """Carry out one command; return the lines of its output. Raises LabError."""
+        """Run one command, and return its output lines. Raises LabError."""
         name, *words = line.split() or [""]
         if not name or name.startswith("#"):
             return []
@@ -279,7 +279,7 @@ class LabCluster:
         for envelope in self.in_flight:
             message = envelope.message
             if isinstance(message, Append):
-                # The sender may still use its own object.
+                # Replace the message with a copy, because the sender may still be using it.
                 envelope.message = replace(message, entries=message.entries[:-1])
 
     @_command("reverse", "reverse the order of the messages in flight")
@@ -445,7 +445,7 @@ class LabCluster:
         return lines + self._report(envelope, delivered=False)
 
     def _report(self, envelope: Envelope, *, delivered: bool) -> list[str]:
-        """Tell the sender of a snapshot what became of it, as the transport does."""
+        """Report the outcome of a snapshot transfer to its sender, as the transport would."""
         sender, to = self.servers.get(envelope.sender), envelope.recipient
         if not isinstance(envelope.message, InstallSnapshot) or sender is None:
             return []
@@ -454,7 +454,7 @@ class LabCluster:
         )
 
     def _do(self, server: str, action: Callable[[Core], None]) -> list[str]:
-        """Call the core of a server, which may refuse."""
+        """Run an action on a server's core, turning a rejection into a line of output."""
         it = self._running(server)
         try:
             return self._show(it, lambda it: it.do(action))
@@ -462,14 +462,14 @@ class LabCluster:
             return [f"{it.id} refuses: {error}"]
 
     def _show(self, server: LabServer, action: Callable[[LabServer], list[Envelope]]) -> list[str]:
-        """Do something to a server; return the lines about what that changed."""
+        """Run an action on a server, and return lines that describe what changed."""
         before = None if self.is_silent else View(server)
         try:
             sent = action(server)
         except (ProposalDropped, NotLeader):
             raise
         except (RaftError, AssertionError) as error:
-            # A real server ends with these errors, too.
+            # A real server would also exit on these errors.
             del self.servers[server.id]
             self.failure = f"{server.id} stops: {error}"
             return [self.failure]
@@ -485,9 +485,9 @@ class LabCluster:
         return lines
 
     def _compare(self, server: LabServer, count: int) -> list[str]:
-        """Compare what a server has applied after the first `count` entries with the others.
+        """Compare the entries that a server applied after its first `count` with other servers'.
 
-        Only the first difference is shown, because all later states differ, too.
+        Only the first divergence is shown, because all later states differ too.
         """
         if self.differs:
             return []

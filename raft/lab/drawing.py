@@ -22,12 +22,12 @@ from raft.types import NORMAL, Entry
 _BOLD: Final = "1"
 _GREEN: Final = "32"
 _DIM: Final = "2"
-# The longest data in a cell.
+# The maximum number of characters of entry data in a cell.
 _MAX_DATA: Final = 8
 
 
 class Paper:
-    """Where the drawing goes: its width, and whether it has colours."""
+    """The output device's width and colour support."""
 
     def __init__(self, output: TextIO) -> None:
         self.width = max(shutil.get_terminal_size().columns - 1, 20)
@@ -36,12 +36,12 @@ class Paper:
         )
 
     def paint(self, text: str, colour: str) -> str:
-        """Colour a text if the output has colours."""
+        """Wrap text in a colour code, if the output supports colour."""
         return f"\x1b[{colour}m{text}\x1b[0m" if self.is_coloured and text.strip() else text
 
 
 def draw(cluster: LabCluster, paper: Paper) -> list[str]:
-    """Return the lines of the table, and the messages in flight."""
+    """Return the lines of the table, followed by the messages in flight."""
     heads, rows = [], []
     for server_id in sorted(cluster.disks):
         head, cells = _row(cluster, server_id)
@@ -65,10 +65,10 @@ def draw(cluster: LabCluster, paper: Paper) -> list[str]:
 
 
 def _row(cluster: LabCluster, server_id: int) -> tuple[str, dict[int, str]]:
-    """Return the name of a server, and its entries by index."""
+    """Return a server's row label, and its cells by index."""
     server, disk = cluster.servers.get(server_id), cluster.disks[server_id]
     if server is None:
-        # A crash leaves what is on the disk.
+        # Only the disk survives a crash.
         role, term, commit_index = "crashed", disk.hard_state.term, disk.hard_state.commit
         recovered = disk.recovered()
         entries = recovered.entries
@@ -95,7 +95,7 @@ def _row(cluster: LabCluster, server_id: int) -> tuple[str, dict[int, str]]:
 
 
 def _text(entry: Entry) -> str:
-    """Return the term and the data of an entry."""
+    """Return an entry's cell text: its term and its abbreviated data."""
     if entry.kind != NORMAL or entry.data == GIVEN:
         return str(entry.term)
     data = describe_data(entry.data)
@@ -104,7 +104,7 @@ def _text(entry: Entry) -> str:
 
 
 def _visible(rows: list[dict[int, str]], width: int) -> dict[int, int]:
-    """Return the last indexes that fit into the width, at least one, and the widths of columns."""
+    """Return the column widths, by index, of as many trailing entries as fit (at least one)."""
     widths: dict[int, int] = {}
     for it in sorted({it for cells in rows for it in cells}, reverse=True):
         column = max(len(str(it)), *(len(cells.get(it, "")) for cells in rows))
@@ -116,7 +116,7 @@ def _visible(rows: list[dict[int, str]], width: int) -> dict[int, int]:
 
 
 def _in_flight(cluster: LabCluster, width: int) -> list[str]:
-    """Return one line about the messages that `deliver` can deliver."""
+    """Return a one-line summary of the messages in flight."""
     names = [f"{it.sender}->{it.recipient} {type(it.message).__name__}" for it in cluster.in_flight]
     if not names:
         return []

@@ -1,7 +1,7 @@
-"""The scripts of the lab: text files with commands to a small cluster, and their output.
+"""The lab's scripts: text files that contain commands for a small cluster, and their output.
 
-A script consists of blocks, separated by empty lines. A block has comments (`#`), commands, a line
-`---`, and the output of the commands.
+A script consists of blocks separated by blank lines. Each block has comments (`#`), commands, a
+`---` line, and the output of the commands.
 """
 
 from importlib.resources import files
@@ -20,7 +20,7 @@ def names() -> list[str]:
 
 
 def read(name: str) -> str:
-    """Return the text of a script, or of a file of the reader. Raises LabError."""
+    """Return the text of a built-in script or of the user's own file. Raises LabError."""
     known = names()
     if name not in known:
         if Path(name).is_file():
@@ -33,7 +33,7 @@ def read(name: str) -> str:
 
 
 def summary(text: str) -> str:
-    """Return the first sentence of a script, which says what it shows."""
+    """Return a script's first sentence, which says what it demonstrates."""
     lines = []
     for line in text.splitlines():
         if not line.startswith("#"):

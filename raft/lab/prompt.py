@@ -1,4 +1,4 @@
-"""The prompt of the lab, and its command line."""
+"""The lab's interactive prompt and command-line interface."""
 
 import os
 import sys
@@ -32,7 +32,7 @@ Tab completes words. Use `list` for example scripts, `help` for all commands, an
 
 
 def main(arguments: list[str]) -> int:
-    """Carry out the arguments as one command, or read commands from the terminal."""
+    """Run the arguments as one command or, if there are none, read commands from stdin."""
     sys.stdout.reconfigure(errors="replace")  # type: ignore[union-attr]
     session = Session(Paper(sys.stdout), _pause if sys.stdin.isatty() else lambda: True)
     try:
@@ -42,7 +42,7 @@ def main(arguments: list[str]) -> int:
     except KeyboardInterrupt:
         return 130
     except BrokenPipeError:
-        # The reader of a pipe, such as `head`, has seen enough.
+        # The program reading the pipe, such as `head`, has closed it.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         return 0
     finally:
@@ -50,7 +50,7 @@ def main(arguments: list[str]) -> int:
 
 
 def _execute(session: Session, line: str) -> bool:
-    """Print the output of a line; return whether it was successful."""
+    """Run a line and print its output, and return whether it succeeded."""
     try:
         for text in session.execute(line):
             print(text, flush=True)
@@ -101,7 +101,7 @@ def _prepare_readline(session: Session) -> None:
     try:
         readline.read_history_file(_HISTORY)
     except OSError:
-        pass  # there is none yet
+        pass  # there is no history file yet
 
     def complete(text: str, state: int) -> str | None:
         before = readline.get_line_buffer()[: readline.get_begidx()].rpartition(";")[2]
@@ -115,7 +115,7 @@ def _prepare_readline(session: Session) -> None:
 
 
 def _candidates(session: Session, words: list[str]) -> Iterator[str]:
-    """Return the words that can follow."""
+    """Yield the possible completions after `words`."""
     match words:
         case []:
             yield from (f"{name} " for name in (*COMMANDS, *session.tools, "quit"))

@@ -1,8 +1,8 @@
-"""One server of the lab: a core with its driver, disk and state machine in memory.
+"""A lab server: a core with an in-memory driver, disk and state machine.
 
-Nothing happens by itself: each method is one input of the core, does all work that follows from it,
-and returns the messages that the server sends. The state machine is the list of the applied
-entries.
+Nothing runs in the background. Each method feeds one input to the core, does all the resulting
+work, and returns the messages that the server sends. The state machine is simply the list of
+applied entries.
 """
 
 import logging
@@ -32,7 +32,7 @@ MakeCore: TypeAlias = Callable[
     [CoreConfig, Recovered, random.Random, Callable[[], int], logging.Logger], Core
 ]
 
-# The hard state of the servers of a new cluster.
+# The initial hard state of every server in a new cluster.
 FIRST_HARD_STATE = HardState(term=1, vote=0, commit=1)
 
 
@@ -42,12 +42,12 @@ class Disk:
 
     hard_state: HardState = NO_HARD_STATE
     snapshot: SnapshotMeta | None = None
-    # The content of the snapshot: the IDs of all NORMAL entries up to it.
+    # The snapshot's contents: the IDs of all NORMAL entries that it covers.
     snapshot_state: State = ()
     entries: list[Entry] = field(default_factory=list)
 
     def write(self, write: Write, fetch: Callable[[EntryID], State]) -> None:
-        """Carry out a write. `fetch` returns the content of a snapshot."""
+        """Perform a write. `fetch` returns the contents of a snapshot."""
         if write.snapshot is not None:
             self.save(write.snapshot, fetch(write.snapshot.id))
             self.entries = []
@@ -62,7 +62,7 @@ class Disk:
         self.snapshot, self.snapshot_state = meta, state
 
     def recovered(self) -> Recovered:
-        """Return what a server finds when it starts."""
+        """Return the state that a server recovers from this disk at startup."""
         base_index = self.snapshot.index if self.snapshot else 0
         entries = [entry for entry in self.entries if entry.index > base_index]
         hard_state = self.hard_state._replace(commit=max(self.hard_state.commit, base_index))
@@ -70,14 +70,14 @@ class Disk:
 
 
 def bootstrap_disk(voters: tuple[int, ...]) -> Disk:
-    """Return the disk of a new cluster's server. Its first entry adds all voters."""
+    """Return the disk for a server in a new cluster, whose first entry adds all the voters."""
     change = ConfigChange(tuple(Change(ADD_VOTER, voter) for voter in voters))
     entry = Entry(1, 1, CONFIG, encode_change(change))
     return Disk(hard_state=FIRST_HARD_STATE, entries=[entry])
 
 
 class Checks:
-    """Checks nothing. The methods of subclasses raise an exception if a rule is broken."""
+    """Hooks that do nothing by default. Subclasses raise an exception if a rule is violated."""
 
     def changed(self, server: "LabServer") -> None:
         """Check the server after an input."""
@@ -90,7 +90,7 @@ class Checks:
 
 
 class Invariants(Checks):
-    """Checks the invariants of `raft.consensus.invariants`, and the order of disk and apply."""
+    """Checks `raft.consensus.invariants`, and that entries are durable before they are applied."""
 
     def __init__(self) -> None:
         self._moment: Moment | None = None
@@ -109,7 +109,7 @@ class Invariants(Checks):
         assert (entry.index, entry.term) in durable, f"{entry} is applied before it is on disk"
 
     def forget(self) -> None:
-        """Skip the next comparison of two moments, after several inputs without a check."""
+        """Skip the next comparison with the previous state, for use after unchecked inputs."""
         self._moment = None
 
 
@@ -126,7 +126,7 @@ class LabServer:
         make_core: MakeCore = Core,
         checks: Checks | None = None,
     ) -> None:
-        """`fetch` returns the content of a snapshot, which the transport would copy."""
+        """`fetch` returns a snapshot's contents, standing in for the transport's file transfer."""
         self.config = config
         self.disk = disk
         self.fetch = fetch
@@ -135,13 +135,13 @@ class LabServer:
         rng = random.Random(seed)
         self.core = make_core(config, disk.recovered(), rng, lambda: self.now, logger)
         self.state: list[EntryID] = list(disk.snapshot_state)
-        # All entries that were applied since the start.
+        # All entries applied since the server started.
         self.applied: list[Entry] = []
         self.reads: list[ReadState] = []
         self.rejected: list[Rejected] = []
         self.restored: list[SnapshotMeta] = []
         self.writing: Write | None = None
-        # If true, a write ends only with `finish_write`.
+        # If true, a write completes only when `finish_write` is called.
         self.holds_writes = False
         # Whether the state machine cancels configuration changes.
         self.cancels_changes = False
@@ -158,7 +158,7 @@ class LabServer:
         self.checks.changed(self)
 
     def tick(self, count: int = 1) -> list[Envelope]:
-        """Let time pass."""
+        """Advance the clock by `count` ticks."""
         sent: list[Envelope] = []
         for _ in range(count):
             self.now += round(self.config.tick_seconds * 1e9)
@@ -172,13 +172,13 @@ class LabServer:
         return self.do(lambda core: core.step(envelope))
 
     def do(self, action: Callable[[Core], None]) -> list[Envelope]:
-        """Call a method of the core."""
+        """Run an action on the core, and do the resulting work."""
         action(self.core)
         self.check()
         return self.run()
 
     def run(self) -> list[Envelope]:
-        """Do all work that the core returns."""
+        """Do all the work that the core has ready."""
         sent: list[Envelope] = []
         while self.core.has_ready():
             ready = self.core.ready()
@@ -187,12 +187,12 @@ class LabServer:
         return sent
 
     def receive(self, sender: int, message: Message, term: int | None = None) -> list[Envelope]:
-        """Handle a message from `sender`. Its default term is that of this server."""
+        """Handle a message from `sender`. The term defaults to this server's."""
         own_term = self.core.term
         return self.step(Envelope(sender, self.id, own_term if term is None else term, message))
 
     def finish_write(self) -> list[Envelope]:
-        """End the current write, and send its messages."""
+        """Complete the write in flight, and send its messages."""
         write, self.writing = self.writing, None
         assert write is not None, "no write is in flight"
         self.disk.write(write, self.fetch)
@@ -209,7 +209,7 @@ class LabServer:
         return sent + self.run()
 
     def save_snapshot(self) -> SnapshotMeta:
-        """Save the state machine."""
+        """Save a snapshot of the state machine."""
         meta = self.core.make_snapshot_meta()
         self.disk.save(meta, tuple(self.state))
         self.core.snapshot_saved(meta)

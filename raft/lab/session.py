@@ -1,4 +1,4 @@
-"""The commands of the lab: those of the cluster, and those for scripts and rules.
+"""A lab session, which adds commands for scripts and rules to the cluster's own commands.
 
 The prompt, the command line and the tests all use `Session.execute`.
 """
@@ -26,35 +26,36 @@ from raft.lab.server import Checks, Invariants, MakeCore
 from raft.lab.words import LabError, require_words, suggest
 
 SKELETON: Final = files("raft.lab") / "exercise" / "skeleton.txt"
-# The CPU time in which `simulate` looks for a failure without a rule, and with all rules.
+# How much CPU time `simulate` spends looking for a failure, with and without a disabled rule.
 _SECONDS: Final = 120
 _SECONDS_WITH_ALL_RULES: Final = 3
-# The lines before the failure that `simulate` shows.
+# How many trace lines `simulate` shows before a failure.
 _LAST_LINES: Final = 12
-# A part of the log lines about votes, which repeats what the requests say.
+# The part of a vote's log line that only repeats what the request says.
 _LAST_ENTRIES: Final = re.compile(r" \[logterm: [^]]*\]")
-# The options of commands that create a cluster.
+# Options for the commands that create a cluster.
 _WITHOUT: Final = "without="
 _CORE: Final = "core="
 
 
 class Session:
-    """A cluster, and the commands that have led to its state.
+    """A cluster, and the commands that produced its current state.
 
     Invariants:
-      1. Running `history` on a new cluster leads to the same state.
+
+    1. Replaying `history` on a new cluster produces the same state.
     """
 
     def __init__(self, paper: Paper, pause: Callable[[], bool] = lambda: True) -> None:
-        """`pause` waits until the reader continues, and returns False to stop."""
+        """`pause` waits for the user to continue, and returns False if they want to stop."""
         self.paper = paper
         self.history: list[str] = []
         self.cluster = LabCluster()
         self._pause = pause
-        # What is removed at the moment, because of the rule that the reader has chosen.
+        # The patches that disable the rule which the user has chosen.
         self._replacements = Replacements()
         self._make_cluster: Callable[[], LabCluster] = LabCluster
-        # The last drawing, which is not repeated if nothing has changed.
+        # The previous drawing, kept so that an unchanged one is not printed again.
         self._drawn: list[str] = []
         tools = (
             Command("list", "list the example scripts", self._list),
@@ -73,7 +74,7 @@ class Session:
         self.tools: Final[dict[str, Command]] = {tool.usage.split()[0]: tool for tool in tools}
 
     def execute(self, line: str) -> Iterator[str]:
-        """Carry out commands that are separated by `;`, and draw the result. Raises LabError."""
+        """Run `;`-separated commands, and draw the result. Raises LabError."""
         for part in line.split(";"):
             name, *words = part.split() or ["#"]
             if not {"-h", "--help"}.isdisjoint([name, *words]):
@@ -85,7 +86,7 @@ class Session:
                 if name == "cluster":
                     options = [word for word in words if word.startswith((_WITHOUT, _CORE))]
                     words = [word for word in words if word not in options]
-                    # A mistake leaves the present cluster as it is.
+                    # Try it on a scratch cluster first, so that a typo keeps the current one.
                     LabCluster().execute(" ".join([name, *words]))
                     self._begin(options)
                 yield from self._command(" ".join([name, *words]))
@@ -96,7 +97,7 @@ class Session:
         yield from self._draw()
 
     def close(self) -> None:
-        """Put the removed rule back."""
+        """Restore the disabled rule, if there is one."""
         self._replacements.undo()
 
     # --------------------------------------------------------------------------------- commands
@@ -107,7 +108,7 @@ class Session:
         except Mistake as mistake:
             raise LabError(str(mistake)) from mistake
         except LabError:
-            # The command may have done its first steps.
+            # The command may have been partly executed, so roll it back.
             self._replay()
             raise
         self.history.append(line)
@@ -158,7 +159,7 @@ class Session:
                     return
 
     def _act(self, line: str) -> Iterator[str]:
-        """Show and carry out one line of a script."""
+        """Echo and run one line of a script."""
         if line.startswith("#"):
             yield line
             return
@@ -195,7 +196,7 @@ class Session:
         if path.suffix != ".py":
             raise LabError(f"the file name must end in .py; try: new {path.stem or 'mine'}.py")
         if path.stem in {"raft", *sys.stdlib_module_names}:
-            # `python -m raft.lab` in the same directory would import it instead.
+            # Running `python -m raft.lab` in this directory would import the file instead.
             raise LabError(f"{file} would shadow the module {path.stem}; try: new my_{path.name}")
         try:
             path.write_text(SKELETON.read_text(encoding="utf-8"), encoding="utf-8")
@@ -227,7 +228,7 @@ class Session:
     # ------------------------------------------------------------------------------------ parts
 
     def _begin(self, options: list[str] | tuple[str, ...]) -> Mutant | None:
-        """Prepare a new cluster, without a rule if an option says so; return that rule."""
+        """Prepare a new cluster, and return the rule that the options disable, if any."""
         rule: Mutant | None = None
         make_core: MakeCore = Core
         for word in options:
@@ -243,7 +244,7 @@ class Session:
         self._replacements.undo()
         if rule:
             rule.inject(self._replacements)
-        # Without a rule, a server continues until the damage is visible.
+        # With a rule disabled, skip the checks so that the servers run until the damage shows.
         has_checks = rule is None and make_core is Core
         self._make_cluster = partial(LabCluster, make_core, Invariants if has_checks else Checks)
         self.cluster = self._make_cluster()

@@ -1,6 +1,6 @@
-"""Gives the reader's core the attributes that the lab uses on the real one.
+"""Adapts the reader's core to the interface that the lab expects of the real one.
 
-It also explains mistakes in the interface: a missing attribute, or a result of the wrong type.
+It also explains interface mistakes, such as a missing attribute or a result of the wrong type.
 """
 
 import logging
@@ -28,15 +28,15 @@ from raft.messages import (
 from raft.sim.describe import describe_entries
 from raft.types import CONFIG, NO_ENTRY, Configuration, Entry, EntryID, SnapshotMeta
 
-# A core that returns work so often without an input does so forever.
+# A core that returns work this many times in a row without any input is assumed to be looping.
 _MAX_READY: Final = 100
-# A leader may repeat an `Append` if its rejection was delayed, but not so often.
+# A leader may repeat an `Append` whose rejection was delayed, but only this many times.
 _MAX_REPEATS: Final = 5
 _ROLES: Final = ("follower", "candidate", "leader")
 
 
 def find_voters(recovered: Recovered) -> tuple[int, ...]:
-    """Return the servers of the cluster. The snapshot or the first entry names them."""
+    """Return the cluster's voters, as listed in the snapshot or the first entry."""
     if recovered.snapshot is not None:
         return recovered.snapshot.configuration.voters
     changes = [decode_change(entry.data) for entry in recovered.entries if entry.kind == CONFIG]
@@ -44,7 +44,7 @@ def find_voters(recovered: Recovered) -> tuple[int, ...]:
 
 
 def _refuse(what: str) -> Callable[..., NoReturn]:
-    """Return a method that refuses what the exercise does not have."""
+    """Return a method that rejects a feature which the exercise does not cover."""
 
     def refuse(*_: object) -> NoReturn:
         raise ProposalDropped(f"the exercise has no {what}")
@@ -53,7 +53,7 @@ def _refuse(what: str) -> Callable[..., NoReturn]:
 
 
 def _number(name: str) -> Any:
-    """Return a property for an attribute of the reader's core that must be a number."""
+    """Return a property that reads an integer attribute of the reader's core."""
 
     def read(adapter: "Adapter") -> int:
         value = adapter.get(name)
@@ -65,7 +65,7 @@ def _number(name: str) -> Any:
 
 
 class LogView:
-    """The log of the reader's core, with the methods of `raft.consensus.log.Log`."""
+    """A view of the reader's log, with the interface of `raft.consensus.log.Log`."""
 
     def __init__(self, core: "Adapter") -> None:
         self._core = core
@@ -86,7 +86,7 @@ class LogView:
 
     @property
     def base(self) -> EntryID:
-        """The last entry of the snapshot."""
+        """The last entry that the snapshot covers."""
         snapshot = self._core.snapshot
         return snapshot.id if snapshot else NO_ENTRY
 
@@ -102,14 +102,14 @@ class LogView:
         return EntryID(entries[-1].index, entries[-1].term) if entries else self.base
 
     def slice(self, first_index: int, _max_bytes: int) -> list[Entry]:
-        """Return the entries from first_index on."""
+        """Return the entries from first_index onward."""
         if first_index == self.first_index:
             return self.entries
         return [entry for entry in self.entries if entry.index >= first_index]
 
 
 class Adapter:
-    """A `raft.Core` that the reader has written."""
+    """Wraps the reader's core so that it can stand in for a `raft.Core`."""
 
     def __init__(
         self,
@@ -130,12 +130,12 @@ class Adapter:
         self._config = config
         self._ready_calls = 0
         self._writing = False
-        # Committed entries that wait until the state machine has restored a snapshot.
+        # Committed entries that are held back until the state machine has restored a snapshot.
         self._waiting: list[Entry] = []
-        # The snapshot of the last write, which the state machine must restore.
+        # The most recently written snapshot, which the state machine must restore.
         self._written_snapshot: SnapshotMeta | None = None
-        # The entry `prev` that each follower has rejected, and a number of turns: an odd one is a
-        # rejection, and an even one an Append that ignores it.
+        # For each follower, the `prev` index that it rejected and a counter, which is odd after a
+        # rejection and even after an Append that ignores the rejection.
         self._rejected: dict[int, tuple[int, int]] = {}
         # The last entry that each follower has acknowledged.
         self._acknowledged: dict[int, int] = {}
@@ -192,11 +192,11 @@ class Adapter:
     # ----------------------------------------------------------------------------------- inputs
 
     def tick(self) -> None:
-        """Let one tick pass."""
+        """Advance the clock by one tick."""
         self._call("tick")
 
     def campaign(self) -> None:
-        """Let time pass until the server starts an election."""
+        """Tick until the server starts an election."""
         if self.role == "leader":
             return
         before = self.term
@@ -260,23 +260,23 @@ class Adapter:
                 self._check_appended(envelope.message)
 
     def _may_vote(self, envelope: Envelope) -> bool:
-        """Tell whether a message is a request for a vote that must be granted."""
+        """Return whether a message is a vote request that must be granted."""
         message = envelope.message
         if not isinstance(message, Vote) or (envelope.term, 0) < (self.term, self.vote):
             return False
-        # A server that already follows the leader of the term has no reason to vote.
+        # A server that already follows this term's leader has no reason to vote.
         if envelope.term == self.term and self.leader:
             return False
         last = self.log.last_id
         return (message.last_term, message.last_index) >= (last.term, last.index)
 
     def _state(self) -> tuple[object, ...]:
-        """Return what a message of an earlier term must not change."""
+        """Return the state that a message from an earlier term must not change."""
         last = self.log.last_id if self._checks_logs else None
         return self.term, self.vote, self.role, self.leader, self.log.commit_index, last
 
     def _note_answer(self, envelope: Envelope) -> None:
-        """Note what a follower has rejected or acknowledged in this term."""
+        """Record what a follower has rejected or acknowledged in this term."""
         if envelope.term != self.term or self.role != "leader":
             self._rejected.clear()
             self._acknowledged.clear()
@@ -284,7 +284,7 @@ class Adapter:
         sender, message = envelope.sender, envelope.message
         if isinstance(message, AppendReject):
             if message.rejected_index <= self._acknowledged.get(sender, 0):
-                return  # this answer is old, or the follower has lost an entry
+                return  # the response is stale, or the follower has lost an entry
             _, turns = self._rejected.get(sender, (0, 0))
             self._rejected[sender] = message.rejected_index, turns | 1
         elif isinstance(message, AppendResponse):
@@ -324,7 +324,7 @@ class Adapter:
             self._rejected[recipient] = rejected_index, turns + turns % 2
 
     def _check_appended(self, message: Append) -> None:
-        """Check that a follower keeps no entries that differ from the leader's."""
+        """Check that a follower keeps no entries that conflict with the leader's."""
         own = {entry.index: entry for entry in self.log.entries}
         before = own.get(message.prev_index)
         if before is None or before.term != message.prev_term:
@@ -350,10 +350,10 @@ class Adapter:
     transfer_leadership = _refuse("leadership transfers")
 
     def report_unreachable(self, _server_id: int) -> None:
-        """Do nothing, because the exercise has no such report."""
+        """Do nothing, because the exercise does not cover this report."""
 
     def report_snapshot(self, _server_id: int, *, delivered: bool) -> None:
-        """Do nothing, because the exercise has no such report."""
+        """Do nothing, because the exercise does not cover this report."""
 
     # ------------------------------------------------------------------------------- the driver
 
@@ -410,13 +410,13 @@ class Adapter:
         return ready
 
     def written(self, write: Write) -> None:
-        """Report that a write is on the disk."""
+        """Report that a write is durable."""
         self._writing = False
         self._written_snapshot = write.snapshot or self._written_snapshot
         self._call("written", write)
 
     def applied(self, raft_index: int) -> None:
-        """Report that the state machine has applied the entries up to this one."""
+        """Report that the state machine has applied the entries up to raft_index."""
         self.applied_index = raft_index
         self._call("applied", raft_index)
 
@@ -431,11 +431,11 @@ class Adapter:
         return SnapshotMeta(index, term, self.configuration)
 
     def snapshot_saved(self, meta: SnapshotMeta) -> None:
-        """Report that a snapshot is on the disk."""
+        """Report that a snapshot is durable."""
         self._call("snapshot_saved", meta)
 
     def compact(self, _raft_index: int) -> None:
-        """Do nothing, because `snapshot_saved` removes the entries in the exercise."""
+        """Do nothing, because in the exercise `snapshot_saved` compacts the log."""
 
     def _call(self, name: str, *arguments: object) -> Any:
         return _guard(self.get(name), *arguments)
@@ -448,7 +448,7 @@ def _is_complete(message: object) -> bool:
 
 
 def _guard(function: Callable[..., Any], *arguments: object) -> Any:
-    """Call the reader's code, and explain its exceptions."""
+    """Call the reader's code, converting its exceptions to `Mistake`."""
     try:
         return function(*arguments)
     except ProposalDropped:

@@ -1,7 +1,7 @@
-"""Judges a cluster from outside: the state, messages and disks of all servers after each step.
+"""Checks a cluster as a black box, from each server's state, messages and disk after every step.
 
-The judge computes itself which entries are committed. So it names a broken rule at the first step
-that breaks it, and not only when two state machines differ.
+The judge works out for itself which entries are committed, so it can report a violated rule at the
+step that violates it, rather than when two state machines eventually diverge.
 """
 
 from typing import NamedTuple
@@ -15,7 +15,7 @@ from raft.types import Entry, EntryID, HardState
 
 
 class Seen(NamedTuple):
-    """What the judge has seen of a server after its last step."""
+    """The judge's observation of a server after its latest step."""
 
     server: LabServer
     role: str
@@ -24,11 +24,11 @@ class Seen(NamedTuple):
     commit_index: int
     base_index: int
     entries: tuple[Entry, ...]
-    # The state on the disk, and its last entry.
+    # The hard state and the last entry on the server's disk.
     disk: tuple[HardState, Entry | None]
 
     def term_at(self, raft_index: int) -> int:
-        """Return the term of an entry; 0 if it is not in the log."""
+        """Return the term of an entry, or 0 if it is not in the log."""
         position = raft_index - self.base_index - 1
         return self.entries[position].term if 0 <= position < len(self.entries) else 0
 
@@ -39,10 +39,10 @@ class Seen(NamedTuple):
 
 
 class Judge(Checks):
-    """Checks all servers of one cluster. Raises Mistake."""
+    """Checks all servers in a cluster, and raises Mistake if one violates a rule."""
 
     def __init__(self, *, checks_logs: bool = True, checks_disks: bool = True) -> None:
-        """Without `checks_logs`, judge only elections. Without `checks_disks`, forget the disks."""
+        """Turn off `checks_logs` to judge only elections, or `checks_disks` to ignore disks."""
         self._checks_logs = checks_logs
         self._checks_disks = checks_disks
         self._seen: dict[int, Seen] = {}
@@ -50,13 +50,14 @@ class Judge(Checks):
         self._voters: tuple[int, ...] = ()
         # The candidate that each server has voted for in each term.
         self._votes: dict[tuple[int, int], int] = {}
-        # The end of the log of each candidate in each term.
+        # The (term, index) of each candidate's last entry, keyed by candidate and term.
         self._candidates: dict[tuple[int, int], tuple[int, int]] = {}
         # Each entry, with the term of the one before it.
         self._entries: dict[EntryID, tuple[Entry, int]] = {}
-        # The last entry of each term that a server has received in that term, also in memory.
+        # By server and term: the last entry of that term received during it, even if only in
+        # memory.
         self._received: dict[tuple[int, int], int] = {}
-        # The same for the entries on its disk.
+        # By term and server: the last such entry that has reached the disk.
         self._accepted: dict[int, dict[int, int]] = {}
         # The term of each committed entry, and the term in which it was committed. Index 0 has no
         # entry.
@@ -82,7 +83,7 @@ class Judge(Checks):
         else:
             self._check_steps(before, after)
         if vote:
-            # Not only when the vote is sent, because the log may be longer when the disk is slow.
+            # Don't wait until the vote is sent: with a slow disk, the log may have grown by then.
             self._vote(server.id, term, vote)
         self._check_role(server.id, after)
         if core.leader not in (0, self._leaders.get(term)):
@@ -101,7 +102,7 @@ class Judge(Checks):
         self._check_log(server, base, entries)
         self._accept(server, after)
         if before is None:
-            # The first entries of a cluster are committed from the start.
+            # A cluster's bootstrap entries are committed from the start.
             for entry in entries[len(self._committed) - 1 : after.commit_index]:
                 self._committed.append((entry.term, entry.term))
         self._check_commit(server.id, after)
@@ -121,7 +122,7 @@ class Judge(Checks):
                     )
             case VoteResponse(granted=True):
                 self._vote(sender, term, envelope.recipient)
-                # In a later term, the server does not vote in this one again.
+                # Once a later term is on disk, the server can never vote in this one again.
                 is_safe = hard_state.term > term or hard_state[:2] == (term, envelope.recipient)
                 if self._checks_disks and not is_safe:
                     raise Mistake.of_bug(
@@ -151,7 +152,7 @@ class Judge(Checks):
     # ----------------------------------------------------------------------------------- parts
 
     def _started(self, before: Seen | None, after: Seen) -> None:
-        """Check that a server knows what is on its disk."""
+        """Check that a restarted server has recovered what is on its disk."""
         if not self._checks_disks or before is None:
             return
         server = after.server
@@ -184,7 +185,7 @@ class Judge(Checks):
             )
 
     def _check_steps(self, before: Seen, after: Seen) -> None:
-        """Check what may never go back while a server runs."""
+        """Check the state that must never regress while a server is running."""
         name = f"server {after.server.id}"
         if after.term < before.term:
             raise Mistake(
@@ -213,7 +214,7 @@ class Judge(Checks):
                 )
 
     def _check_log(self, server: LabServer, base: EntryID, entries: tuple[Entry, ...]) -> None:
-        """Check that equal entries follow equal entries in all logs."""
+        """Check Log Matching: an entry has the same predecessor in every log."""
         index, prev_term = base
         for entry in entries:
             if entry.index != index + 1 or entry.term < prev_term:
@@ -234,7 +235,7 @@ class Judge(Checks):
             index, prev_term = entry.index, entry.term
 
     def _check_role(self, server_id: int, after: Seen) -> None:
-        """Check elections."""
+        """Check that a candidate or leader obeys the election rules."""
         term = after.term
         if after.role not in ("candidate", "leader"):
             return
@@ -283,9 +284,9 @@ class Judge(Checks):
             )
 
     def _accept(self, server: LabServer, after: Seen) -> None:
-        """Note which entries of a term a server has received in that term, and has on its disk.
+        """Record the entries that a server received in their own term and has stored on disk.
 
-        An entry that a majority has so is committed.
+        An entry is committed once a majority has accepted it in this way.
         """
         if after.entries and after.entries[-1].term == after.term:
             self._received[server.id, after.term] = after.entries[-1].index
@@ -309,7 +310,7 @@ class Judge(Checks):
         return raft_index < len(self._committed) and self._committed[raft_index][0] == term
 
     def _check_commit(self, server_id: int, after: Seen) -> None:
-        """Check that a server commits only what is committed."""
+        """Check that a server's commit index covers only entries that really are committed."""
         raft_index = after.commit_index
         if raft_index <= after.base_index:
             return

@@ -1,4 +1,4 @@
-"""Mistakes of the reader's core, as the judge reports them."""
+"""The errors that the judge reports in the reader's core."""
 
 import traceback
 from pathlib import Path
@@ -6,7 +6,7 @@ from typing import Final
 
 from raft.lab.mutants import MUTANTS
 
-# The sections of docs/learn-raft.md that explain the rules which these bugs remove.
+# For each bug, the section of docs/learn-raft.md that explains the rule it violates.
 SECTIONS: Final = {
     "acknowledge_entries_before_write": "Persistence",
     "append_after_a_different_entry": "Conflicting logs",
@@ -28,31 +28,31 @@ SECTIONS: Final = {
 
 
 class Mistake(Exception):
-    """The reader's core has broken a rule, or cannot run.
+    """The reader's core violated a rule or failed to run.
 
-    Two mistakes with the same `kind` have the same cause, so the shorter trace explains both.
+    Two mistakes of the same `kind` have the same cause, so the shorter trace explains both.
     """
 
     def __init__(self, text: str, *, rule: str = "", bug: str = "", kind: str = "") -> None:
-        """`rule` is the broken rule, and `bug` its name for `without=`, if it has one."""
+        """`rule` is the violated rule, and `bug` is its name for `without=`, if it has one."""
         super().__init__(text)
         self.rule = rule
         self.bug = bug
         self.kind = kind or rule or text.partition(" ")[0]
-        # The commands that ended the faults, if the mistake came after that.
+        # The commands that cleared the faults, if the mistake occurred after that.
         self.recovery: list[str] = []
-        # Whether the reader has not written this part yet.
+        # Whether the reader has yet to implement this part.
         self.is_unwritten = False
 
     @classmethod
     def of_bug(cls, name: str, text: str) -> "Mistake":
-        """Return the mistake of breaking the rule that this mutant removes."""
+        """Return a mistake for violating the rule that the named mutant removes."""
         assert name in SECTIONS, f"no section explains {name}"
         return cls(text, rule=f"{MUTANTS[name].rule}.", bug=name)
 
     @classmethod
     def of_exception(cls, error: Exception) -> "Mistake":
-        """Return the mistake of raising an exception."""
+        """Return a mistake that describes an exception raised by the reader's code."""
         frames = traceback.extract_tb(error.__traceback__)
         place = frames[-1]
         text = f"{type(error).__name__}: {error}".rstrip(": ")

@@ -1,4 +1,4 @@
-"""Draws random lab commands that fit the current state of a cluster."""
+"""Generates random lab commands that make sense in a cluster's current state."""
 
 import random
 from collections.abc import Iterator
@@ -17,11 +17,11 @@ _MAX_IN_FLIGHT: Final = 30
 def draw_commands(
     step: Step, cluster: LabCluster, rng: random.Random, number: int
 ) -> Iterator[str]:
-    """Yield the commands of one run. Each one must be executed before the next is drawn."""
+    """Yield the commands of one run. Each must be executed before the next is requested."""
     yield f"cluster voters={rng.choice(_VOTERS)}"
     words = cycle(ascii_lowercase)
-    # Single faults rarely add up to logs that differ in several terms, so half of the runs begin
-    # with whole terms.
+    # Individual faults rarely produce logs that diverge across several terms, so half of the runs
+    # begin with a few complete terms under a partition.
     if step.has_proposals and rng.random() < 0.5:
         for _ in range(rng.randint(2, 4)):
             yield from _partitioned_term(step, cluster, rng, words)
@@ -29,7 +29,7 @@ def draw_commands(
         if step.has_crashes and rng.random() < 0.5:
             yield f"hold {rng.choice(cluster.voters)}"
         number //= 2
-    # Each run leaves out some kinds of commands, which lets the others reach rarer states.
+    # Each run omits some kinds of command, which lets the rest reach rarer states.
     omitted = {kind for kind in _OPTIONAL if rng.random() < 0.5}
     commands = (_single_command(step, cluster, rng, words, omitted) for _ in count())
     yield from islice(filter(None, commands), number)
@@ -38,11 +38,11 @@ def draw_commands(
 def _partitioned_term(
     step: Step, cluster: LabCluster, rng: random.Random, words: Iterator[str]
 ) -> Iterator[str]:
-    """Let a majority elect a leader, whose proposals then reach only some servers."""
+    """Have a majority elect a leader whose proposals then reach only some of the servers."""
     servers = rng.sample(cluster.voters, len(cluster.voters))
     leader = servers[0]
     yield _partition(servers, len(servers) // 2 + 1)
-    for _ in range(2):  # A server that was cut off may first have to learn the current term.
+    for _ in range(2):  # A partitioned server may have to learn the current term first.
         if cluster.servers[leader].core.role != "leader":
             yield from (f"campaign {leader}", "deliver", "deliver")
     yield _partition(servers, rng.randint(1, len(servers) // 2 + 1))
@@ -60,7 +60,7 @@ def _partition(servers: list[int], size: int) -> str:
 def _single_command(
     step: Step, cluster: LabCluster, rng: random.Random, words: Iterator[str], omitted: set[str]
 ) -> str:
-    """Return a command; "" if the drawn one does not fit."""
+    """Return a random command, or "" if the chosen one does not apply."""
     running = list(cluster.servers)
     crashed = sorted(cluster.disks.keys() - cluster.servers.keys())
     held = [it for it in running if cluster.servers[it].holds_writes]
@@ -75,10 +75,10 @@ def _single_command(
         choices += ["crash"] if len(running) > 1 else []
         choices += ["restart"] * 3 if crashed else []
         choices += ["hold"] + ["flush"] * 2 * len(held)
-    # A real driver saves a snapshot only of entries that are on the disk.
+    # A real driver only snapshots entries that are on disk, so skip servers with stalled disks.
     if step.has_snapshots and len(held) < len(running):
         choices += ["snapshot"] * 3
-    # Without a leader, only an election leads on.
+    # Without a leader, only an election can make progress.
     choices = [it for it in choices if it not in omitted] + ["campaign"] * (not leaders)
     match rng.choice(choices):
         case "deliver" | "drop" as name:

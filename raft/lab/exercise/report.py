@@ -31,11 +31,11 @@ _DONE: Final = (
 
 
 def load_core(name: str) -> Callable[..., Core]:
-    """Return the class `Core` of a file. Raises LabError."""
+    """Load the `Core` class from a file. Raises LabError."""
     path = Path(name)
     if not path.is_file():
         raise LabError(f"no file {name!r}; `new {name}` creates a skeleton")
-    # The name hides no other module, although the file may be called `raft.py`.
+    # Use a prefixed name, so that a file called `raft.py` does not shadow a real module.
     module_name = f"core_of_reader_{path.stem}"
     spec = importlib.util.spec_from_file_location(module_name, path.resolve())
     if spec is None or spec.loader is None:
@@ -103,7 +103,7 @@ def first_mistake(name: str) -> Mistake | None:
 def _make_cluster(
     make_core: Callable[..., Core], step: Step, watchdog: Watchdog, *, is_silent: bool = False
 ) -> LabCluster:
-    """Return an empty cluster for the next run, whose time begins."""
+    """Return an empty cluster for the next run, and restart the watchdog."""
     watchdog.begin()
     judge = Judge(checks_logs=step.has_proposals, checks_disks=step.has_crashes)
     make = partial(make_core, checks_logs=step.has_proposals)
@@ -111,8 +111,8 @@ def _make_cluster(
 
 
 def _find(step: Step, make_cluster: Callable[[], LabCluster]) -> Found | None:
-    """Return the commands that lead to the first mistake of a step."""
-    # The reader may print something to find a mistake, which only the final trace shows.
+    """Return a step's first mistake and the commands that trigger it, or None."""
+    # Hide the reader's debugging output here. It is shown only in the final trace.
     with redirect_stdout(io.StringIO()):
         for script in step.scripts:
             found = attempt(step, make_cluster(), script.splitlines(), settles=False)
@@ -129,7 +129,7 @@ def _explain(mistake: Mistake, step: Step, paper: Paper) -> Iterator[str]:
     if mistake.rule:
         yield from wrap(f"Broken rule: {mistake.rule}", paper.width)
     for line in str(mistake).split("\n"):
-        # The lines of code in a traceback keep their indentation.
+        # Preserve the indentation of code lines in a traceback.
         yield from [line] if line.startswith(" ") else wrap(line, paper.width)
     if mistake.rule:
         yield ""
@@ -152,15 +152,15 @@ def _trace(name: str, commands: list[str], cluster: LabCluster, paper: Paper) ->
             yield line if line.startswith("#") else f"> {line}{f' core={name}' if is_first else ''}"
             yield from cluster.execute(line)
     except (LabError, Mistake, Endless):
-        # The mistake is explained above.
+        # The mistake has already been explained.
         if cluster.receiving:
             yield f"{cluster.receiving.recipient} receives {describe_envelope(cluster.receiving)}"
-    with suppress(Mistake):  # the drawing needs the attributes of the core
+    with suppress(Mistake):  # drawing fails if the core lacks an attribute
         yield from draw(cluster, paper)
 
 
 def _join_waits(commands: list[str]) -> Iterator[str]:
-    """Replace consecutive waits by one."""
+    """Merge consecutive `wait` commands into one."""
     for name, lines in groupby(commands, key=lambda line: line.split()[0]):
         if name == "wait":
             yield f"wait {sum(int(line.split()[1]) for line in lines)}"

@@ -1,4 +1,4 @@
-"""Searches for the shortest commands that make the reader's core break a rule."""
+"""Searches for the shortest command sequence that makes the reader's core violate a rule."""
 
 import random
 from collections.abc import Callable, Iterable
@@ -14,25 +14,25 @@ from raft.lab.server import LabServer
 from raft.lab.words import LabError, Unexpected, Unsettled
 from raft.types import NORMAL
 
-# The number of random runs in each step, and the commands of the longest.
+# The number of random runs per step, and the number of commands in the longest run.
 _RUNS: Final = 300
 _MAX_COMMANDS: Final = 80
 _MAX_SERVERS: Final = 5
-# The ticks in which a cluster without faults must elect a leader and apply a proposal.
+# How many ticks a fault-free cluster gets to elect a leader, and to apply a proposal.
 _ELECTION_TICKS: Final = 400
 _COMMIT_TICKS: Final = 60
-# Only some runs check that the cluster recovers, because that takes longer than the run itself.
+# Only one in this many runs checks recovery, because that takes longer than the run itself.
 _RUNS_TO_RECOVERY: Final = 4
 
 MakeCluster = Callable[[], LabCluster]
-# Commands, and the mistake to which they lead.
+# A command sequence, and the mistake that it triggers.
 Found = tuple[list[str], Mistake]
 
 
 def find_mistake(step: Step, make_cluster: MakeCluster) -> Found | None:
-    """Run random commands, and return the first ones that lead to a mistake."""
+    """Run random command sequences, and return the first one that triggers a mistake."""
     for run in range(_RUNS):
-        # Short runs first, because their mistakes are easier to understand.
+        # Start with short runs, because their failures are easier to understand.
         count = 5 + run * _MAX_COMMANDS // _RUNS
         cluster = make_cluster()
         commands = draw_commands(step, cluster, random.Random(run), count)
@@ -44,12 +44,12 @@ def find_mistake(step: Step, make_cluster: MakeCluster) -> Found | None:
 def attempt(
     step: Step, cluster: LabCluster, commands: Iterable[str], *, settles: bool
 ) -> Found | None:
-    """Carry out commands, and then end all faults if asked. Return what leads to a mistake."""
+    """Run commands, then check recovery if `settles` is set. Return any mistake that is found."""
     done: list[str] = []
     try:
         for command in commands:
             done.append(command)
-            with suppress(LabError):  # for example, there is nothing new for a snapshot
+            with suppress(LabError):  # for example, there may be nothing new to snapshot
                 execute(cluster, command)
         if settles:
             settle(step, cluster)
@@ -61,7 +61,7 @@ def attempt(
 
 
 def execute(cluster: LabCluster, command: str) -> None:
-    """Carry out a command. Raises Mistake, or LabError if the command is impossible."""
+    """Run a command. Raises Mistake, or LabError if the command does not apply."""
     try:
         cluster.execute(command)
     except Unexpected as error:
@@ -74,11 +74,11 @@ def execute(cluster: LabCluster, command: str) -> None:
 
 
 def shorten(step: Step, make_cluster: MakeCluster, commands: list[str], mistake: Mistake) -> Found:
-    """Return the shortest commands that lead to the same mistake."""
+    """Shrink a command sequence to a short one that triggers the same mistake."""
     commands, mistake = _remove(step, make_cluster, commands, mistake)
     if not mistake.recovery:
         return commands, mistake
-    # The mistake came while time passed, which hides the messages. Perhaps an election shows it.
+    # The mistake occurred during a `wait`, which hides messages. Try an explicit election instead.
     repairs = [
         command for command in mistake.recovery if command.startswith(("flush", "restart", "heal"))
     ]
@@ -93,7 +93,7 @@ def shorten(step: Step, make_cluster: MakeCluster, commands: list[str], mistake:
 
 
 def _remove(step: Step, make_cluster: MakeCluster, commands: list[str], mistake: Mistake) -> Found:
-    """Remove commands as long as the rest leads to the same mistake."""
+    """Remove commands for as long as the remaining ones trigger the same mistake."""
     size = len(commands) // 2
     while size > 0:
         start = 1  # the first command creates the cluster
@@ -109,9 +109,9 @@ def _remove(step: Step, make_cluster: MakeCluster, commands: list[str], mistake:
 
 
 def settle(step: Step, cluster: LabCluster) -> None:
-    """End all faults, and require a leader and a committed proposal. Raises Mistake.
+    """Clear all faults, and require a leader and a committed proposal. Raises Mistake.
 
-    If a majority is running, it must first manage that without the crashed servers.
+    If a majority is running, it must first achieve that without the crashed servers.
     """
     commands: list[str] = []
 

@@ -1,4 +1,4 @@
-"""The steps of the exercise. Each one has scripts with fixed events, and then random ones."""
+"""The steps of the exercise. Each step runs fixed scripts first, and then random commands."""
 
 from dataclasses import dataclass
 from typing import Final
@@ -9,23 +9,23 @@ class Step:
     """One step of the exercise."""
 
     name: str
-    # The methods that the reader writes.
+    # The methods that the reader implements in this step.
     methods: str
-    # The first comment of a script says what must happen.
+    # Each script's first comment states the expected behaviour.
     scripts: tuple[str, ...]
-    # The part of the manual that explains the step.
+    # The section of the manual that explains the step.
     section: str
     has_proposals: bool = True
     has_crashes: bool = True
     has_snapshots: bool = False
 
 
-# How a script without a `cluster` begins: server 1 leads.
+# The default setup for scripts without a `cluster` command, which makes server 1 the leader.
 _BEGIN: Final = ("cluster voters=1,2,3", "campaign 1", "stabilize")
 
 
 def _scripts(text: str) -> tuple[str, ...]:
-    """Return the scripts of a text, in which blank lines separate them."""
+    """Split `text` into scripts at blank lines, adding the default setup where needed."""
     scripts = []
     for script in text.strip().split("\n\n"):
         lines = script.split("\n")

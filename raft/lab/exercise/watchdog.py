@@ -1,4 +1,4 @@
-"""Interrupts code that does not end."""
+"""Interrupts code that does not terminate."""
 
 import signal
 from collections.abc import Iterator
@@ -9,8 +9,8 @@ from typing import Final
 
 from raft.lab.exercise.mistakes import Mistake
 
-# The signals and the seconds of the timers for a run, which normally takes some milliseconds. The
-# first one counts CPU time. The second one is for code that sleeps.
+# The signal and timeout of each timer, for a run that normally takes milliseconds. The first timer
+# measures CPU time, and the second catches code that sleeps.
 _TIMERS: Final = {
     signal.ITIMER_VIRTUAL: (signal.SIGVTALRM, 3.0),
     signal.ITIMER_REAL: (signal.SIGALRM, 20.0),
@@ -21,13 +21,13 @@ class Watchdog:
     """Raises Endless in the main thread if a run takes too long."""
 
     def __init__(self, path: str) -> None:
-        """`path` is the file whose code may not end."""
+        """`path` is the file whose code might not terminate."""
         self._path = path
 
     @contextmanager
     def watch(self) -> Iterator[None]:
-        """Watch the runs inside of this block."""
-        # Tests have a timer of their own, which continues afterwards.
+        """Enable the watchdog for the runs inside this block."""
+        # Save any existing timers, such as a test's timeout, and restore them afterwards.
         before = [
             (timer, signal.setitimer(timer, 0)[0], number, signal.signal(number, self._interrupt))
             for timer, (number, _) in _TIMERS.items()
@@ -53,7 +53,7 @@ class Watchdog:
 
 
 class Endless(BaseException):
-    """The reader's code does not end. It cannot catch this, because this is no Exception."""
+    """The reader's code does not terminate. `except Exception` deliberately cannot catch this."""
 
     def __init__(self, function: str, path: str, line: int) -> None:
         super().__init__(function, path, line)

@@ -1,8 +1,8 @@
-"""The rules of Raft, each with a bug that removes it.
+"""The rules of Raft, each paired with a bug that removes it.
 
-A mutant is a short function that replaces a method of the product. The lab runs scripts and
-simulations without a rule, so that a reader sees what the rule prevents. The tests inject each bug
-to check that the simulations notice it.
+A mutant is a short function that patches a method of the production code. The lab runs scripts and
+simulations with a rule removed, so that readers can see what the rule prevents. The tests inject
+each bug to check that the simulations detect it.
 """
 
 from types import ModuleType
@@ -13,7 +13,7 @@ from raft.lab.mutants.mutant import Mutant
 
 
 def find_mutants(module: ModuleType) -> dict[str, Mutant]:
-    """Return the mutants of a module by their names."""
+    """Return a module's mutants, keyed by name."""
     return {name: it for name, it in vars(module).items() if isinstance(it, Mutant)}
 
 

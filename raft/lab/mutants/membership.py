@@ -1,4 +1,4 @@
-"""Bugs in changes of the members."""
+"""Bugs in membership changes."""
 
 from typing import Any
 

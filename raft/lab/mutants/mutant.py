@@ -1,4 +1,4 @@
-"""The type of a mutant: a bug that removes one rule from the code of a running program."""
+"""Defines mutants: bugs that remove one rule of Raft from a running program."""
 
 import time
 from collections.abc import Callable
@@ -10,7 +10,7 @@ from raft.sim.options import draw_full
 
 
 class Patch(Protocol):
-    """Replaces attributes until the end of the experiment. `pytest.MonkeyPatch` is one, too."""
+    """Replaces attributes for the duration of an experiment, like `pytest.MonkeyPatch`."""
 
     def setattr(self, target: object, name: str, value: object) -> None:
         """Replace an attribute of a class or module."""
@@ -23,7 +23,7 @@ class Replacements:
         self._originals: list[tuple[object, str, object]] = []
 
     def setattr(self, target: object, name: str, value: object) -> None:
-        # Not `getattr`, because that would change static methods.
+        # Avoid `getattr`, which would unwrap static methods.
         self._originals.append((target, name, vars(target)[name]))
         setattr(target, name, value)
 
@@ -38,18 +38,18 @@ Inject: TypeAlias = Callable[[Patch], None]
 
 @dataclass(frozen=True, slots=True)
 class Mutant:
-    """A bug. `inject` replaces methods of the product."""
+    """A deliberate bug, which `inject` patches into the production code."""
 
     name: str
     # The rule that the bug breaks.
     rule: str
-    # The simulation that notices it.
+    # The simulation that detects the bug.
     simulation: str
     inject: Inject
 
 
 class Simulate(Protocol):
-    """Runs a seed. `say` receives each line of the trace."""
+    """Runs the simulation for a seed. `say` receives each line of the trace."""
 
     def __call__(self, seed: int, say: Say | None = None) -> Outcome: ...
 
@@ -58,7 +58,7 @@ def _drawn(draw: Callable[[int], Options]) -> Simulate:
     return lambda seed, say=None: simulate(draw(seed), say)
 
 
-# The simulations by their commands.
+# The simulations, keyed by the command that runs them.
 SIMULATIONS: Final[dict[str, Simulate]] = {
     "raft.sim": _drawn(draw),
     "raft.sim --contested": _drawn(draw_contested),
@@ -68,15 +68,15 @@ RAFT, CONTESTED, FULL = SIMULATIONS
 
 
 def mutant(simulation: str) -> Callable[[Inject], Mutant]:
-    """Make a mutant of a function. Its name says the bug, its docstring the rule."""
+    """Turn a function into a mutant. Its name describes the bug, and its docstring the rule."""
 
     return lambda inject: _named_after(inject, simulation, inject)
 
 
 def replaces(simulation: str, owner: object, name: str) -> Callable[[Callable[..., Any]], Mutant]:
-    """Do the same for a function that replaces one of a class or module.
+    """Turn a function into a mutant that replaces the function `name` of a class or module.
 
-    Its first argument is the original function.
+    The replacement receives the original function as its first argument.
     """
 
     def make(broken: Callable[..., Any]) -> Mutant:
@@ -95,9 +95,9 @@ def _named_after(function: Callable[..., Any], simulation: str, inject: Inject) 
 
 
 def find_failure(simulate: Simulate, seconds: float) -> tuple[int, Outcome | None]:
-    """Simulate one seed after another, and return the first that fails.
+    """Simulate successive seeds, and return the first failing one with its outcome.
 
-    Returns None if no run has failed in this CPU time.
+    The outcome is None if no run fails within `seconds` of CPU time.
     """
     began, seed = time.process_time(), 0
     while time.process_time() - began < seconds:

@@ -1,4 +1,4 @@
-"""Bugs in the log on disk and in snapshots."""
+"""Bugs in the on-disk log and in snapshots."""
 
 from pathlib import Path
 from typing import Any
@@ -89,7 +89,7 @@ def restore_a_snapshot_without_its_configuration(
 
 
 def _skip_flush(patch: Patch, user: type[Wal | Snapshots], operation: str) -> None:
-    """Let `user` call a file operation that does not wait for the disk."""
+    """Patch `user` so that the given file operation does not sync to disk."""
     init = user.__init__
 
     class UnflushedFiles:

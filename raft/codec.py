@@ -4,7 +4,7 @@ Everything is msgpack: arrays of integers and byte strings. raft/transport/proto
 raft/storage/format.md show the arrays.
 
 The decoders do not trust their input, which comes from other servers and from the disk. They check
-the type and range of each value, and the rules between the fields of a message. Anything malformed
+the type and range of each value, and the constraints between a message's fields. Anything malformed
 raises `DecodeError`.
 """
 

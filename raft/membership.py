@@ -5,8 +5,7 @@ All functions are pure, so every server computes the same configuration from the
 - **One server** changes in one step, because every majority before the change overlaps every
   majority after it.
 - **Several servers** change in two steps. First comes a joint configuration, in which a decision
-  needs a majority of the old voters and one of the new voters. Then an empty change leaves it
-  (thesis 4.3).
+  needs majorities of both the old and the new voters. Then an empty change leaves it (thesis 4.3).
 - **The first change** of a new cluster adds all servers in one step, because there are no old
   voters.
 

@@ -96,7 +96,7 @@ class SnapshotMeta(NamedTuple):
 
     index: int  # type: ignore[assignment]  # >= 1
     term: int  # >= 1; the term of the entry at `index`
-    configuration: Configuration  # the configuration in force after `index`
+    configuration: Configuration  # the configuration in effect after `index`
     time: int = 0  # >= 0; the cluster time of the entry at `index`
 
     @property

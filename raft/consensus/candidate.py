@@ -51,9 +51,9 @@ class Candidate:
     """A server that is requesting votes or pre-votes.
 
     Invariants:
-
-    1. `votes` holds only responses to this attempt, at most one per server.
-    2. The election is still undecided, because the server changes role as soon as it wins or loses.
+      1. `votes` holds only responses to this attempt, at most one per server.
+      2. The election is still undecided, because the server changes role as soon as it wins or
+         loses.
     """
 
     state: State

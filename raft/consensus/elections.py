@@ -293,7 +293,6 @@ class Elections:
     # ---------------------------------------------------------------------------- role changes
 
     def _change_role(self, transition: Transition | None) -> None:
-        """Carry out the transition that a role has returned."""
         while transition is not None:
             match transition:
                 case Follow(leader=leader):
@@ -322,7 +321,6 @@ class Elections:
         state.set_leader(leader)
 
     def _follow(self, leader: int) -> None:
-        """Follow the leader of this term."""
         if isinstance(self.role, Follower):
             # `_replace_candidate` may have cut the timeout to less than a heartbeat interval.
             self.role.timeout_ticks = self._state.draw_timeout()
@@ -368,6 +366,6 @@ class Elections:
             # Votes and acknowledgements are useless in a later term, and a new leader may replace
             # the acknowledged entries before they are written.
             state.messages_after_write.clear()
-            # A proposal can only be appended in the term in which it was made. So when a proposer
-            # sees an entry of a later term, it knows that its earlier proposals are lost.
+            # A proposal can only be appended in the term in which it was made, so a proposer that
+            # sees an entry from a later term knows that its earlier proposals were lost.
             state.reject_unsent_proposals()

@@ -52,9 +52,8 @@ class Follower:
     """A server that follows the leader, or is waiting for one.
 
     Invariants:
-
-    1. Only messages from `state.leader` change the log.
-    2. The entries that it acknowledges match the leader's, and are on disk.
+      1. Only messages from `state.leader` change the log.
+      2. The entries that it acknowledges match the leader's, and are on disk.
     """
 
     state: State
@@ -262,8 +261,7 @@ class Follower:
                 meta.index,
                 meta.term,
             )
-            # Discard the whole log, because any later entries conflict with the snapshot (thesis
-            # 5).
+            # Discard the whole log, because later entries conflict with the snapshot (thesis 5).
             log.restore(meta.id, meta.time)
             state.configuration = meta.configuration
             state.restoring = state.unwritten_snapshot = meta

@@ -1,18 +1,18 @@
 """The invariants of a core. The tests and the simulation call `check` after every input.
 
 At every moment:
-  1. The log, the configuration, the progress of the followers and the waiting reads keep their own
-     invariants.
+  1. The log, the configuration, the progress of the followers and the pending reads satisfy their
+     own invariants.
   2. No entry has a higher term than the server. The term on disk is not higher than the one in
      memory. Times never decrease from one entry to the next.
-  3. A follower is not the leader. A candidate is a voter without a leader, and its votes do not
-     decide the election yet.
+  3. A follower is not the leader. A candidate is a voter without a leader, and its election is
+     still undecided.
   4. A leader has voted for itself. It is a voter or is leaving. Its last entry has its own term.
   5. A leader tracks exactly the servers of the configuration. No server has acknowledged entries
      that the leader does not have, and the leader has acknowledged only what is on its disk.
   6. A leader knows the size of the uncommitted entries. It transfers leadership only to another
      voter. It defers reads only until an entry of its term is committed.
-  7. Messages that are sent at once are for other servers. Messages that wait for a write belong to
+  7. Immediate messages are addressed to other servers. Messages waiting for a write belong to
      the current term.
   8. A snapshot covers all compacted entries, except evicted ones, which are durable, and except
      while the disk is full. Only committed entries are applied, and none while a snapshot is being
@@ -23,7 +23,7 @@ From one moment to the next, with one input between them:
  10. In one term, a server has at most one vote and one leader (thesis 3.4, Election Safety).
  11. Committed entries never change (thesis 3.6.3). A leader only appends to its log (thesis 3.5),
      and the acknowledgements that it has received stay valid.
- 12. Roles change as `_NEXT_ROLES` allows. Only a candidate enters a term by itself.
+ 12. Roles change as `_NEXT_ROLES` allows. Only a candidate starts a new term.
  13. Voters change one at a time, or through a joint configuration (thesis 4.1, 4.3).
 """
 
@@ -217,7 +217,6 @@ def _check_shared(core: Core, now: Moment) -> None:
 
 @lru_cache(maxsize=256)
 def _check_configuration(configuration: Configuration) -> None:
-    """Assert the invariants of a configuration, caching the result."""
     check_configuration(configuration)
 
 

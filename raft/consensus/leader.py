@@ -68,11 +68,10 @@ class Leader:
     """The only server that may append to the log in this term.
 
     Invariants:
-
-    1. `progress` contains exactly the servers in the configuration.
-    2. A configuration change is appended only after the entry at `pending_config_index` has been
-       applied.
-    3. `deferred_reads` is empty once an entry from this term is committed.
+      1. `progress` contains exactly the servers in the configuration.
+      2. A configuration change is appended only once the entry at `pending_config_index` is
+         applied.
+      3. `deferred_reads` is empty once an entry from this term is committed.
     """
 
     __slots__ = (
@@ -549,10 +548,9 @@ class Leader:
     def _advance_commit(self) -> None:
         """Commit the entries stored on a quorum, provided that they include one from this term.
 
-        An entry from an earlier term can be on a quorum and still be overwritten: another server
-        whose last entry has a later term could win the next election and replicate its own log.
-        Once a quorum has an entry from this term, no such server can win (thesis 3.6.2, figure
-        3.7).
+        An entry from an earlier term can be on a quorum and still be overwritten: a server whose
+        last entry has a later term could win the next election and replicate its own log. Once a
+        quorum has an entry from this term, no such server can win (thesis 3.6.2, figure 3.7).
         """
         state = self.state
         log = state.log

@@ -3,8 +3,7 @@
 There are two cases: either an operator names the next leader, or the leader must step aside because
 it is no longer a voter or its disk is full, and any other voter may take over.
 
-The leader only asks the other voter to start an election. It becomes a follower when it sees that
-election's higher term.
+The leader only asks the other voter to start an election. It steps down on seeing the new term.
 """
 
 from collections.abc import Mapping
@@ -19,9 +18,8 @@ class LeadershipTransfer:
     """A leader's state for transferring leadership.
 
     Invariants:
-
-    1. The transferee is 0 or another voter.
-    2. `leaving` is true if and only if the leader is not a voter.
+      1. The transferee is 0 or another voter.
+      2. `leaving` is true if and only if the leader is not a voter.
     """
 
     __slots__ = ("_end_tick", "_requests", "leaving", "state", "transferee")

@@ -32,9 +32,8 @@ class ReadQueue:
     commit index may not cover everything that the previous leader committed (thesis 6.4).
 
     Invariants:
-
-    1. The reads are sorted by the round that they are waiting for, which is at most `round` + 1.
-    2. No server has acknowledged a round that has not begun.
+      1. The reads are sorted by the round that they are waiting for, which is at most `round` + 1.
+      2. No server has acknowledged a round that has not begun.
     """
 
     __slots__ = ("_answered", "_reads", "round")

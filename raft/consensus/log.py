@@ -232,8 +232,8 @@ class Log:
         An existing entry is removed only if it conflicts with a new one. Otherwise, a delayed
         Append would remove entries that a later Append has added (thesis 3.5).
 
-        Returns False and changes nothing if a term or time would decrease, which cannot happen with
-        a correct leader.
+        Returns False and changes nothing if a term or time would decrease, which indicates a faulty
+        leader.
         """
         if entries and entries[0].index <= self.last_index:
             entries = entries[self._count_known(entries) :]
@@ -368,7 +368,6 @@ class Log:
         return len(entries)
 
     def _truncate(self, first_index: int) -> None:
-        """Remove the entry at first_index and all later ones."""
         assert first_index > self.commit_index, (
             f"entry {first_index} conflicts, commit {self.commit_index}"
         )

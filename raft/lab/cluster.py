@@ -75,8 +75,6 @@ def _command(usage: str, text: str) -> Callable[[_Method], _Method]:
 
 
 class _Collector(logging.Handler):
-    """Collects the warnings and errors that the cores log."""
-
     def __init__(self, lines: list[str]) -> None:
         super().__init__(logging.WARNING)
         self.lines = lines

@@ -95,7 +95,6 @@ def _row(cluster: LabCluster, server_id: int) -> tuple[str, dict[int, str]]:
 
 
 def _text(entry: Entry) -> str:
-    """Return an entry's cell text: its term and its abbreviated data."""
     if entry.kind != NORMAL or entry.data == GIVEN:
         return str(entry.term)
     data = describe_data(entry.data)

@@ -42,8 +42,7 @@ class Session:
     """A cluster, and the commands that produced its current state.
 
     Invariants:
-
-    1. Replaying `history` on a new cluster produces the same state.
+      1. Replaying `history` on a new cluster produces the same state.
     """
 
     def __init__(self, paper: Paper, pause: Callable[[], bool] = lambda: True) -> None:
@@ -159,7 +158,6 @@ class Session:
                     return
 
     def _act(self, line: str) -> Iterator[str]:
-        """Echo and run one line of a script."""
         if line.startswith("#"):
             yield line
             return

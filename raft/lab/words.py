@@ -25,7 +25,6 @@ class Unsettled(LabError):
 
 @cache
 def _accepts(method: Callable[..., object], count: int) -> bool:
-    """Return whether a method accepts `count` arguments."""
     try:
         inspect.signature(method).bind(*[""] * count)
     except TypeError:

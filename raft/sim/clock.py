@@ -7,7 +7,7 @@ Action = Callable[[], None]
 
 SECOND = 1_000_000
 MILLISECOND = 1_000
-# The number of nanoseconds in a microsecond.
+# Nanoseconds per microsecond, which is the unit of virtual time.
 NANOSECONDS = 1_000
 
 

@@ -116,7 +116,6 @@ def _run_many(program: Program[W], first: int, seeds: int, seconds: float) -> in
 
 
 def _report(program: Program[W], seed: int, outcome: Outcome) -> None:
-    """Print the result of a run and the command that replays it."""
     print(f"seed {seed}: {outcome.verdict.name} {outcome.problem}".rstrip())
     print(f"after {outcome.simulated_seconds:.3f} s, trace {outcome.trace_hash}")
     if outcome.verdict is not Verdict.PASSED:

@@ -27,7 +27,6 @@ class _File:
     dirty: list[tuple[int, int]] = field(default_factory=list)
 
     def settle(self, offset: int, size: int) -> None:
-        """Make a range of the file durable."""
         _put(self.durable, self.content[offset : offset + size], offset)
 
 

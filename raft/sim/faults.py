@@ -192,7 +192,6 @@ class FaultInjector:
     # ----------------------------------------------------------------------------- operators
 
     def _change(self) -> None:
-        """Ask a random server to make a membership change."""
         running = self._cluster.running()
         if not running:
             return

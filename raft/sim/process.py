@@ -42,9 +42,8 @@ class Process:
     """A running server.
 
     Invariants:
-
-    1. Once the process has exited, none of its actions run.
-    2. While it is paused, its actions are queued, and they run in order when it resumes.
+      1. Once the process has exited, none of its actions run.
+      2. While it is paused, its actions are queued, and they run in order when it resumes.
     """
 
     def __init__(

@@ -22,8 +22,7 @@ class SimulatedServer:
     """One server in the cluster.
 
     Invariants:
-
-    1. A server with a corrupt disk never runs again, because it may have lost a vote.
+      1. A server with a corrupt disk never runs again, because it may have lost a vote.
     """
 
     def __init__(

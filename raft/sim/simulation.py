@@ -132,7 +132,6 @@ class Simulation:
         return self.world.options.check_quorum or not self._has_outsiders()
 
     def _has_outsiders(self) -> bool:
-        """Return whether any running server is not a voter."""
         leader = self.cluster.leader()
         insiders = leader.core.configuration.voters if leader is not None else ()
         return any(it.server_id not in insiders for it in self.cluster.running())
@@ -228,7 +227,7 @@ def simulate(
 
 @contextmanager
 def _rare_collections() -> Iterator[None]:
-    """Run the garbage collector less often, because there is little garbage."""
+    """Run the garbage collector less often, because a run produces little garbage."""
     thresholds = gc.get_threshold()
     gc.set_threshold(_OBJECTS_BEFORE_COLLECTION, *thresholds[1:])
     try:

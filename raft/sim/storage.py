@@ -101,8 +101,7 @@ class TimedStorage:
         process.end_write(write)
         if self.disk.wants_room:
             process.later(0, self._look_for_room)
-        # Defer the callback, so that a crash can strike between the write and the driver's
-        # handling.
+        # Defer the callback, so that a crash can occur before the driver learns of the write.
         process.later(0, lambda: process.enter(done))
 
     def _look_for_room(self) -> None:

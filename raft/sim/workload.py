@@ -214,8 +214,6 @@ class Workload:
 
 
 class _Waiting(NamedTuple):
-    """A request in flight."""
-
     process: Process
     operation: Operation
     key: int

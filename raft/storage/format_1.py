@@ -67,7 +67,6 @@ class _Files(DiskFiles):
 def _newest_snapshot(
     files: DiskFiles, config: StorageConfig
 ) -> tuple[SnapshotMeta | None, Iterator[bytes]]:
-    """Return the newest intact snapshot."""
     for path in Snapshots(files, config.snapshot_path).list_files():
         try:
             if (found := read_snapshot_1(path)) is not None:

@@ -22,9 +22,8 @@ class LogImage:
     """The state of the log after replaying some of its records.
 
     Invariants:
-
-    1. `entries` are consecutive and begin at base_index + 1.
-    2. Their terms and times never decrease.
+      1. `entries` are consecutive and begin at base_index + 1.
+      2. Their terms and times never decrease.
     """
 
     base_index: int = 0

@@ -315,7 +315,7 @@ def _read_file(file: BinaryIO, path: str) -> tuple[SnapshotMeta, Iterator[bytes]
 
 
 def read_frames(file: BinaryIO, path: str, expected_magic: bytes) -> Iterator[bytes]:
-    """Yield the frames of a snapshot's file, then close it. Raises CorruptRecord or OSError."""
+    """Yield the frames of a snapshot file, then close it. Raises CorruptRecord or OSError."""
     with file:
         if (magic := file.read(len(expected_magic))) != expected_magic:
             raise CorruptRecord(path, 0, f"the file {describe_format(magic, expected_magic)}")

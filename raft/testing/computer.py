@@ -19,8 +19,7 @@ class Computer:
     """A disk that outlives the processes that use it, and at most one running process.
 
     Invariants:
-
-    1. Once a process has been killed, nothing that it does reaches the disk.
+      1. Once a process has been killed, nothing that it does reaches the disk.
     """
 
     # How long one write takes.

@@ -154,9 +154,8 @@ class _End(asyncio.Transport):
     """One end of a connection.
 
     Invariants:
-
-    1. The other end receives all data in order, followed by the end of the stream.
-    2. `connection_lost` is called exactly once.
+      1. The other end receives all data in order, followed by the end of the stream.
+      2. `connection_lost` is called exactly once.
     """
 
     _other: "_End"
@@ -177,7 +176,6 @@ class _End(asyncio.Transport):
         self._is_reading = True
 
     def join(self, other: "_End") -> None:
-        """Connect the two ends, and notify their protocols."""
         self._other, other._other = other, self
         for end in (self, other):
             self._network.add(end)

@@ -32,9 +32,9 @@ class Channel:
     """The message traffic with one peer.
 
     Invariants:
-
-    1. Every delivered message is from the peer, is addressed to this member, and is not a snapshot.
-    2. Messages are buffered only in the outgoing stream.
+      1. Every delivered message is from the peer, is addressed to this member, and is not a
+         snapshot.
+      2. Messages are buffered only in the outgoing stream.
     """
 
     def __init__(self, peer_id: int, local: Local) -> None:
@@ -83,7 +83,7 @@ class Channel:
         self.command_version = 0
 
     def send(self, envelopes: list[Envelope]) -> None:
-        """Send messages in one frame, or several if they are large. Drops them if that fails."""
+        """Send messages in as few frames as possible, or drop them if they cannot be sent."""
         stream = self.outgoing
         if stream is None or stream.write_buffer_bytes > self._max_buffer_bytes:
             self._drop(len(envelopes))

@@ -32,9 +32,8 @@ class Connection(asyncio.Protocol):
     """One end of a connection.
 
     Invariants:
-
-    1. Only one task at a time waits on it.
-    2. After `give_to`, it belongs to the `PeerStream`, and `close` does nothing.
+      1. Only one task at a time waits on it.
+      2. After `give_to`, it belongs to the `PeerStream`, and `close` does nothing.
     """
 
     # Set by `connection_made`, before anything else is called.

@@ -32,8 +32,7 @@ class PeerListener:
     """Listens on the peer addresses.
 
     Invariants:
-
-    1. A connection delivers messages or a snapshot only after its `Hello` has been validated.
+      1. A connection delivers messages or a snapshot only after its `Hello` has been validated.
     """
 
     def __init__(
@@ -208,7 +207,7 @@ _Stranger = TypeVar("_Stranger", _FirstBytes, Connection)
 
 
 def _add_stranger(strangers: dict[_Stranger, None], new: _Stranger) -> None:
-    """Add a connection, and close the oldest if there are too many."""
+    """Track a new connection, closing the oldest one if there are too many."""
     if len(strangers) >= _MAX_STRANGERS:
         oldest = next(iter(strangers))
         del strangers[oldest]

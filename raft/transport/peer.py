@@ -28,10 +28,9 @@ class Peer:
     """Another member of the cluster.
 
     Invariants:
-
-    1. There is at most one outgoing and one incoming stream.
-    2. At most one snapshot is sent at a time. Each results in exactly one `on_snapshot_sent`,
-       unless another snapshot supersedes it or the peer is stopped.
+      1. There is at most one outgoing and one incoming stream.
+      2. At most one snapshot is sent at a time. Each results in exactly one `on_snapshot_sent`,
+         unless another snapshot supersedes it or the peer is stopped.
     """
 
     def __init__(

@@ -25,9 +25,8 @@ class SnapshotServer:
     """Receives one snapshot at a time, letting a member preempt an unknown server.
 
     Invariants:
-
-    1. `on_envelopes` receives an `InstallSnapshot` only after its file has been committed.
-    2. Every file that is started is either committed or aborted, even if one side stops.
+      1. `on_envelopes` receives an `InstallSnapshot` only after its file has been committed.
+      2. Every file that is started is either committed or aborted, even if one side stops.
     """
 
     def __init__(self, local: Local, is_member: Callable[[int], bool]) -> None:

@@ -22,8 +22,7 @@ class FrameReader:
     """Splits a byte stream into frames.
 
     Invariants:
-
-    1. It buffers less than one frame, and never allocates memory for bytes that have not arrived.
+      1. It buffers less than one frame, and never allocates memory for bytes that have not arrived.
     """
 
     __slots__ = ("_max_bytes", "_rest", "_wanted_bytes")
@@ -76,10 +75,8 @@ class PeerStream(asyncio.Protocol):
     """One end of a connection, from the end of the handshake until it is closed.
 
     Invariants:
-
-    1. `on_lost` is called exactly once, with the reason, and is the last callback.
-    2. A closed stream delivers no more frames, and is reported lost within `max_silent_ticks`
-       ticks.
+      1. `on_lost` is called exactly once, with the reason, and is the last callback.
+      2. A closed stream delivers no more frames, and is lost within `max_silent_ticks` ticks.
     """
 
     def __init__(
@@ -196,7 +193,7 @@ class PeerStream(asyncio.Protocol):
             self._on_partial_frame()
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """Report that the connection was closed."""
+        """Report the loss of the connection to `on_lost`."""
         self._streams.discard(self)
         if not self.lost.done():
             self.lost.set_result(None)

@@ -34,10 +34,9 @@ class Transport:
     """One member's side of the network. Implements `raft.interfaces.Transport`.
 
     Invariants:
-
-    1. Every message passed to `on_envelopes` is from its stated sender and for this member.
-    2. An `InstallSnapshot` is delivered only after its file has been committed.
-    3. A removed member has no peer or stream, and is never given one again.
+      1. Every message passed to `on_envelopes` is from its stated sender and for this member.
+      2. An `InstallSnapshot` is delivered only after its file has been committed.
+      3. A removed member has no peer or stream, and is never given one again.
     """
 
     def __init__(

@@ -53,7 +53,6 @@ def _refuse(what: str) -> Callable[..., NoReturn]:
 
 
 def _number(name: str) -> Any:
-    """Return a property that reads an integer attribute of the reader's core."""
 
     def read(adapter: "Adapter") -> int:
         value = adapter.get(name)

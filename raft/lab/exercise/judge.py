@@ -54,8 +54,7 @@ class Judge(Checks):
         self._candidates: dict[tuple[int, int], tuple[int, int]] = {}
         # Each entry, with the term of the one before it.
         self._entries: dict[EntryID, tuple[Entry, int]] = {}
-        # By server and term: the last entry of that term received during it, even if only in
-        # memory.
+        # By server and term: the last entry of that term received during it, durable or not.
         self._received: dict[tuple[int, int], int] = {}
         # By term and server: the last such entry that has reached the disk.
         self._accepted: dict[int, dict[int, int]] = {}
@@ -235,7 +234,6 @@ class Judge(Checks):
             index, prev_term = entry.index, entry.term
 
     def _check_role(self, server_id: int, after: Seen) -> None:
-        """Check that a candidate or leader obeys the election rules."""
         term = after.term
         if after.role not in ("candidate", "leader"):
             return

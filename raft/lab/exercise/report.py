@@ -160,7 +160,6 @@ def _trace(name: str, commands: list[str], cluster: LabCluster, paper: Paper) ->
 
 
 def _join_waits(commands: list[str]) -> Iterator[str]:
-    """Merge consecutive `wait` commands into one."""
     for name, lines in groupby(commands, key=lambda line: line.split()[0]):
         if name == "wait":
             yield f"wait {sum(int(line.split()[1]) for line in lines)}"

@@ -142,7 +142,7 @@ class Candidate:
         answers = self.votes.values()
         state.logger.log(
             self.log_level,
-            "%x has received %d %s and %d refusals at term %d",
+            "%x has received %d %s and %d rejections at term %d",
             state.config.server_id,
             sum(answers),
             "pre-votes" if self.pre_vote else "votes",
@@ -153,7 +153,7 @@ class Candidate:
             case VoteResult.WON:
                 return Campaign(pre_vote=False) if self.pre_vote else Win()
             case VoteResult.LOST:
-                return StepDown("the election is lost")
+                return StepDown("it lost the election")
             case VoteResult.PENDING:
                 if not granted:
                     # Retry soon: the remaining voters may be down, and this one may have voted for

@@ -237,7 +237,7 @@ class Core:
         if envelope.recipient != own or (
             envelope.sender == own and not isinstance(message, (AppendResponse, VoteResponse))
         ):
-            self._state.logger.error("%x ignored a message that is not for it: %s", own, envelope)
+            self._state.logger.error("%x ignored a misaddressed message: %s", own, envelope)
             return
         self._elections.step(envelope)
 

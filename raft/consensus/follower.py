@@ -242,7 +242,7 @@ class Follower:
             state.acknowledge(leader, log.commit_index)
         elif state.restoring is not None:
             state.logger.info(
-                "%x ignored snapshot %s from %x while it restores %s",
+                "%x ignored snapshot %s from %x while restoring %s",
                 state.config.server_id,
                 meta.id,
                 leader,

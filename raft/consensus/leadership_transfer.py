@@ -54,7 +54,7 @@ class LeadershipTransfer:
         if transferee in (own, self.transferee):
             return False
         if self.transferee:
-            self._cancel(f"{show_id(transferee)} is to lead instead")
+            self._cancel(f"superseded by a transfer to {show_id(transferee)}")
         state.logger.info(
             "%x starts to transfer leadership to %x at term %d", own, transferee, state.term
         )
@@ -65,7 +65,7 @@ class LeadershipTransfer:
     def tick(self, tick: int) -> None:
         """Cancel a transfer that has timed out, because proposals are rejected while it lasts."""
         if self.transferee and tick >= self._end_tick:
-            self._cancel("it takes too long")
+            self._cancel("it timed out")
 
     def matched(self, server_id: int, match_index: int) -> None:
         """Ask the transferee to start an election once it has the whole log and can win."""

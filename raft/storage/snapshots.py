@@ -84,7 +84,7 @@ class Snapshots:
             try:
                 return verify(self._files, path)
             except CorruptRecord as error:
-                log.error("ignored a damaged snapshot: %s", error)
+                log.error("ignored a corrupt snapshot: %s", error)
         return None
 
     def list_files(self) -> list[Path]:
@@ -94,7 +94,7 @@ class Snapshots:
             if path.suffix != ".snap":
                 continue
             if (name := _NAME.fullmatch(path.name)) is None:
-                log.warning("ignored %s, because it does not have the name of a snapshot", path)
+                log.warning("ignored %s, which is not a valid snapshot file name", path)
             else:
                 # Sort by index first, because it alone determines the order of committed entries.
                 named.append((int(name[2], 16), int(name[1], 16), path))

@@ -71,13 +71,13 @@ def list_segments(files: Files, directory: Path) -> list[Segment]:
         if path.suffix != ".wal":
             continue
         if (name := _NAME.fullmatch(path.name)) is None:
-            log.warning("ignored %s, because it does not have the name of a log file", path)
+            log.warning("ignored %s, which is not a valid log file name", path)
         else:
             found.append(Segment(path, int(name[1], 16), int(name[2], 16) - 1))
     found.sort(key=lambda segment: segment.number)
     for at in range(len(found) - 1, 0, -1):
         if found[at].number != found[at - 1].number + 1:
-            log.warning("ignored %s and earlier log files: a gap follows", found[at - 1].path)
+            log.warning("ignored %s and earlier log files, which precede a gap", found[at - 1].path)
             return found[at:]
     return found
 

@@ -115,7 +115,7 @@ class Channel:
             try:
                 envelopes = decode_envelopes(frame)
             except DecodeError as error:
-                self.complain(f"sent a frame that cannot be used: {error}")
+                self.complain(f"sent a malformed frame: {error}")
                 stream.abort("malformed")
                 break
             for envelope in envelopes:
@@ -124,7 +124,7 @@ class Channel:
                     self.complain(f"sent a message from {sender} to {recipient}")
                 elif isinstance(envelope.message, InstallSnapshot):
                     # The core would assume that the snapshot file exists, but none was sent.
-                    self.complain("sent a snapshot's message without the snapshot")
+                    self.complain("sent InstallSnapshot without a snapshot file")
                 elif isinstance(envelope.message, CommandVersion):
                     self.command_version = envelope.message.version
                     self._on_command_version(self._peer_id)

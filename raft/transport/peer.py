@@ -156,7 +156,7 @@ class Peer:
             log.info("%s has the snapshot at index %d", show_id(self.peer_id), meta.index)
         except Exception as error:
             if not isinstance(error, RaftError | OSError):
-                context = {"message": "while a snapshot was sent", "exception": error}
+                context = {"message": "while sending a snapshot", "exception": error}
                 asyncio.get_running_loop().call_exception_handler(context)
             self.channel.complain(f"the snapshot at index {meta.index} was not delivered: {error}")
         self._snapshot = None

@@ -303,7 +303,7 @@ class Transport:
             self._drop_unknown_peer(host)
             # This may be a new member whose configuration entry has not arrived here yet. It can
             # only replicate that entry if it gets responses, so dial the URLs that it advertised.
-            log.info("%s is not known here yet", show_id(hello.sender))
+            log.info("%s is not a known peer yet", show_id(hello.sender))
             urls = list(hello.peer_urls)
             peer = Peer(hello.sender, urls, local=self._local, is_member=False, host=host)
             self._add(peer)
@@ -346,7 +346,7 @@ class Transport:
         if peer.is_member:
             self._local.events.on_stream_lost(peer.peer_id)
         else:
-            self._drop_peer(peer.peer_id, "it has left")
+            self._drop_peer(peer.peer_id, "it disconnected")
 
     # ---------------------------------------------------------------------------------- tasks
 

@@ -425,8 +425,8 @@ def test_segments_before_gap_are_ignored(tmp_path: Path, caplog: pytest.LogCaptu
     assert [segment.base_index + 1 for segment in list_segments(DiskFiles(), tmp_path)] == firsts[
         2:
     ]
-    assert "a gap follows" in caplog.text
-    assert "notes.wal, because it does not have the name" in caplog.text
+    assert "which precede a gap" in caplog.text
+    assert "notes.wal, which is not a valid log file name" in caplog.text
 
 
 def test_segment_can_replace_entries_of_previous_one(tmp_path: Path) -> None:

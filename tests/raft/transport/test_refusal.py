@@ -238,7 +238,7 @@ def test_message_with_a_false_sender_or_recipient_is_dropped(
     assert [record.getMessage() for record in caplog.records] == [
         "peer 3: sent a message from 4 to 2",
         "peer 3: sent a message from 3 to 1",
-        "peer 3: sent a snapshot's message without the snapshot",
+        "peer 3: sent InstallSnapshot without a snapshot file",
     ]
 
 

@@ -103,6 +103,10 @@ class Connection:
 
     def shut_down(self) -> None:
         """Close the connection after the answers to the started requests."""
+        if self._request is not None and self._pipeline.is_idle:
+            # The body may be on its way, and then the client could not safely retry elsewhere.
+            self._request.close_after_answer()
+            return
         self._ignores_input = True
         self._pipeline.shut_down()
 

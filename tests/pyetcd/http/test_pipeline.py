@@ -198,6 +198,20 @@ def test_shutdown_closes_idle_connection_at_once(parts: list[bytes]) -> None:
     assert wire.settle().lost
 
 
+def test_shutdown_waits_for_the_body_of_a_request() -> None:
+    """Otherwise, a client that has just sent the body cannot know whether it was executed."""
+    data = request("PUT", "/0", b"body", ["Expect: 100-continue"])
+    later = Later()
+    wire = Wire(later).send(data[:-4])
+    wire.protocol.shut_down()
+    wire.send(b"body" + request("PUT", "/1"))
+    assert [it.body for it in later.requests] == [b"body"]
+    later.respond(0)
+    assert wire.settle().lost
+    assert b"Connection: close" in wire.sent
+    assert len(later.requests) == 1
+
+
 def test_shutdown_answers_started_requests_only() -> None:
     later = Later()
     wire = Wire(later).send(request("GET", "/0") + request("GET", "/1") + request("PUT", "/2"))

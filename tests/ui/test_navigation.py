@@ -25,6 +25,7 @@ def test_keyboard_searches_edits_and_explains_itself(etcd, page):
     page.get_by_role("dialog").get_by_text("Search the keys").wait_for()
     page.keyboard.press("Escape")
     page.keyboard.press("/")
+    page.locator("input[type=search]:focus").wait_for()
     # A slash in the search is text.
     page.keyboard.type("/colo")
     page.get_by_role("option", name="/app/color").wait_for()
@@ -39,6 +40,19 @@ def test_keyboard_searches_edits_and_explains_itself(etcd, page):
     page.keyboard.press("Control+s")
     page.get_by_role("button", name="Edit").wait_for()
     assert etcd.client.get("/app/color").value == b"blue"
+
+
+def test_shortcut_works_right_after_a_dialog_has_closed(etcd, page):
+    """The browser leaves the focus in a closed dialog until it draws the next frame."""
+    page.goto(etcd.url)
+    page.get_by_role("heading", name="Cluster").wait_for()
+    page.keyboard.press("?")
+    page.get_by_role("dialog").evaluate("""(dialog) => {
+        dialog.close();
+        const slash = new KeyboardEvent("keydown", { key: "/", bubbles: true });
+        document.activeElement.dispatchEvent(slash);
+    }""")
+    assert page.evaluate("location.hash") == "#/keys"
 
 
 @pytest.mark.parametrize("is_secure", [True, False])

@@ -17,7 +17,7 @@ const MORE = [
 const KEYS_VIEW = "#/keys";
 
 addEventListener("keydown", (event) => {
-  const isTyping = event.target.closest?.("input, textarea, select, dialog");
+  const isTyping = event.target.closest?.("input, textarea, select, dialog[open]");
   const { key } = event;
   if (isTyping || event.ctrlKey || event.metaKey || event.altKey || !(key in TEXTS)) return;
   event.preventDefault();

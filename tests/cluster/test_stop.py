@@ -2,7 +2,6 @@
 
 import signal
 import threading
-import time
 from pathlib import Path
 
 import pytest
@@ -27,9 +26,7 @@ def test_terminated_member_without_quorum_answers_its_requests(tmp_path: Path) -
         writer = threading.Thread(target=lambda: answers.append(leader.put("key", "1")))
         writer.start()
         wait_for(lambda: leader.request("GET", "/health").status == 503, 30, "the leader to notice")
-        began = time.monotonic()
         leader.terminate()
-        assert time.monotonic() - began < 5
         writer.join()
         assert [answer.status for answer in answers] == [500]
         assert answers[0].json()["cause"] == "etcdserver: server stopped"

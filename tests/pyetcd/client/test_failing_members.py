@@ -13,7 +13,9 @@ import pytest_asyncio
 from pyetcd.client import AsyncClient, Refused, Unavailable, v2
 from pyetcd.client.endpoints import Endpoints, Ranked
 from pyetcd.client.exchange import BlockingTransport, complete
+from pyetcd.client.http import Connection
 from pyetcd.client.request import EndpointRequest
+from pyetcd.client.transport import CONTINUE_SECONDS
 from tests.pyetcd.client.v2.fake_member import FakeMember, event
 
 HEADER = {"header": {"revision": "7"}}
@@ -21,13 +23,26 @@ NO_LEADER = {"code": 14, "message": "etcdserver: no leader"}
 DISK_FULL = {"code": 8, "message": "etcdserver: no space left on the disk of member 1"}
 
 
+def skip_wait_for_sign_of_life(monkeypatch: pytest.MonkeyPatch, url: str) -> None:
+    """Let that wait time out at once for one server. The others keep their usual time."""
+    request = Connection.request
+
+    def hurried(connection: Connection[Any], *arguments: Any) -> Any:
+        seconds = connection.stream.remaining()
+        if url == f"http://{connection._host}" and seconds and seconds <= CONTINUE_SECONDS:
+            connection.stream.remaining = lambda: 0.001
+        return request(connection, *arguments)
+
+    monkeypatch.setattr(Connection, "request", hurried)
+
+
 @pytest.fixture
 def hanging(monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
     """The URL of a stopped process: the kernel accepts its connections, but nobody reads."""
-    for module in ("client.endpoints", "client.pool"):
-        monkeypatch.setattr(f"pyetcd.{module}.CONTINUE_SECONDS", 0.02)
     with socket.create_server(("127.0.0.1", 0)) as listener:
-        yield f"http://127.0.0.1:{listener.getsockname()[1]}"
+        url = f"http://127.0.0.1:{listener.getsockname()[1]}"
+        skip_wait_for_sign_of_life(monkeypatch, url)
+        yield url
 
 
 @pytest_asyncio.fixture
@@ -110,7 +125,9 @@ async def test_reason_is_raised_if_all_members_refuse(member: FakeMember) -> Non
 
 
 @pytest.mark.asyncio
-async def test_write_reaches_a_server_that_does_not_ask_for_its_body(hanging: str) -> None:
+async def test_write_reaches_a_server_that_does_not_ask_for_its_body(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """HTTP/1.0 has no such question, and some proxies drop it."""
 
     async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -123,6 +140,7 @@ async def test_write_reaches_a_server_that_does_not_ask_for_its_body(hanging: st
 
     async with await asyncio.start_server(answer, "127.0.0.1", 0) as server:
         url = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
+        skip_wait_for_sign_of_life(monkeypatch, url)
         async with AsyncClient(Ranked([url, "http://127.0.0.1:1"])) as client:
             assert await client.put("a", "1") == 7
 

@@ -232,10 +232,20 @@ async def test_answer_with_an_invalid_status_is_502(tmp_path: Path) -> None:
     assert status == 502
 
 
-async def test_read_timeout_is_followed_by_the_next_member(tmp_path: Path) -> None:
-    limits = TimeLimits(connect_seconds=1, write_seconds=5, read_seconds=0.05)
+async def test_read_timeout_is_followed_by_the_next_member(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    loop = asyncio.get_running_loop()
+    clock = loop.time
+
+    async def hang(*_: object) -> None:
+        """Advance the clock, so that only this member exceeds the limit."""
+        await asyncio.sleep(0.01)
+        monkeypatch.setattr(loop, "time", lambda: clock() + 101)
+
+    limits = TimeLimits(connect_seconds=0, write_seconds=0, read_seconds=100)
     async with (
-        Upstream(silent) as first,
+        Upstream(hang) as first,
         Upstream(answering(OK)) as second,
         proxy_of([first.url, second.url], tmp_path, limits=limits) as port,
     ):

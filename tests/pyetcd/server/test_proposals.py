@@ -31,6 +31,16 @@ def test_proposal_through_any_member_returns_its_result():
         assert member.server.pending.count == 0
 
 
+def test_unreachable_follower_delays_no_writes():
+    cluster = SimulatedCluster()
+    silent, other = cluster.followers
+    cluster.isolate(silent)
+    for member in (cluster.leader, other) * 10:
+        results = propose(member, put("/a"))
+        cluster.run(0.05)
+        assert isinstance(results[0], Event)
+
+
 def test_proposals_in_flight_survive_their_leader_exactly_once():
     """Some had reached the other member's log, and some were lost with the leader."""
     cluster = SimulatedCluster()

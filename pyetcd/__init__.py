@@ -31,6 +31,7 @@ MOVED: Final = {
     "steps": "scheduler",
     "tls": "certificates.tls certificates.clients certificates.files",
     "urls": "parsers.urls",
+    "bootstrap.http_errors": "client.reasons",
     "bootstrap.waiting": "bootstrap.startup_ports",
     "server.waiting": "server.waiters",
     "ctl.proposals": "ctl.argument_completion",

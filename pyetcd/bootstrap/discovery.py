@@ -15,15 +15,12 @@ from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from functools import partial
 from typing import Final, NoReturn, TypeAlias
-from urllib.parse import urlsplit
+from urllib.parse import urlencode, urlsplit
 
-import aiohttp
-from yarl import URL
-
-from pyetcd.bootstrap.http_errors import reason_of
 from pyetcd.bootstrap.identity import BootstrapError, ClusterFull
 from pyetcd.bootstrap.remote import Unreachable
-from pyetcd.certificates.clients import system_context
+from pyetcd.client.fetch import FetchError, fetch
+from pyetcd.client.http import etcd_index
 from pyetcd.parsers.urls import (
     UrlError,
     Urls,
@@ -308,31 +305,18 @@ async def http_ask(
 
     Raises Unreachable or TimeoutError.
     """
+    headers = {"Content-Type": "application/x-www-form-urlencoded"} if form else {}
+    sent = urlencode(form or {}).encode()
     try:
         async with (
             asyncio.timeout(seconds),
-            aiohttp.ClientSession() as session,
-            session.request(
-                method,
-                URL(url, encoded=True),
-                data=form,
-                proxy=http_proxy or None,
-                # Also for an http URL, because it may redirect to an https URL.
-                ssl=system_context(),
-            ) as response,
+            fetch(method, url, headers, sent, proxy=http_proxy, max_bytes=MAX_BODY_BYTES) as reply,
         ):
-            body = bytearray()
-            async for chunk in response.content.iter_any():
-                body += chunk
-                if len(body) > MAX_BODY_BYTES:
-                    raise Unreachable(f"responded with more than {MAX_BODY_BYTES} bytes")
-            index = response.headers.get("X-Etcd-Index", "")
-            return Reply(response.status, int(index) if index.isdecimal() else 0, bytes(body))
-    except TimeoutError:
-        raise
-    except (aiohttp.ClientError, OSError, ValueError) as error:
+            body = b"".join([piece async for piece in reply.body])
+    except FetchError as error:
         # The text may contain the URL with its password.
-        raise Unreachable(without_credentials(reason_of(error, url))) from error
+        raise Unreachable(without_credentials(str(error))) from error
+    return Reply(reply.status, etcd_index(reply.headers), body)
 
 
 def _is_temporary(reply: Reply) -> bool:

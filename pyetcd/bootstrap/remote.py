@@ -8,11 +8,9 @@ import asyncio
 import ipaddress
 import json
 import logging
-import re
 import socket
-import sys
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Sequence
-from contextlib import AbstractAsyncContextManager, aclosing, nullcontext
+from contextlib import AbstractAsyncContextManager, aclosing, closing, nullcontext
 from functools import partial
 from ssl import SSLContext
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
@@ -23,7 +21,7 @@ from pyetcd.server.membership import MAX_ID, BadMembers, Member, members_from_pe
 from raft.transport import Network as PeerNetwork
 from raft.transport.addresses import address_text, describe, dialed, is_path, parse_url
 from raft.transport.connection import dial as dial_member
-from raft.transport.dialing import StepTimeout, begin_step, open_stream, step_timeout
+from raft.transport.dialing import StepTimeout, begin_step, step_timeout
 from raft.transport.handshake import Hello
 from raft.transport.network import HOST_OF_SOCKETS, Tcp
 
@@ -40,8 +38,8 @@ RESOLVE_SECONDS: Final = 10.0
 ASK_SECONDS: Final = 10.0
 
 _TIMED_OUT: Final = "no response in"
-_STATUS: Final = rb"HTTP/1\.[01] ([0-9]{3})(?= |\r|\Z)"
-_CLUSTER_ID: Final = rb"(?i)\nX-Etcd-Cluster-ID: *([0-9a-f]+)"
+_NOT_HTTP: Final = "did not send a valid HTTP response"
+_CLOSE: Final = {"Connection": "close"}
 
 
 class Unreachable(Exception):
@@ -189,56 +187,38 @@ async def same_urls(first: Urls, second: Urls, network: Network) -> bool:
     return sorted(resolved[: len(first)]) == sorted(resolved[len(first) :])
 
 
-async def http_get(url: str, tls: Callable[[], SSLContext]) -> Answer:
+async def http_get(
+    url: str, tls: Callable[[], SSLContext], network: PeerNetwork | None = None
+) -> Answer:
     """Send a GET request, with `tls()` for https; callers limit the time. Raises Unreachable.
 
-    Does not use aiohttp, because its import takes as long as the rest of a member's start.
+    It connects the way members connect to each other, and follows no redirects.
     """
-    try:
-        answer = await _exchange(url, tls)
-    except (OSError, ValueError) as error:
-        raise Unreachable(str(error)) from error
-    return parse_answer(answer)
+    # Imported late, because a member without peers starts faster without them.
+    from pyetcd.client.async_stream import AsyncStream
+    from pyetcd.client.http import BadAnswer, Connection
 
-
-def parse_answer(answer: bytes) -> Answer:
-    """Parse a whole HTTP/1.0 response. Raises Unreachable."""
-    head, end, body = answer.partition(b"\r\n\r\n")
-    status = re.match(_STATUS, head)
-    if status is None or not end:
-        raise Unreachable("did not send a valid HTTP response")
-    cluster_id = re.search(_CLUSTER_ID, head)
-    return Answer(int(status[1]), cluster_id[1].decode() if cluster_id else "", body)
-
-
-async def _exchange(url: str, tls: Callable[[], SSLContext]) -> bytes:
-    """Send a GET request, and return the whole answer. Raises OSError or ValueError."""
     base, _, page = url.rpartition("/")
-    host, port, secure = parse_url(base)
+    try:
+        host, port, secure = parse_url(base)
+    except ValueError as error:
+        raise Unreachable(str(error)) from error
     try:
         context = tls() if secure else None
-        if sys.platform != "win32" and is_path(host):
-            reader, writer = await asyncio.open_unix_connection(
-                host, ssl=context, server_hostname=HOST_OF_SOCKETS if secure else None
-            )
-        else:
-            reader, writer = await open_stream(host, port, context)
+        stream = await (network or Tcp()).connect(AsyncStream, host, port, tls=context)
     except (OSError, ValueError) as error:
-        raise describe(error, dialed(host, port)) from None
+        raise Unreachable(str(describe(error, dialed(host, port)))) from error
     begin_step("HTTP request")
+    name = HOST_OF_SOCKETS if is_path(host) else address_text(host, port)
     try:
-        # An answer in HTTP/1.0 ends with the connection, so it needs no decoding.
-        name = HOST_OF_SOCKETS if is_path(host) else address_text(host, port)
-        request = f"GET /{page} HTTP/1.0\r\nHost: {name}\r\n\r\n"
-        writer.write(request.encode())
-        answer = bytearray()
-        while data := await reader.read(MAX_ANSWER_BYTES):
-            answer += data
-            if len(answer) > MAX_ANSWER_BYTES:
-                raise OSError(f"responded with more than {MAX_ANSWER_BYTES} bytes")
-        return bytes(answer)
-    finally:
-        writer.transport.abort()
+        with closing(Connection(stream, name, MAX_ANSWER_BYTES)) as connection:
+            status, fields = await connection.request("GET", f"/{page}", _CLOSE, b"")
+            return Answer(status, fields.get("x-etcd-cluster-id", ""), await connection.read_all())
+    except BadAnswer as error:
+        raise Unreachable(_NOT_HTTP) from error
+    except (OSError, ValueError) as error:
+        # A connection that was closed without a response has no message.
+        raise Unreachable(str(error) or _NOT_HTTP) from error
 
 
 async def resolve_host(host: str) -> str | None:

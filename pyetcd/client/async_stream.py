@@ -24,11 +24,12 @@ _MAX_BUFFERED_BYTES: Final = 1 << 18
 
 
 class AsyncStream(asyncio.Protocol):
-    """An asyncio connection as a `pyetcd.client.http.Stream`."""
+    """An asyncio connection as a `pyetcd.client.http.ByteStream`."""
 
     _transport: asyncio.Transport
 
-    def __init__(self, sock: socket.socket) -> None:
+    def __init__(self, sock: socket.socket | None = None) -> None:
+        """Without its socket, the stream is good for only one request."""
         self._socket = sock
         self._loop = asyncio.get_running_loop()
         self._pieces: deque[bytes] = deque()
@@ -60,6 +61,18 @@ class AsyncStream(asyncio.Protocol):
             self._is_lost, self._error = True, error
         self._has_changed.set()
 
+    async def start_tls(self, tls: ssl.SSLContext, address: Address) -> None:
+        """Encrypt the stream from here on, as in a proxy's tunnel. Raises OSError."""
+        if self._is_lost:
+            raise ConnectionResetError
+        if self._pieces:
+            raise OSError("received unencrypted data before the TLS handshake")
+        name = address.tls_name
+        secure = await self._loop.start_tls(self._transport, self, tls, server_hostname=name)
+        if secure is None:
+            raise ConnectionResetError
+        self._transport = secure
+
     async def send(self, data: bytes) -> None:
         """Queue the data. Not waiting for it to drain lets an early refusal be received."""
         if not self._is_lost and not self._transport.is_closing():
@@ -82,10 +95,11 @@ class AsyncStream(asyncio.Protocol):
 
     def is_idle(self) -> bool:
         # Asks the socket as well, because a blocked event loop has not noticed a close yet.
-        return not (self._is_lost or self._pieces) and is_silent(self._socket)
+        sock = self._socket
+        return not (self._is_lost or self._pieces) and sock is not None and is_silent(sock)
 
     def keep_alive(self) -> None:
-        if not self._is_lost:
+        if not self._is_lost and self._socket is not None:
             keep_alive(self._socket)
 
     def close(self) -> None:
@@ -136,7 +150,7 @@ async def open_stream(
             await resolver.resolve(address), happy_eyeballs_delay=HEAD_START_SECONDS
         )
         try_options(sock, {"TCP_NODELAY": 1})
-    name = None if tls is None else address.host.removesuffix(".").partition("%")[0]
+    name = None if tls is None else address.tls_name
     stream = AsyncStream(sock)
     # The event loop owns the socket from here on, and closes it if the handshake fails.
     await asyncio.get_running_loop().create_connection(

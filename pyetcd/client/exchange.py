@@ -34,7 +34,7 @@ def complete(action: Coroutine[object, None, T]) -> T:
 
 
 class _SocketStream:
-    """A blocking socket as a `pyetcd.client.http.Stream`."""
+    """A blocking socket as a `pyetcd.client.http.ByteStream`."""
 
     def __init__(self, sock: socket.socket) -> None:
         self._socket = sock
@@ -91,8 +91,7 @@ class BlockingTransport(Pool[_SocketStream]):
             opened = connect_tcp(address.ascii_host, address.port, seconds)
             try_options(opened, {"TCP_NODELAY": 1})
         if address.is_tls:
-            name = address.host.removesuffix(".")
-            opened = self._create_tls().wrap_socket(opened, server_hostname=name)
+            opened = self._create_tls().wrap_socket(opened, server_hostname=address.tls_name)
         return _SocketStream(opened)
 
 

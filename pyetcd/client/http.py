@@ -1,4 +1,4 @@
-"""An HTTP/1.1 client connection, shared by the asyncio and the blocking transport.
+"""The HTTP/1.1 client of the Python clients, pyetcdctl, members and test servers.
 
 Libraries cost too much here: importing `http.client` takes half as long as a whole pyetcdctl
 command, and a request through aiohttp needs twice the CPU time.
@@ -68,10 +68,15 @@ class _Part(Enum):
 class Connection(Generic[S]):
     """Sends requests to one server, one at a time."""
 
-    def __init__(self, stream: S, host: str) -> None:
-        """`host` is the value of the Host header."""
+    def __init__(self, stream: S, host: str, max_bytes: int = 0) -> None:
+        """`host` is the value of the Host header.
+
+        Unless `max_bytes` is 0, receiving more than that, including headers, raises OSError.
+        """
         self.stream = stream
         self._host = host
+        self._max_bytes = max_bytes
+        self._total_bytes = 0
         # Whether the server can take another request
         self.is_open = True
         # Whether the server may have started to execute the last request
@@ -112,7 +117,7 @@ class Connection(Generic[S]):
         self.has_sent = False
         lines = [f"{method} {target} HTTP/1.1", f"Host: {self._host}"]
         lines += (f"{name}: {value}" for name, value in headers.items())
-        if body or method != "GET":
+        if body or method not in ("GET", "CONNECT"):
             lines.append(f"Content-Length: {len(body)}")
         if any("\r" in line or "\n" in line for line in lines):
             raise ValueError("a header contains a line break")
@@ -247,6 +252,9 @@ class Connection(Generic[S]):
 
     async def _receive(self) -> bool:
         data = await self.stream.receive()
+        self._total_bytes += len(data)
+        if 0 < self._max_bytes < self._total_bytes:
+            raise OSError(f"responded with more than {self._max_bytes} bytes")
         self._received += data
         return bool(data)
 

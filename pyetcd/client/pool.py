@@ -9,7 +9,7 @@ from typing import Generic
 from pyetcd.client.errors import Attempt, Closed
 from pyetcd.client.http import BadAnswer, Connection, S, etcd_index
 from pyetcd.client.lines import Lines
-from pyetcd.client.reasons import broken, closed, is_tls_error, refuses_certificate
+from pyetcd.client.reasons import is_tls_error, reason_of, refuses_certificate
 from pyetcd.client.request import Answer, EndpointRequest
 from pyetcd.client.transport import (
     CONTINUE_SECONDS,
@@ -188,11 +188,9 @@ class Pool(ABC, Generic[S]):
             return kind(Attempt(endpoint, reason, unsent, unreachable=False))
         if connection is None and isinstance(error, OSError):
             return address.failure(endpoint, error)
-        is_reset = isinstance(error, ConnectionResetError)
-        reason = closed(endpoint) if is_reset else broken(error, endpoint)
         # Without an error number, the server has closed the connection in an orderly way.
         unreachable = isinstance(error, OSError) and bool(error.errno) and not is_tls_error(error)
-        return NoAnswer(Attempt(endpoint, reason, unsent, unreachable))
+        return NoAnswer(Attempt(endpoint, reason_of(error, endpoint), unsent, unreachable))
 
 
 async def _event(connection: Connection[S]) -> bytes:

@@ -56,8 +56,10 @@ def refuses_certificate(error: Exception) -> bool:
     return "_ALERT_" in text and ("CERTIFICATE" in text or "UNKNOWN_CA" in text)
 
 
-def broken(error: Exception, endpoint: str) -> str:
-    """Return why the connection to an endpoint broke before the answer."""
+def reason_of(error: Exception, endpoint: str) -> str:
+    """Return why an established connection delivered no complete response."""
+    if isinstance(error, ConnectionResetError):
+        return closed(endpoint)
     text = str(error)
     if "ALERT_CERTIFICATE_REQUIRED" in text:
         advice = "pass --cert and --key, or in Python tls_context(cert_file=..., key_file=...)"

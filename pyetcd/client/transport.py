@@ -83,6 +83,16 @@ class Address(NamedTuple):
         is_default = self.port == _PORTS["https" if self.is_tls else "http"]
         return name if is_default else f"{name}:{self.port}"
 
+    @property
+    def url(self) -> str:
+        """The scheme, host and port, for messages."""
+        return f"{'https' if self.is_tls else 'http'}://{self.host_header}"
+
+    @property
+    def tls_name(self) -> str:
+        """The name that the server's certificate must have."""
+        return self.host.removesuffix(".").partition("%")[0]
+
     def failure(self, endpoint: str, error: OSError) -> NoAnswer:
         """Return the exception for a failed attempt to connect."""
         if isinstance(error, gaierror):

@@ -18,13 +18,10 @@ from pathlib import Path
 from ssl import SSLContext
 from typing import Final
 
-import aiohttp
-
 import raft
 from pyetcd.bootstrap import Identity
 from pyetcd.bootstrap.data_dir import UNFINISHED, flush
-from pyetcd.bootstrap.http_errors import reason_of
-from pyetcd.certificates.clients import context_for
+from pyetcd.client.fetch import FetchError, fetch
 from pyetcd.config.flags import FLAGS
 from pyetcd.maintenance.archive.directory import private
 from pyetcd.maintenance.creating import Target, create, require_empty
@@ -105,24 +102,19 @@ async def save(
     The file gets its name after the backup is complete and verified. Raises NotServed if the server
     is no member of pyetcd, BackupError or OSError.
     """
-    timeout = aiohttp.ClientTimeout(sock_connect=TIMEOUT_SECONDS, sock_read=TIMEOUT_SECONDS)
+    page = f"{url.rstrip('/')}/v2/admin/snapshot"
     try:
-        async with (
-            aiohttp.ClientSession(timeout=timeout) as session,
-            session.get(
-                f"{url.rstrip('/')}/v2/admin/snapshot", headers=headers, ssl=tls or context_for(url)
-            ) as response,
-        ):
+        async with fetch("GET", page, headers or {}, tls=tls, seconds=TIMEOUT_SECONDS) as response:
             if response.status != 200:
-                text = (await response.text(errors="replace")).strip()
+                text = b"".join([it async for it in response.body]).decode(errors="replace").strip()
                 kind = NotServed if response.status == 404 else BackupError
                 raise kind(f"{url} responded with status {response.status}: {text:.500}")
-            async with _unfinished(path, response.content.iter_any(), progress) as unfinished:
+            async with _unfinished(path, response.body, progress) as unfinished:
                 content = check(unfinished)
                 _publish(unfinished, path)
                 return content
-    except (aiohttp.ClientError, TimeoutError) as error:
-        raise BackupError(f"{url}: the backup is incomplete: {reason_of(error, url)}") from error
+    except FetchError as error:
+        raise BackupError(f"{url}: the backup is incomplete: {error}") from error
 
 
 async def save_database(

@@ -3,6 +3,10 @@
 An answer with a known length is forwarded at once, and a stream such as a watch in pieces. If a
 request fails, the exception says whether the server may have received it. A retry of such a write
 could apply it twice.
+
+This is the only module that sends requests with aiohttp. `pyetcd.client.http` reads just what
+etcd's APIs need, whereas a proxy has to pass on any request: repeated headers in their original
+spelling and order, HEAD, and bodies with a time limit on each piece.
 """
 
 import asyncio

@@ -1,13 +1,18 @@
 """Calls of the APIs, for servers that do not run in this process."""
 
 import json
-import urllib.request
 from collections.abc import Iterable
+from email.message import Message
 from functools import cache
+from http import HTTPStatus
+from ssl import SSLContext
 from typing import TYPE_CHECKING, Any, Final
 from urllib.error import HTTPError
 from urllib.parse import quote
 
+from pyetcd.client.exchange import BlockingTransport, complete
+from pyetcd.client.request import EndpointRequest
+from pyetcd.client.transport import NoAnswer
 from pyetcd.testing.certificates import certificates
 
 if TYPE_CHECKING:
@@ -23,25 +28,30 @@ def call(url: str, method: str, *, token: str = "", **fields: object) -> Any:
     return _send("POST", f"{url}/v3/{method}", json.dumps(fields).encode(), token)
 
 
-def _send(method: str, url: str, body: bytes | None = None, token: str = "") -> Any:
+def _send(method: str, url: str, body: bytes = b"", token: str = "") -> Any:
+    if not url.lower().startswith(("http://", "https://")):
+        raise ValueError("expected a URL that starts with http:// or https://")
     headers = {"Authorization": token} if token else {}
-    request = urllib.request.Request(url, body, headers, method=method)
+    request = EndpointRequest(method, "", body, timeout_seconds=_SECONDS)
+    transport = BlockingTransport(_tls, connect_seconds=_SECONDS, total_seconds=0)
     try:
-        with _opener(url.startswith("https")).open(request, timeout=_SECONDS) as response:
-            return json.load(response)
-    except HTTPError as error:
-        try:
-            error.msg = json.load(error)["message"]
-        except (ValueError, TypeError, KeyError):
-            pass  # The status has to do.
-        raise
+        answer, _ = complete(transport.exchange(url, url, request, headers, None))
+    except NoAnswer as error:
+        raise OSError(error.attempt.reason) from error
+    finally:
+        transport.abort()
+    if answer.status // 100 == 2:
+        return json.loads(answer.body)
+    try:
+        reason = json.loads(answer.body)["message"]
+    except (ValueError, TypeError, KeyError):
+        reason = next((it.phrase for it in HTTPStatus if it == answer.status), "")
+    raise HTTPError(url, answer.status, reason, Message(), None)
 
 
 @cache
-def _opener(is_https: bool) -> urllib.request.OpenerDirector:
-    """Unlike `urlopen`, this ignores the proxy variables and the opener that a test has set."""
-    https = urllib.request.HTTPSHandler(context=certificates().context() if is_https else None)
-    return urllib.request.build_opener(urllib.request.ProxyHandler({}), https)
+def _tls() -> SSLContext:
+    return certificates().context()
 
 
 def _log_in(url: str, password: str) -> str:

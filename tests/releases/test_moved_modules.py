@@ -27,6 +27,7 @@ CONTENTS = {
     "steps": "Steps finish",
     "tls": "Certificates TlsFiles TlsError CIPHERS client_context context_for",
     "urls": "parse_urls",
+    "bootstrap.http_errors": "reason_of",
     "bootstrap.waiting": "WaitingPorts",
     "server.waiting": "Waiter",
     "ctl.proposals": "proposals",

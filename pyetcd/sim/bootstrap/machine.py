@@ -13,7 +13,8 @@ from typing import Final
 
 import raft
 from pyetcd import bootstrap
-from pyetcd.bootstrap.remote import Answer, Unreachable, ask_member, parse_answer
+from pyetcd.bootstrap.remote import ask_member, http_get
+from pyetcd.certificates.clients import system_context
 from pyetcd.config import parse
 from pyetcd.member import Environment, RunningMember
 from pyetcd.repairing_member import RepairingMember
@@ -22,7 +23,6 @@ from pyetcd.server.server import MemberServer
 from pyetcd.v2.state import V2State
 from pyetcd.v3.machine.state import V3State
 from raft.testing.network import Host, MemoryNetwork
-from raft.transport.addresses import parse_url
 
 log = logging.getLogger(__name__)
 
@@ -171,7 +171,9 @@ class Machine:
             states=self._note_state,
             peer_network=host,
             bootstrap_network=bootstrap.Network(
-                partial(_get, host), _resolve, partial(ask_member, tls=None, network=host)
+                partial(http_get, tls=system_context, network=host),
+                _resolve,
+                partial(ask_member, tls=None, network=host),
             ),
             wrap_storage=lambda storage: replace(storage, segment_bytes=_SEGMENT_BYTES),
             create_node=partial(raft.Node, start_worker=_LogThread),
@@ -184,44 +186,8 @@ class Machine:
         return [v2, v3]
 
 
-async def _get(host: Host, url: str) -> Answer:
-    """Send a GET request over the simulated network."""
-    base, _, page = url.rpartition("/")
-    address, port, _ = parse_url(base)
-    try:
-        client = await host.connect(_HttpClient, address, port, tls=None)
-    except OSError as error:
-        raise Unreachable(str(error)) from error
-    try:
-        client.transport.write(f"GET /{page} HTTP/1.0\r\n\r\n".encode())
-        await client.is_closed.wait()
-    finally:
-        client.transport.abort()
-    return parse_answer(client.received)
-
-
 async def _resolve(host: str) -> None:
     """All URLs have IP addresses."""
-
-
-class _HttpClient(asyncio.Protocol):
-    """Collects a response, which ends with its connection."""
-
-    transport: asyncio.Transport
-
-    def __init__(self) -> None:
-        self.received = b""
-        self.is_closed = asyncio.Event()
-
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        assert isinstance(transport, asyncio.Transport), f"{transport} cannot write"
-        self.transport = transport
-
-    def data_received(self, data: bytes) -> None:
-        self.received += data
-
-    def connection_lost(self, exc: Exception | None) -> None:
-        self.is_closed.set()
 
 
 class _LogThread:

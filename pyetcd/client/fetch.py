@@ -1,0 +1,148 @@
+"""`fetch` sends one request to any URL, on a connection of its own.
+
+Members use it for discovery tokens and pyetcdctl for backups. `Endpoints` suits neither: it has no
+support for HTTP proxies, and it either holds a response in memory or hides why its stream ended.
+"""
+
+import asyncio
+import ssl
+import string
+from collections.abc import AsyncIterator, Iterator, Mapping
+from contextlib import ExitStack, asynccontextmanager, contextmanager
+from typing import Final, NamedTuple
+from urllib.parse import quote, unquote, urljoin, urlsplit
+
+from pyetcd.certificates.clients import system_context
+from pyetcd.client.async_stream import AsyncStream, Resolver, open_stream
+from pyetcd.client.endpoints import MAX_REDIRECTS, Credentials
+from pyetcd.client.http import BadAnswer, Connection
+from pyetcd.client.reasons import reason_of
+from pyetcd.client.transport import Address, NoAnswer, split_url
+
+_REDIRECTS: Final = (301, 302, 303, 307, 308)
+# Some firewalls in front of public services reject requests without it.
+_USER_AGENT: Final = {"User-Agent": "pyetcd"}
+
+
+class FetchError(Exception):
+    """There was no complete response. The message says why, in one line."""
+
+
+class Fetched(NamedTuple):
+    """The response to `fetch`."""
+
+    status: int
+    # With lower-case names
+    headers: Mapping[str, str]
+    # Raises FetchError.
+    body: AsyncIterator[bytes]
+
+
+@asynccontextmanager
+async def fetch(
+    method: str,
+    url: str,
+    headers: Mapping[str, str],
+    body: bytes = b"",
+    *,
+    tls: ssl.SSLContext | None = None,
+    proxy: str = "",
+    seconds: float | None = None,
+    max_bytes: int = 0,
+) -> AsyncIterator[Fetched]:
+    """Provide the response at the end of all redirects. Raises FetchError.
+
+    `url` and the URL of the HTTP `proxy` may contain a user and password. `tls` replaces the
+    system's CAs, `seconds` limits each wait for the server, and `max_bytes` each response.
+    """
+    sent = {**_USER_AGENT, **headers}
+    previous = None
+    for _ in range(MAX_REDIRECTS + 1):
+        with ExitStack() as cleanup:
+            with _explained(url, seconds):
+                address, target = _split(url)
+                if previous not in (None, address):
+                    sent.pop("Authorization", None)  # Another server must not get the password.
+                sent |= _login("Authorization", url)
+                async with asyncio.timeout(seconds):
+                    stream = await _open(address, tls, proxy, cleanup)
+                stream.remaining = lambda: seconds
+                for_proxy = {}
+                if proxy and not address.is_tls:
+                    target = f"http://{address.host_header}{target}"
+                    for_proxy = _login("Proxy-Authorization", proxy)
+                connection = Connection(stream, address.host_header, max_bytes)
+                status, fields = await connection.request(method, target, sent | for_proxy, body)
+                if location := fields.get("location") if status in _REDIRECTS else None:
+                    url = urljoin(url, quote(location, string.punctuation, "latin-1"))
+            if not location:
+                yield Fetched(status, fields, _pieces(connection, url, seconds))
+                return
+        previous = address
+        if status == 303:
+            method, body = "GET", b""
+    raise FetchError("too many redirects")
+
+
+async def _open(
+    address: Address, tls: ssl.SSLContext | None, proxy: str, cleanup: ExitStack
+) -> AsyncStream:
+    """Connect to a server or to the proxy, which gets only encrypted data for an https URL."""
+    first = _split(proxy)[0] if proxy else address
+    try:
+        stream = await open_stream(
+            first, (tls or system_context()) if first.is_tls else None, Resolver()
+        )
+    except OSError as error:
+        raise first.failure(first.url, error) from error
+    cleanup.callback(stream.close)
+    if proxy and address.is_tls:
+        # Unlike the Host header, this must have the port, even if it is the default one.
+        target = f"{address.host_header.removesuffix(f':{address.port}')}:{address.port}"
+        headers = _USER_AGENT | _login("Proxy-Authorization", proxy)
+        status, _ = await Connection(stream, target).request("CONNECT", target, headers, b"")
+        if status // 100 != 2:
+            raise FetchError(f"the proxy {first.url} responded with status {status}")
+        try:
+            await stream.start_tls(tls or system_context(), address)
+        except OSError as error:
+            raise address.failure(address.url, error) from error
+    return stream
+
+
+async def _pieces(
+    connection: Connection[AsyncStream], url: str, seconds: float | None
+) -> AsyncIterator[bytes]:
+    with _explained(url, seconds):
+        while piece := await connection.read():
+            yield piece
+
+
+@contextmanager
+def _explained(url: str, seconds: float | None) -> Iterator[None]:
+    """Turn the errors of a request into FetchError."""
+    try:
+        yield
+    except NoAnswer as error:
+        raise FetchError(error.attempt.reason) from error
+    except (OSError, BadAnswer, ValueError) as error:
+        is_late = seconds is not None and isinstance(error, TimeoutError)
+        reason = f"no response in {seconds:g} s" if is_late else reason_of(error, url)
+        raise FetchError(reason) from error
+
+
+def _split(url: str) -> tuple[Address, str]:
+    parts = urlsplit(url)
+    if parts.scheme not in ("http", "https") or not parts.hostname:
+        raise FetchError(f"{url:.200} is not an http or https URL")
+    address, target = split_url(url, url)
+    return address, quote(target, string.punctuation)
+
+
+def _login(header: str, url: str) -> dict[str, str]:
+    """Return a header with the user and password in a URL, if it has any."""
+    parts = urlsplit(url)
+    user, password = (
+        unquote(it or "", errors="surrogateescape") for it in (parts.username, parts.password)
+    )
+    return {header: Credentials(user, password).header()} if user or password else {}

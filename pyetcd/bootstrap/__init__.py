@@ -20,9 +20,10 @@ from pyetcd.bootstrap.founding import Backups, Hooks
 from pyetcd.bootstrap.identity import BadIdentity, BootstrapError, ClusterFull, Identity
 from pyetcd.bootstrap.open_log import FIRST_TIME, first_entries, open_log
 from pyetcd.bootstrap.plan import Plan, Start, find_peer_urls, plan
-from pyetcd.bootstrap.remote import Network, NewestBackup, real_network
+from pyetcd.bootstrap.remote import Network, real_network
 from pyetcd.bootstrap.startup_ports import WaitingPorts
 from pyetcd.bootstrap.succession_watch import SuccessionWatch
+from pyetcd.bootstrap.without_data import NewestBackup
 
 __all__ = [
     "open_log",

@@ -27,12 +27,11 @@ from pyetcd.bootstrap.remote import (
     Finding,
     Network,
     RemoteCluster,
-    WithoutData,
     look,
     probe_seconds,
     same_urls,
 )
-from pyetcd.bootstrap.startup_ports import Waiting
+from pyetcd.bootstrap.without_data import Waiting, WithoutData
 from pyetcd.config import Config
 from pyetcd.server.commands import COMMAND_VERSION
 from pyetcd.server.membership import Member, Membership, cluster_id

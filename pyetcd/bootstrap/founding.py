@@ -13,8 +13,8 @@ from random import Random, SystemRandom
 from typing import Final, NamedTuple, Protocol
 
 from pyetcd.bootstrap.identity import BootstrapError, Identity
-from pyetcd.bootstrap.remote import Finding, NewestBackup, WithoutData
-from pyetcd.bootstrap.startup_ports import Waiting
+from pyetcd.bootstrap.remote import Finding
+from pyetcd.bootstrap.without_data import NewestBackup, Waiting, WithoutData
 from pyetcd.config import Config
 from pyetcd.server.membership import MAX_EXACT_ID, Member, Membership, cluster_id
 from pyetcd.system.logs import NOTICE

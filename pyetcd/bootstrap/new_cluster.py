@@ -20,7 +20,7 @@ from pyetcd.bootstrap.remote import (
     running_clusters,
     same_urls,
 )
-from pyetcd.bootstrap.startup_ports import Waiting
+from pyetcd.bootstrap.without_data import Waiting
 from pyetcd.config import Config
 from pyetcd.parsers.urls import format_urls_map
 from pyetcd.server.membership import Member, Membership

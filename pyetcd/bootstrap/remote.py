@@ -13,8 +13,9 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Seque
 from contextlib import AbstractAsyncContextManager, aclosing, closing, nullcontext
 from functools import partial
 from ssl import SSLContext
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple, TypeAlias
 
+from pyetcd.bootstrap.without_data import NewestBackup, Waiting, WithoutData
 from pyetcd.config import Config
 from pyetcd.parsers.urls import Urls
 from pyetcd.server.membership import MAX_ID, BadMembers, Member, members_from_peer_json
@@ -24,9 +25,6 @@ from raft.transport.connection import dial as dial_member
 from raft.transport.dialing import StepTimeout, begin_step, step_timeout
 from raft.transport.handshake import Hello
 from raft.transport.network import HOST_OF_SOCKETS, Tcp
-
-if TYPE_CHECKING:
-    from pyetcd.bootstrap.startup_ports import Waiting
 
 log = logging.getLogger(__name__)
 
@@ -77,39 +75,6 @@ class Failure(NamedTuple):
         return self.reason.startswith(_TIMED_OUT)
 
 
-class NewestBackup(NamedTuple):
-    """The newest full backup in a member's `--backup-dir`."""
-
-    # Its file name sorts by time. "" if there is no backup.
-    path: str = ""
-    # Names the sequence of log entries that it belongs to; "" if the file is unreadable.
-    history: str = ""
-    # The last entry that can be restored, including the changes after the backup.
-    last_index: int = 0
-
-
-class WithoutData(NamedTuple):
-    """A member that looks for its cluster, see `startup_ports.py`."""
-
-    url: str
-    # With the ID that it has drawn.
-    member: Member
-    # The hash of its `-initial-cluster` and `-initial-cluster-token`.
-    flags_id: int
-    # The URLs of members with data that have dialed it.
-    dialers: tuple[str, ...]
-    reason: str = "this member has no data and is looking for its cluster"
-    # Whether its directory holds damaged or outdated data, which may be the last copy.
-    has_unusable_data: bool = False
-    # Any other reason why it cannot be part of a new cluster yet, to follow its name.
-    obstacle: str = ""
-    # The newest backup that it sees, and whether it may restore it.
-    backup: NewestBackup = NewestBackup()
-    restores: bool = False
-    # Whether it is about to create a cluster.
-    is_creating: bool = False
-
-
 Finding: TypeAlias = RemoteCluster | WithoutData | Failure
 
 
@@ -137,7 +102,7 @@ class Network(NamedTuple):
     resolve: Resolve
     ask: Ask = _ask_nobody
     # Opens the ports of a member without data, and closes them at the end of the block.
-    open_ports: "Callable[[Waiting], AbstractAsyncContextManager[object]]" = nullcontext
+    open_ports: Callable[[Waiting], AbstractAsyncContextManager[object]] = nullcontext
 
 
 async def first_cluster(

@@ -9,17 +9,16 @@ import asyncio
 import json
 from collections.abc import Coroutine, Iterable
 from random import Random
-from typing import Any, Final, NamedTuple, NoReturn, Self, cast
+from typing import Any, Final, NoReturn, Self, cast
 
-from pyetcd.bootstrap.remote import NewestBackup, WithoutData
+from pyetcd.bootstrap.without_data import NO_DATA, Dialer, Waiting
 from pyetcd.certificates.tls import Certificates
 from pyetcd.config import Config
 from pyetcd.http import TEXT_PLAIN, Limits, Listener, Request, Route, Router
 from pyetcd.http.json_body import JSON_HEAD
 from pyetcd.http.ports import Port, serve
 from pyetcd.http.tls_port import PeerNetwork
-from pyetcd.parsers.urls import Urls, address, is_secure
-from pyetcd.server.membership import Member
+from pyetcd.parsers.urls import address, is_secure
 from pyetcd.system import real_time as time
 from raft.transport import Network
 from raft.transport.handshake import UNAVAILABLE, Hello, Refusal, decode_hello
@@ -34,64 +33,6 @@ MAX_DIALERS: Final = 32
 # gRPC's code for errors after which clients try another member
 _UNAVAILABLE: Final = 14
 _METRICS: Final = b"# TYPE etcd_server_has_leader gauge\netcd_server_has_leader 0\n"
-_NO_DATA: Final = "this member has no data and is looking for its cluster"
-
-
-class Dialer(NamedTuple):
-    """A member with data that has dialed this one."""
-
-    cluster_id: int
-    # The ID of the member that it expected here.
-    expected_id: int
-    peer_urls: Urls
-
-
-class Waiting:
-    """What a member without data tells others, and learns from them."""
-
-    def __init__(self, member: Member, flags_id: int) -> None:
-        """`member` has the new ID. `flags_id` is the hash of `-initial-cluster` and its token."""
-        self.member = member
-        self.flags_id = flags_id
-        # What this member waits for.
-        self.reason = _NO_DATA
-        self.dialers: set[Dialer] = set()
-        # See `WithoutData`.
-        self.has_unusable_data = False
-        self.obstacle = ""
-        self.backup = NewestBackup()
-        self.restores = False
-        self.is_creating = False
-
-    def describe(self) -> WithoutData:
-        """Return what other members read on the page."""
-        return WithoutData(
-            self.member.peer_urls[0],
-            self.member,
-            self.flags_id,
-            tuple(sorted({url for it in self.dialers for url in it.peer_urls})),
-            has_unusable_data=self.has_unusable_data,
-            obstacle=self.obstacle,
-            backup=self.backup,
-            restores=self.restores,
-            is_creating=self.is_creating,
-        )
-
-    def page(self) -> bytes:
-        """Return the answer to `/members`."""
-        # Release 1.1 would bootstrap an empty cluster with any page that has a "member".
-        is_held = self.has_unusable_data or self.obstacle or self.backup.path
-        description = {
-            "held" if is_held else "member": self.member.encode(),
-            "flags": f"{self.flags_id:x}",
-            "dialers": self.describe().dialers,
-            "unusable": self.has_unusable_data,
-            "obstacle": self.obstacle,
-            "backup": self.backup,
-            "restores": self.restores,
-            "creating": self.is_creating,
-        }
-        return json.dumps(description).encode()
 
 
 class WaitingPorts:
@@ -195,7 +136,7 @@ class WaitingPorts:
         dialers = self._waiting.dialers
         if len(dialers) < MAX_DIALERS:
             dialers.add(Dialer(hello.cluster_id, hello.recipient, tuple(sorted(hello.peer_urls))))
-        raise Refusal(_NO_DATA, UNAVAILABLE)
+        raise Refusal(NO_DATA, UNAVAILABLE)
 
     def _answer_members(self, request: Request) -> None:
         request.respond(503, JSON_HEAD, self._waiting.page())

@@ -95,6 +95,12 @@ class GoGroup(click.Group):
         names = self.matching(cmd_name)
         return self.commands[names[0]] if len(names) == 1 else None
 
+    def complete_argument(
+        self, ctx: click.Context, param: click.Parameter, word: str
+    ) -> "list[CompletionItem]":
+        """Return the completions of an argument or path. Only the root command is asked."""
+        return []
+
     def matching(self, word: str) -> list[str]:
         """Return the commands that a word can mean."""
         if word in self.commands:
@@ -312,9 +318,9 @@ def _are_flags(args: list[str], params: Sequence[click.Parameter]) -> bool:
 
 
 def _proposals(ctx: click.Context, param: click.Parameter, word: str) -> "list[CompletionItem]":
-    from pyetcd.ctl.argument_completion import proposals
-
-    return proposals(ctx, param, word)
+    program = ctx.find_root().command
+    assert isinstance(program, GoGroup), f"{program} has no subcommands"
+    return program.complete_argument(ctx, param, word)
 
 
 def _given(command: click.Command, flags: list[str]) -> dict[str, Any]:

@@ -32,7 +32,18 @@ def _formats() -> tuple[str, ...]:
     return ("simple", "extended", "json") if is_v2_selected() else FORMATS
 
 
-class Root(GoGroup):
+class Program(GoGroup):
+    """The root command of pyetcdctl or etcdutl."""
+
+    def complete_argument(
+        self, ctx: click.Context, param: click.Parameter, word: str
+    ) -> "list[CompletionItem]":
+        from pyetcd.ctl.argument_completion import proposals
+
+        return proposals(ctx, param, word)
+
+
+class Root(Program):
     """The commands of both APIs. Those of the v2 API have a section of their own in the help."""
 
     synonyms = synonyms.V3_COMMANDS

@@ -12,7 +12,7 @@ from pyetcd.ctl.completion import completion
 from pyetcd.ctl.data_dir import backup
 from pyetcd.ctl.grammar import GoCommand, GoGroup, arguments, duration, number, string, switch
 from pyetcd.ctl.long_work import progress, text_of
-from pyetcd.ctl.main import execute, prepare_streams, pyetcdctl
+from pyetcd.ctl.main import Program, execute, prepare_streams, pyetcdctl
 from pyetcd.ctl.restore import restore
 from pyetcd.ctl.settings import Settings, pass_settings
 from pyetcd.ctl.snapshot import status
@@ -24,7 +24,7 @@ from pyetcd.version import ETCD_VERSION, major_minor
 OLDEST_VERSION: Final = (3, 5)
 
 
-class Utility(GoGroup):
+class Utility(Program):
     """The commands of etcdutl."""
 
     synonyms: ClassVar[Mapping[str, str]] = {

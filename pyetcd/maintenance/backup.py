@@ -24,7 +24,7 @@ from pyetcd.bootstrap.data_dir import UNFINISHED, flush
 from pyetcd.client.fetch import FetchError, fetch
 from pyetcd.config.flags import FLAGS
 from pyetcd.maintenance.archive.directory import private
-from pyetcd.maintenance.creating import Target, create, require_empty
+from pyetcd.maintenance.creating import SKIPPED_REVISIONS, Target, create, require_empty
 from pyetcd.maintenance.errors import BackupError, NotServed
 from pyetcd.maintenance.etcd import Data, ignore, open_snapshot_file
 from pyetcd.maintenance.reading import (
@@ -63,8 +63,6 @@ __all__ = [
 ]
 
 DEFAULT_TOKEN: Final = FLAGS["initial-cluster-token"].default
-# More than a cluster writes between a backup and its restore: 1500 revisions a second for a week.
-SKIPPED_REVISIONS: Final = 1_000_000_000
 # Time limit for the connection to a member, and for each part of its answer.
 TIMEOUT_SECONDS: Final = 60
 

@@ -18,6 +18,9 @@ from pyetcd.maintenance.errors import BackupError
 from pyetcd.step_size import StepSize
 from raft import DiskStorage, Entry, HardState, Recovered, StorageConfig, Write
 
+# More than a cluster writes between a backup and its restore: 1500 revisions a second for a week.
+SKIPPED_REVISIONS: Final = 1_000_000_000
+
 # Only root can read lost+found, which a data directory has if it is a mount point.
 _OF_NO_MEMBER: Final = (UNFINISHED, SET_ASIDE, "lost+found")
 _FILES_WITHOUT_DATA: Final = (NEW_MEMBER_ID, "LOCK")

@@ -8,7 +8,6 @@ import click
 from pyetcd.client.errors import NotEtcd
 from pyetcd.client.v2 import Client, Event, Node
 from pyetcd.ctl.grammar import GoCommand, arguments, number, string, switch, whole_seconds
-from pyetcd.ctl.other_api import note_on_v3, v3_command
 from pyetcd.ctl.settings import (
     Exit,
     Failed,
@@ -18,6 +17,7 @@ from pyetcd.ctl.settings import (
     read_value,
 )
 from pyetcd.ctl.v2.connection import Action, bad_arguments, error_text, with_client
+from pyetcd.ctl.v2.other_api import note_on_v3, v3_command
 from pyetcd.ctl.v2.output import show_event
 from pyetcd.errors import KeyNotFound
 

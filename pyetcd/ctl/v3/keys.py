@@ -23,6 +23,7 @@ from pyetcd.ctl.shell import in_quotes, key_command
 from pyetcd.ctl.v3.arguments import encoded, integer, key_range, selected
 from pyetcd.ctl.v3.command import cluster_command
 from pyetcd.ctl.v3.connection import ClusterClient, Exit, bad_arguments, failure, with_cluster
+from pyetcd.ctl.v3.other_api import note_on_v2
 from pyetcd.ctl.v3.output import (
     answer_fields,
     go_fields,
@@ -327,8 +328,6 @@ async def note_missing(
     cluster: ClusterClient, key: bytes, command: str, args: tuple[str, ...] = ()
 ) -> None:
     """Say on stderr if the v2 API has a missing key, or if it was typed without quotes."""
-    from pyetcd.ctl.other_api import note_on_v2
-
     if len(args) == 2:
         note = "Note: two arguments select the range of keys from the first up to the second."
         click.echo(

@@ -13,7 +13,7 @@ from pyetcd.maintenance.archive.catalog import History, Listing, list_folders, n
 from pyetcd.maintenance.archive.changes import ChangeFile, read_changes
 from pyetcd.maintenance.archive.full_backup import UNREADABLE, Beginning, End
 from pyetcd.maintenance.archive.location import Location
-from pyetcd.maintenance.backup import SKIPPED_REVISIONS
+from pyetcd.maintenance.creating import SKIPPED_REVISIONS
 from pyetcd.server.ancestry import Ancestry
 
 # Only a restore makes the revision jump this far.

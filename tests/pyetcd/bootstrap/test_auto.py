@@ -13,7 +13,7 @@ from pyetcd.bootstrap.auto import BREAK_SECONDS, REMIND_SECONDS, find_identity
 from pyetcd.bootstrap.founding import QUIET_SECONDS
 from pyetcd.bootstrap.new_id import draw_id, forget_id, saved_id
 from pyetcd.bootstrap.remote import Answer, Network, Unreachable
-from pyetcd.bootstrap.startup_ports import Dialer, Waiting
+from pyetcd.bootstrap.without_data import Dialer, Waiting
 from pyetcd.config import parse
 from pyetcd.parsers.urls import parse_urls_map
 from pyetcd.server.membership import Member, Membership, cluster_id

@@ -10,7 +10,7 @@ import pytest
 from pyetcd.bootstrap import BootstrapError, Hooks, Identity, NewestBackup, Plan, Start, plan
 from pyetcd.bootstrap.founding import BACKUP_SECONDS, QUIET_SECONDS, Founding
 from pyetcd.bootstrap.remote import Answer, Finding, look
-from pyetcd.bootstrap.startup_ports import Waiting
+from pyetcd.bootstrap.without_data import Waiting
 from pyetcd.config import parse
 from pyetcd.parsers.urls import parse_urls_map
 from pyetcd.server.membership import Membership, cluster_id

@@ -16,9 +16,9 @@ from click.shell_completion import get_completion_class
 
 from pyetcd.client.request import EndpointRequest
 from pyetcd.ctl.main import pyetcdctl, run
-from pyetcd.ctl.other_api import v3_command
 from pyetcd.ctl.shell import in_quotes, quote
 from pyetcd.ctl.terminal import TerminalText
+from pyetcd.ctl.v2.other_api import v3_command
 from pyetcd.testing import Server
 from tests.awkward_names import NAMES, TEXT_NAMES
 

@@ -1,4 +1,4 @@
-"""Tells people who use the keys of one API that the other API has the key that they mean.
+"""Tells users of a v2 command that the key they mean is in the v3 API.
 
 Both APIs have commands such as `get`, but separate keys. The notes go to stderr, and change no exit
 code.
@@ -6,14 +6,12 @@ code.
 
 from collections.abc import Sequence
 from typing import Final
-from urllib.parse import quote
 
 from pyetcd.client.errors import ClientError
-from pyetcd.client.request import EndpointRequest, json_object
 from pyetcd.ctl import shell
 from pyetcd.ctl.settings import Settings, is_v2_selected
 from pyetcd.ctl.v3.arguments import encoded, selected
-from pyetcd.ctl.v3.connection import ClusterClient, connect_directly
+from pyetcd.ctl.v3.connection import connect_directly
 from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse
 
 # Command of the v2 API -> what to type for the key of the v3 API
@@ -23,29 +21,6 @@ _V3_COMMANDS: Final = {
     **dict.fromkeys(("rm", "rmdir"), "del {}"),
     **dict.fromkeys(("set", "mk", "update"), "put {} VALUE"),
 }
-
-
-async def note_on_v2(cluster: ClusterClient, key: bytes, command: str) -> str:
-    """Return a note if the v2 API has a key, or a directory with keys; otherwise "".
-
-    `command` is what to type there.
-    """
-    path = "/" + key.decode(errors="surrogateescape").strip("/\0")
-    request = EndpointRequest("GET", f"/v2/keys{quote(path, errors='surrogateescape')}")
-    user = cluster.endpoints.credentials
-    # The v2 API takes passwords instead of tokens. This is the last request of the command.
-    cluster.endpoints.authorization = user.header() if user else ""
-    try:
-        answer = await cluster.endpoints.send(request)
-        node = json_object(answer.body).get("node") if answer.status == 200 else None
-    except ClientError:
-        return ""
-    if not isinstance(node, dict) or (node.get("dir") and not node.get("nodes")):
-        return ""
-    if node.get("dir"):
-        command = {"get": "ls", "rm": "rm --recursive"}[command]
-    typed = f"ETCDCTL_API=2 pyetcdctl {command} {shell.quote(path)}"
-    return f"Note: the v2 API, which has separate keys, has {path}; run: {typed}"
 
 
 def v3_command(command: str, key: str) -> str:

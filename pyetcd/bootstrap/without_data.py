@@ -1,0 +1,102 @@
+"""What a member without data tells other members about itself, and what it learns from them.
+
+`startup_ports.py` serves this description, and `remote.py` reads those of the other members.
+"""
+
+import json
+from typing import Final, NamedTuple
+
+from pyetcd.parsers.urls import Urls
+from pyetcd.server.membership import Member
+
+NO_DATA: Final = "this member has no data and is looking for its cluster"
+
+
+class NewestBackup(NamedTuple):
+    """The newest full backup in a member's `--backup-dir`."""
+
+    # Its file name sorts by time. "" if there is no backup.
+    path: str = ""
+    # Names the sequence of log entries that it belongs to; "" if the file is unreadable.
+    history: str = ""
+    # The last entry that can be restored, including the changes after the backup.
+    last_index: int = 0
+
+
+class WithoutData(NamedTuple):
+    """A member that looks for its cluster, see `startup_ports.py`."""
+
+    url: str
+    # With the ID that it has drawn.
+    member: Member
+    # The hash of its `-initial-cluster` and `-initial-cluster-token`.
+    flags_id: int
+    # The URLs of members with data that have dialed it.
+    dialers: tuple[str, ...]
+    reason: str = NO_DATA
+    # Whether its directory holds damaged or outdated data, which may be the last copy.
+    has_unusable_data: bool = False
+    # Any other reason why it cannot be part of a new cluster yet, to follow its name.
+    obstacle: str = ""
+    # The newest backup that it sees, and whether it may restore it.
+    backup: NewestBackup = NewestBackup()
+    restores: bool = False
+    # Whether it is about to create a cluster.
+    is_creating: bool = False
+
+
+class Dialer(NamedTuple):
+    """A member with data that has dialed this one."""
+
+    cluster_id: int
+    # The ID of the member that it expected here.
+    expected_id: int
+    peer_urls: Urls
+
+
+class Waiting:
+    """What a member without data tells others, and learns from them."""
+
+    def __init__(self, member: Member, flags_id: int) -> None:
+        """`member` has the new ID. `flags_id` is the hash of `-initial-cluster` and its token."""
+        self.member = member
+        self.flags_id = flags_id
+        # What this member waits for.
+        self.reason = NO_DATA
+        self.dialers: set[Dialer] = set()
+        # See `WithoutData`.
+        self.has_unusable_data = False
+        self.obstacle = ""
+        self.backup = NewestBackup()
+        self.restores = False
+        self.is_creating = False
+
+    def describe(self) -> WithoutData:
+        """Return what other members read on the page."""
+        return WithoutData(
+            self.member.peer_urls[0],
+            self.member,
+            self.flags_id,
+            tuple(sorted({url for it in self.dialers for url in it.peer_urls})),
+            has_unusable_data=self.has_unusable_data,
+            obstacle=self.obstacle,
+            backup=self.backup,
+            restores=self.restores,
+            is_creating=self.is_creating,
+        )
+
+    def page(self) -> bytes:
+        """Return the answer to `/members`."""
+        # Release 1.1 would bootstrap an empty cluster with any page that has a "member".
+        is_held = self.has_unusable_data or self.obstacle or self.backup.path
+        description = {
+            "held" if is_held else "member": self.member.encode(),
+            "flags": f"{self.flags_id:x}",
+            "dialers": self.describe().dialers,
+            "unusable": self.has_unusable_data,
+            "obstacle": self.obstacle,
+            "backup": self.backup,
+            "restores": self.restores,
+            "creating": self.is_creating,
+        }
+        return json.dumps(description).encode()

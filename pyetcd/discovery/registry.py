@@ -11,13 +11,11 @@ from contextlib import asynccontextmanager, closing
 from typing import Final
 from urllib.parse import unquote, urlencode, urlsplit
 
-from aiohttp import ClientResponse
-
 from pyetcd.discovery.options import Options
 from pyetcd.http import TEXT_PLAIN, FormError, Request, read_form
 from pyetcd.http.json_body import answer_message
 from pyetcd.parsers.urls import UrlError, is_secure, parse_urls_map
-from pyetcd.proxy.forwarding import Relay, RelayError, answer
+from pyetcd.proxy.forwarding import Relay, Relayed, RelayError, answer
 
 log = logging.getLogger(__name__)
 
@@ -201,9 +199,7 @@ class Registry:
         request.respond(200, TEXT_PLAIN, b"OK\n")
 
     @asynccontextmanager
-    async def _ask(
-        self, method: str, path: str, body: bytes = b""
-    ) -> AsyncIterator[ClientResponse]:
+    async def _ask(self, method: str, path: str, body: bytes = b"") -> AsyncIterator[Relayed]:
         """Send a request to the store. The client's own headers do not reach it."""
         headers = (*self._authorization, *(_FORM_HEADERS if body else ()))
         response = await self._relay.send(method, f"{self._base}/{path}", headers, body)

@@ -61,6 +61,8 @@ _CANCELED: Final = re.compile(
 )
 
 Headers: TypeAlias = Sequence[tuple[str, str]]
+# A response whose body has not been read yet
+Relayed: TypeAlias = ClientResponse
 
 
 class RelayError(Exception):

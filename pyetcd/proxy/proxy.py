@@ -17,8 +17,6 @@ from contextlib import ExitStack
 from functools import partial
 from typing import Final
 
-from aiohttp import ClientResponse
-
 from pyetcd.bootstrap import find_peer_urls, real_network
 from pyetcd.certificates.tls import Certificates
 from pyetcd.config import Config
@@ -36,6 +34,7 @@ from pyetcd.proxy.forwarding import (
     MaybeSent,
     NotSent,
     Relay,
+    Relayed,
     TimeLimits,
     answer,
     request_headers,
@@ -339,7 +338,7 @@ def _log_cluster_file(config: Config, file: ClusterFile, peer_urls: Urls) -> Non
     log.info('using peer urls [%s] from cluster file "%s"', " ".join(peer_urls), file.path)
 
 
-def _is_from_loop(response: ClientResponse) -> bool:
+def _is_from_loop(response: Relayed) -> bool:
     """Return whether a proxy refused a request that it had forwarded itself."""
     return response.status == 508 and PROXY_HEADER.decode() in response.headers
 

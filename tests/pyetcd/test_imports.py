@@ -1,9 +1,12 @@
 """A start consists mostly of imports, so a member does not import what only other programs use."""
 
+import re
 import subprocess
 import sys
 from pathlib import Path
 
+import pyetcd
+import raft
 from tests.cluster.processes import free_port
 
 PROGRAM = """
@@ -50,3 +53,12 @@ def test_member_imports_nothing_of_other_programs(tmp_path: Path) -> None:
     loaded = set(subprocess.run(command, stdout=subprocess.PIPE, text=True).stdout.split())
     assert "pyetcd.member" in loaded
     assert loaded & OTHERS == set()
+
+
+def test_product_uses_no_http_client_of_the_standard_library() -> None:
+    """It has `pyetcd.client.http`. import-linter rejects the clients of other libraries."""
+    imports = re.compile(
+        r"^ *(import|from) (urllib(\.| import .*)request|http(\.| import .*)client)\b", re.MULTILINE
+    )
+    files = [it for package in (pyetcd, raft) for it in Path(package.__path__[0]).rglob("*.py")]
+    assert [it for it in files if imports.search(it.read_text(encoding="utf-8"))] == []

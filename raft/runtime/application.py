@@ -58,9 +58,9 @@ class Application(Protocol[R_co]):
     server stops if the results of `apply`, or of an optional `state_digest()` method, differ too.
 
     The comparison decodes chunks of up to 16 MiB that contain JSON, pickle or msgpack, even inside
-    gzip, zlib, bz2 or xz, and ignores whitespace and the order of sets and dictionaries. Other
-    chunks are compared as bytes, so only their order may vary. A server never stops merely because
-    it has the same bytes in a different order.
+    gzip, zlib, bz2 or xz. It ignores whitespace and the order of items, but not which key or record
+    a value belongs to. Other chunks are compared as lines of fields, and never stop a server merely
+    because they have the same bytes in a different order.
     """
 
     def apply(self, command: bytes) -> R_co:

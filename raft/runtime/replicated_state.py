@@ -179,6 +179,7 @@ class ReplicatedState:
     def configured(self, configuration: Configuration) -> None:
         # `urls` already has the same servers.
         self._outcomes.voters = self._states.voters = configuration.voters
+        self._states.has_changed = True
         self._advance()
 
     @property

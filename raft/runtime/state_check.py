@@ -12,13 +12,13 @@ too, or the program has asked for it with `stop_on_divergence`.
 Comparisons begin once all initial servers have connected. They run at startup, every ten seconds
 while commands arrive, and every minute otherwise. A restarted server also compares its replayed
 state with the last digest in its log. Digesting a JSON dictionary with 100,000 entries takes about
-0.5 s of CPU time (`time.process_time` around `StateDigester`).
+1 s of CPU time (`time.process_time` around `StateDigester`).
 """
 
 import asyncio
 import logging
-from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
+from itertools import combinations
 from typing import Any, Final, NamedTuple, cast
 
 from raft.codec import pack, unpack
@@ -78,7 +78,7 @@ class StateCheck:
         """`recovered` is the log at the start. `propose` may lose an entry."""
         # The servers whose majority decides which state is right.
         self.voters: tuple[int, ...] = ()
-        # Whether a command was applied since the last question.
+        # Whether a command or a change of the servers was applied since the last question.
         self.has_changed = False
         self._server_id = server_id
         self._version = version
@@ -93,6 +93,9 @@ class StateCheck:
         self._pause_seconds: float = _PAUSE_SECONDS
         # The answers in the log to the last two questions, by question and server.
         self._answers: dict[int, dict[int, _Answer]] = {}
+        # The servers that took part in a comparison that found a difference, and in none since. One
+        # that has stopped is still wrong, so it is forgotten only when the cluster has moved on.
+        self._suspects: set[int] = set()
         self._own: _Answer | None = None
         self._task: asyncio.Task[None] | None = None
         self._timer: asyncio.TimerHandle | None = None
@@ -101,11 +104,8 @@ class StateCheck:
 
     @property
     def states_differ(self) -> bool:
-        """Whether one of the last two comparisons has found different contents."""
-        return any(
-            len({it.state.content for it in answers.values()}) > 1
-            for answers in self._answers.values()
-        )
+        """Whether a server is still suspected, or one of the last two comparisons has failed."""
+        return bool(self._suspects) or any(map(_contents_differ, self._answers.values()))
 
     def start(self) -> None:
         """Begin to ask periodically."""
@@ -136,10 +136,13 @@ class StateCheck:
         """
         if entry.data != _QUESTION:
             fields = cast("tuple[Any, ...]", unpack(entry.data[len(STATE_KEY) :]))
-            question, server_id, version, results, state = fields[:5]
+            question, server_id, version, results = fields[:4]
             if version == self._version:
-                self._count(_Answer(question, server_id, version, results, StateDigests(*state)))
+                state = StateDigests(*fields[4], *fields[5:7])
+                self._count(_Answer(question, server_id, version, results, state))
         elif entry.index >= self._latest_question:
+            if self.has_changed:
+                self._suspects.clear()
             self.has_changed = False
             if self._task is not None:
                 self._task.cancel()
@@ -177,10 +180,12 @@ class StateCheck:
         self._pause_seconds = max(_PAUSE_SECONDS, _PAUSE_PER_SECOND * seconds)
         self._own = _Answer(question, self._server_id, self._version, results, state)
         if question > self._last_recovered:
-            self._propose(STATE_KEY + pack(self._own))
+            # Release 1.2 expects three digests, and ignores the fields that follow them.
+            self._propose(STATE_KEY + pack((*self._own[:4], state[:3], *state[3:])))
         self._compare_with_earlier_run()
 
     def _count(self, answer: _Answer) -> None:
+        differed = self.states_differ
         answers = self._answers.setdefault(answer.question, {})
         answers[answer.server_id] = answer
         for question in sorted(self._answers)[:-2]:
@@ -188,11 +193,16 @@ class StateCheck:
         self._compare_with_earlier_run()
         if answer.question <= self._last_recovered:
             return
-        states = [it.state for it in answers.values()]
-        if len({it.content for it in states}) > 1:
+        if _contents_differ(answers):
+            self._suspects.update(answers)
             self._log_once(logging.ERROR, STATES_DIFFER)
             self._compare_with_majority(answers)
-        elif len({it.ordered for it in states}) > 1:
+            return
+        if len(answers) > 1:
+            self._suspects.difference_update(answers)
+        if differed and not self.states_differ:
+            self._logged.clear()  # The next difference is news again.
+        if len({it.state.ordered for it in answers.values()}) > 1:
             self._log_once(
                 logging.WARNING,
                 "the states of the servers differ, but only in the order of their contents. This "
@@ -207,13 +217,16 @@ class StateCheck:
         # Wait until this server's answer is in the log, so that the others notice it too.
         if own is None or answers.get(self._server_id) != own:
             return
-        votes = [it for it in answers.values() if it.server_id in self.voters]
-        [(content, count)] = Counter(it.state.content for it in votes).most_common(1) or [(0, 0)]
-        if 2 * count <= len(self.voters) or content == own.state.content:
+        # The voters that differ from this server in the same way, by the first digest to show it.
+        groups: dict[tuple[int, int | None], list[_Answer]] = {}
+        for it in answers.values():
+            if it.server_id in self.voters and it.state.differs(own.state):
+                content = it.state.content if it.state.flat_sum == own.state.flat_sum else None
+                groups.setdefault((it.state.flat_sum, content), []).append(it)
+        majority = max(groups.values(), key=len, default=[])
+        if 2 * len(majority) <= len(self.voters):
             return
-        majority = [it for it in votes if it.state.content == content]
-        # A set that is joined into a string has different contents, but the same bytes.
-        if all(it.state.byte_sum != own.state.byte_sum for it in majority) and (
+        if all(it.state.clearly_differs(own.state) for it in majority) and (
             self._stop_on_divergence
             or all(digests_differ((it.results, own.results)) for it in majority)
         ):
@@ -224,14 +237,14 @@ class StateCheck:
         self._log_once(
             logging.ERROR,
             f"server {self._server_id} is the one whose state differs from the majority's, so "
-            "reads from it may be wrong",
+            "reads from it may be wrong. If `capture` iterates over a set, sort it there",
         )
 
     def _compare_with_earlier_run(self) -> None:
         """Notice a changed program also if all servers were restarted with it at the same time."""
         own = self._own
         earlier = own and self._answers.get(own.question, {}).get(self._server_id)
-        if own and earlier and earlier.state.content != own.state.content:
+        if own and earlier and earlier.state.differs(own.state):
             self._log_once(
                 logging.ERROR,
                 f"after replaying its log, server {self._server_id} has a state that differs from "
@@ -245,6 +258,10 @@ class StateCheck:
         if text not in self._logged:
             self._logged.add(text)
             log.log(level, "%s", text)
+
+
+def _contents_differ(answers: dict[int, _Answer]) -> bool:
+    return any(a.state.differs(b.state) for a, b in combinations(answers.values(), 2))
 
 
 def _read_batch(chunks: Iterator[bytes]) -> list[bytes]:

@@ -36,11 +36,11 @@ class Server:
         self._process: subprocess.Popen[str] | None = None
         self.sources = ROOT
 
-    def start(self, sources: Path) -> None:
+    def start(self, sources: Path, program: Path = PROGRAM) -> None:
         self.sources = sources
         with self._log.open("a") as log:
             self._process = subprocess.Popen(
-                [sys.executable, str(PROGRAM), *self._arguments],
+                [sys.executable, str(program), *self._arguments],
                 env=os.environ | {"PYTHONPATH": str(sources)},
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
@@ -177,6 +177,71 @@ def test_release_1_1_reads_the_directory_until_a_new_operation_is_used(tmp_path:
     assert "a later release of pyetcd has written entry" in run(old, "get")
     assert run(ROOT, "snapshot") == "2\n"
     assert "UnicodeDecodeError" in run(old, "get")
+
+
+COMPARED = """
+import asyncio, json, pickle, sys, raft
+
+class Bank:
+    def __init__(self):
+        self.names = {f"user {it}" for it in range(50)}  # Each process has its own order.
+        self.balances = [["ann", 100], ["bob", 900]]
+    def apply(self, command):
+        pass
+    def capture(self):
+        names = list(self.names)
+        batches = [json.dumps(["names", names[at : at + 7]]).encode() for at in range(0, 50, 7)]
+        return [*batches, pickle.dumps([self.names, self.balances]), ",".join(names).encode()]
+    def restore(self, chunks):
+        raise NotImplementedError
+
+async def main(number, directory, ports):
+    urls = {at: f"http://127.0.0.1:{port}" for at, port in enumerate(ports.split(","), 1)}
+    bank, number = Bank(), int(number)
+    options = {"founders": urls, "stop_on_divergence": True}
+    async with raft.Server(number, bank, directory, urls[number], **options) as server:
+        states = server._find_run()._states
+        while line := await asyncio.to_thread(sys.stdin.readline):
+            if line.startswith("set"):
+                bank.balances = json.loads(line[3:])
+            elif line.startswith("compare"):
+                await server.propose(b"")
+                last = server.status().applied_index
+                states.ask()
+                while not any(at > last and len(it) == 3 for at, it in states._answers.items()):
+                    await asyncio.sleep(0.01)
+            await server.read_barrier()
+            print(json.dumps(server.status().states_differ), flush=True)
+
+asyncio.run(main(*sys.argv[1:]))
+"""
+
+
+@pytest.mark.parametrize("wrong", [1, 2], ids=["new server is wrong", "old server is wrong"])
+def test_states_are_compared_beside_release_1_2(
+    wrong: int, servers: list[Server], tmp_path: Path
+) -> None:
+    old = extract(RELEASES["1.2.0"], tmp_path)
+    if old is None:
+        pytest.skip("git does not have release 1.2")
+    program = tmp_path / "bank.py"
+    program.write_text(COMPARED)
+    for server, sources in zip(servers, (ROOT, ROOT, old), strict=True):
+        server.start(sources, program)
+    assert [it.ask("status") for it in servers] == [False] * 3
+    servers[0].ask("compare")
+    assert [it.ask("status") for it in servers] == [False] * 3
+
+    # The old server cannot tell which of the others has the swapped values.
+    servers[1].ask('set [["ann", 900], ["bob", 100]]')
+    servers[0].ask("compare")
+    assert [it.ask("status") for it in servers] == [True, True, False]
+
+    servers[1].ask('set [["ann", 100], ["bob", 900]]')
+    servers[wrong].ask('set [["ann", 100], ["bob", 901]]')
+    servers[0].ask("compare")
+    assert [it.ask("status") == "ended" for it in servers] == [it == wrong for it in range(3)]
+    assert "differs from the majority's" in servers[wrong].log
 
 
 def use(servers: list[Server], large: int = 0) -> int:

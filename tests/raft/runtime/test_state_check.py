@@ -180,6 +180,85 @@ async def test_equal_states_with_other_bytes_stop_no_server(capture: Any) -> Non
         await stop_all(cluster)
 
 
+def holding(state: bytes) -> Callable[[], Store]:
+    class Fixed(Store):
+        def capture(self) -> list[bytes]:
+            return [state]
+
+    return Fixed
+
+
+STATE, SWAPPED = holding(b'[["a",1],["b",9],["c",5]]'), holding(b'[["a",9],["b",1],["c",5]]')
+
+
+@pytest.mark.slow
+@virtual_time
+async def test_swapped_values_are_reported_each_time_until_the_server_is_repaired(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    async with Cluster(STATE, stop_on_divergence=True, **CALM) as cluster:
+        await cluster.leader()
+        for _ in range(2):
+            caplog.clear()
+            await cluster.stop(3)
+            wrong = await cluster.start(3, SWAPPED)
+            with pytest.raises(RaftError, match="differs from the majority's"):
+                await asyncio.wait_for(wrong.wait_closed(), 40)
+            await asyncio.sleep(200)
+            assert cluster.servers[1].status().states_differ
+            assert caplog.text.count(DIFFER) == 3
+            await cluster.stop(3)
+            await cluster.start(3, STATE)
+            await asyncio.sleep(10)
+            assert not cluster.servers[1].status().states_differ
+
+
+@pytest.mark.slow
+@virtual_time
+async def test_removal_of_the_diverged_server_clears_the_report() -> None:
+    programs = iter([STATE, STATE, SWAPPED])
+    async with Cluster(lambda: next(programs)(), **CALM) as cluster:
+        await asyncio.sleep(30)
+        await cluster.servers[3].read_barrier()
+        await cluster.stop(3)
+        assert cluster.servers[1].status().states_differ
+        await cluster.servers[1].remove_server(3)
+        await asyncio.sleep(100)
+        assert not cluster.servers[1].status().states_differ
+
+
+@pytest.mark.parametrize(
+    "programs",
+    [
+        [STATE, STATE, SWAPPED, SWAPPED],
+        [STATE, STATE, Store, Store],
+        [STATE, SWAPPED, holding(b'[["a",5],["b",9],["c",1]]')],
+        [holding(b"12"), holding(b"12"), holding(b"21")],
+    ],
+    ids=["tie of swaps", "tie", "all differ", "ambiguous"],
+)
+@virtual_time
+async def test_difference_stops_nobody_unless_it_is_clear_who_is_wrong(programs: Any) -> None:
+    each = iter(programs)
+    options = CALM | {"stop_on_divergence": True}
+    async with Cluster(lambda: next(each)(), len(programs), **options) as cluster:
+        await cluster.servers[1].propose(b"abc")
+        await asyncio.sleep(12)
+        for server in cluster.servers.values():
+            assert server.status().states_differ
+            await server.read_barrier()
+        await stop_all(cluster)
+
+
+@virtual_time
+async def test_ambiguous_order_on_all_servers_does_not_hide_a_wrong_value() -> None:
+    programs = iter([holding(b"abc"), holding(b"cab"), holding(b"abd")])
+    async with Cluster(lambda: next(programs)(), stop_on_divergence=True, **CALM) as cluster:
+        with pytest.raises(RaftError, match="differs from the majority's"):
+            await asyncio.wait_for(cluster.servers[3].wait_closed(), 40)
+        await stop_all(cluster)
+
+
 @pytest.mark.slow
 @virtual_time
 async def test_commands_during_a_check_cause_no_false_alarm(

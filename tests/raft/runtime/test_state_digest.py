@@ -82,6 +82,12 @@ def test_content_does_not_depend_on_the_division_into_chunks() -> None:
     assert digests(b"ann", b"bob").content != digests(b"ann", b"bod").content
 
 
+def test_digests_that_release_1_2_compares_are_unchanged() -> None:
+    """The numbers were computed by that release."""
+    chunks = b'{"a":[1,{"b":null}]}', b"\x80\x04\x8f(K\x01K\x02\x90.", b"\x92\x01\xa1a", b"12"
+    assert digests(*chunks)[:3] == (172744743731049082, 148683302830811350, 296555373)
+
+
 def test_hostile_chunks_run_no_code_and_need_no_time(capsys: pytest.CaptureFixture[str]) -> None:
     cycle: list[object] = []
     cycle += [cycle, cycle]
@@ -93,6 +99,7 @@ def test_hostile_chunks_run_no_code_and_need_no_time(capsys: pytest.CaptureFixtu
         b"\x80\x04Nr\xff\xff\xff\x7f.",  # a memo index of two billion
         b"\x80\x04(N" + b"\x85" * 2_000 + b"\x91.",
         b"\xdd\x7f\xff\xff\xff",  # an array of two billion items
+        b"\x80\x04NN\x81.",  # an object without a tuple of arguments
         b"[" * 100_000,
         pickle.dumps(cycle),
         pickle.dumps(doubled),

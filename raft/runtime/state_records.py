@@ -1,0 +1,115 @@
+"""Computes digests that tell which value belongs to which key or record, but ignore order.
+
+Each item of a collection is hashed before the items are summed. The chunks are summed without
+hashing, because they may be batches of a set that each server divides differently. If several
+chunks have the same fields, they count as records too.
+
+Some differences may be harmless: "12" and "21" can be a joined set, and `[1, ["a"]]` can be a
+worker with its jobs or the first batch of a set. They change `content`, so they are reported, but
+they also change `ambiguous`, which keeps the server running.
+"""
+
+import re
+from typing import Final
+
+from raft.runtime.state_formats import Node, contents, hash_value, is_worth_caching
+
+_PRIME: Final = 2**61 - 1
+# A chunk or a line with more items or keys is a batch, not a record.
+_MAX_ITEMS: Final = 8
+_MAX_KEYS: Final = 100
+# A batch may be below this many keys, as in {"users": {"admins": batch}}.
+_BATCH_DEPTH: Final = 3
+_COLLECTIONS: Final = (dict, list, tuple, Node)
+# In an unknown format, a line or bracket is a record, and `a`, `a=1` or `'a': 1` is a field.
+_RECORD_END: Final = re.compile(rb"[\n)\]}]")
+_FIELD: Final = re.compile(rb"[^\s,;|(\[{]+(?:(?<=:) [^\s,;|(\[{]+)?")
+
+
+class RecordDigester:
+    """Receives the chunks of one state, in any order."""
+
+    def __init__(self) -> None:
+        self._content = self._ambiguous = self._chunks = 0
+        # Changes if values move between chunks that may be batches.
+        self._division = 0
+        # The number of chunks with the same keys or field types, and their digest as records.
+        self._shapes: dict[int, tuple[int, int]] = {}
+        # By `id` and depth, because a pickle can share a value many times.
+        self._known: dict[tuple[int, int], tuple[int, int, int]] = {}
+
+    def add(self, chunk: object) -> None:
+        """Add a decoded chunk. Raises RecursionError if it is too deeply nested."""
+        self._known.clear()
+        content, strings, numbers = self._digest(chunk, 0)
+        division = strings + numbers
+        items, pairs = contents(chunk)
+        if len(items) <= _MAX_ITEMS and len(pairs) <= _MAX_KEYS:
+            nested = [it for it in items if isinstance(it, _COLLECTIONS)]
+            fields = [it for it in items if not isinstance(it, _COLLECTIONS)]
+            fields += [it for it in pairs if not isinstance(it[1], _COLLECTIONS)]
+            label = _mix(self._digest(fields, 0)[0])
+            if fields and len(nested) == 1 and not pairs:
+                # Like {"users": batch}, the chunks ["users", batch] add up to the whole set.
+                content = label * self._digest(nested[0], 1)[0]
+            types = [type(it).__name__ for it in items]
+            shape = hash_value(types) + self._digest([key for key, _ in pairs], 0)[0]
+            is_record = bool(pairs) or len(set(types)) > 1
+            # ["ann", "bob"] can be a key with its value, or a small batch.
+            if fields and (is_record or len(items) == 2):
+                count, total = self._shapes.get(shape, (0, 0))
+                self._shapes[shape] = count + 1, (total + label * content) % _PRIME
+            if is_record and len(fields) == len(items) + len(pairs):
+                division = shape
+        self._content += content
+        self._ambiguous += strings
+        self._division += _mix(division)
+        self._chunks += 1
+
+    def add_undecoded(self, chunk: bytes) -> None:
+        """Add a chunk in an unknown format. Every difference in it is ambiguous."""
+        for record in _RECORD_END.split(chunk):
+            fields = _FIELD.findall(record)
+            total = sum(map(hash_value, fields))
+            digest = _mix(total) if 1 < len(fields) <= _MAX_ITEMS else total
+            self._content += digest
+            self._ambiguous += digest
+
+    def finish(self) -> tuple[int, int]:
+        """Return the `content` and `ambiguous` digests."""
+        records = sum(total for count, total in self._shapes.values() if count > 1)
+        division = self._division if self._chunks > 1 else 0
+        return (self._content + records) % _PRIME, (self._ambiguous + division) % _PRIME
+
+    def _digest(self, value: object, depth: int) -> tuple[int, int, int]:
+        """Return the digest of a value, and the plain sums of its strings and of its numbers."""
+        if (found := self._known.get((id(value), depth))) is not None:
+            return found
+        if not isinstance(value, _COLLECTIONS):
+            leaf = hash_value(value)
+            found = (leaf, leaf, 0) if isinstance(value, str | bytes) else (leaf, 0, leaf)
+        else:
+            items, pairs = contents(value)
+            content, strings, numbers = 0 if items or pairs else 1, 0, 0
+            for key, item in pairs:
+                of_key = self._digest(key, _BATCH_DEPTH)
+                of_item = self._digest(item, min(depth + 1, _BATCH_DEPTH))
+                pair = _mix(of_key[0] + depth) * of_item[0]
+                content += pair if depth < _BATCH_DEPTH else _mix(pair)
+                strings += of_key[1] + of_item[1]
+                numbers += of_key[2] + of_item[2]
+            for item in items:
+                of_item = self._digest(item, _BATCH_DEPTH)
+                content += _mix(of_item[0])
+                strings += of_item[1]
+                numbers += of_item[2]
+            found = content % _PRIME, strings % _PRIME, numbers % _PRIME
+        if is_worth_caching(value):
+            self._known[id(value), depth] = found
+        return found
+
+
+def _mix(digest: int) -> int:
+    """Hash a digest, so that a sum of the results still tells which values were together."""
+    mixed = (digest + 1) * 0x9E3779B97F4A7C15 % _PRIME
+    return (mixed ^ mixed >> 29) ** 3 % _PRIME

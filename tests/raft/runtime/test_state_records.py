@@ -1,0 +1,204 @@
+"""Swapped values are a difference, and the order of a set never stops a server."""
+
+import gzip
+import pickle
+import random
+from collections import OrderedDict, deque
+from collections.abc import Callable, Iterator
+from types import SimpleNamespace
+from typing import Any, NamedTuple
+
+import msgpack
+import pytest
+
+from tests.raft.runtime.test_state_digest import Account, as_json, digests
+
+EQUAL, REPORTED, STOPS = "equal", "reported", "stops"
+
+
+class Transfer(NamedTuple):
+    sender: Any
+    recipient: Any
+
+
+class Thing:
+    def __init__(self, **attributes: Any) -> None:
+        self.__dict__.update(attributes)
+
+
+def verdict(first: list[bytes], second: list[bytes]) -> str:
+    ours, theirs = digests(*first), digests(*second)
+    if not ours.differs(theirs):
+        return EQUAL
+    return STOPS if ours.clearly_differs(theirs) else REPORTED
+
+
+def generate(rng: random.Random, depth: int) -> Any:
+    """Draw from few keys and values, so that many states are nearly equal."""
+    if depth == 0:
+        return rng.choice([1, 2, 12, 21, "a", "ab", "ba", None])
+    items = [generate(rng, rng.choice([0, depth - 1, depth - 1])) for _ in range(rng.randint(1, 3))]
+    return items if rng.random() < 0.5 else dict(zip(rng.sample("abc", 3), items, strict=False))
+
+
+def rebuilt(value: Any, as_list: Callable[..., Any], as_dict: Callable[..., Any]) -> Any:
+    if isinstance(value, dict):
+        return as_dict([(key, rebuilt(it, as_list, as_dict)) for key, it in value.items()])
+    if isinstance(value, list):
+        return as_list([rebuilt(it, as_list, as_dict) for it in value])
+    return value
+
+
+def shuffled(rng: random.Random, value: Any) -> Any:
+    return rebuilt(
+        value, lambda it: rng.sample(it, len(it)), lambda it: dict(rng.sample(it, len(it)))
+    )
+
+
+def canonical(value: Any) -> Any:
+    return rebuilt(value, lambda it: sorted(it, key=repr), lambda it: dict(sorted(it)))
+
+
+def places(value: Any, path: str = "") -> Iterator[tuple[str, Any, Any]]:
+    """Yield the path of each nested value, its collection, and its key there."""
+    if isinstance(value, dict | list):
+        for key in value if isinstance(value, dict) else range(len(value)):
+            yield f"{path}{key}", value, key
+            yield from places(value[key], f"{path}{key}")
+
+
+@pytest.mark.parametrize(
+    "encode",
+    [
+        as_json,
+        msgpack.packb,
+        pickle.dumps,
+        lambda it: gzip.compress(as_json(it)),
+        lambda it: pickle.dumps(rebuilt(it, tuple, lambda pairs: Thing(**dict(pairs)))),
+        lambda it: pickle.dumps(rebuilt(it, deque, OrderedDict), protocol=2),
+    ],
+)
+def test_states_are_equal_exactly_if_only_the_order_of_items_differs(encode: Any) -> None:
+    rng = random.Random(1)
+    verdicts = []
+    for _ in range(60):
+        state = generate(rng, rng.randint(2, 5))
+        other = shuffled(rng, state)
+        (path, first, key), (other_path, second, other_key) = rng.choices([*places(other)], k=2)
+        if not path.startswith(other_path) and not other_path.startswith(path):
+            first[key], second[other_key] = second[other_key], first[key]
+        verdicts.append(EQUAL if canonical(other) == canonical(state) else STOPS)
+        assert verdict([encode(state)], [encode(other)]) == verdicts[-1], (state, other)
+    assert min(verdicts.count(EQUAL), verdicts.count(STOPS)) > 10
+
+
+@pytest.mark.parametrize(
+    ("record", "one_per_chunk"),
+    [
+        (lambda name, value: {"name": name, "balance": value}, STOPS),
+        (lambda name, value: {name: value}, STOPS),
+        (lambda name, value: (name, value), STOPS),
+        (lambda name, value: ["counter", name, value], STOPS),
+        (Account, STOPS),
+        (Transfer, STOPS),
+        # These chunks look like batches of a set.
+        (lambda name, value: (name, str(value)), REPORTED),
+        (lambda name, value: (name, [value]), REPORTED),
+        (lambda name, value: {"worker": name, "jobs": [value]}, REPORTED),
+    ],
+)
+def test_swapped_records_differ_within_a_chunk_and_between_chunks(
+    record: Any, one_per_chunk: str
+) -> None:
+    state = [record("ann", 100), record("bob", 900)]
+    swapped = [record("ann", 900), record("bob", 100)]
+    for encode in [pickle.dumps] if record is Account else [as_json, msgpack.packb, pickle.dumps]:
+        assert verdict([encode(state)], [encode(swapped)]) == STOPS
+        chunks = [*map(encode, state)]
+        assert verdict(chunks, [*map(encode, swapped)]) == one_per_chunk
+        assert verdict(chunks, chunks[::-1]) == EQUAL
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "expected"),
+    [
+        (b'{"n":12,"log":[]}', b'{"n":21,"log":[]}', STOPS),
+        (b'{"a":{"b":1},"b":{"a":2}}', b'{"a":{"b":2},"b":{"a":1}}', STOPS),
+        (pickle.dumps(Transfer(1, 2)), pickle.dumps(Transfer(2, 1)), STOPS),
+        (b"12", b"13", STOPS),
+        (b"12", b"21", REPORTED),
+        (gzip.compress(b"12"), gzip.compress(b"21"), REPORTED),
+        (b'["12"]', b'["21"]', REPORTED),
+        (b"a=10,b=90", b"a=90,b=10", REPORTED),
+        (b"a,10\nb,90", b"a,90\nb,10", REPORTED),
+        (b"{'a': 10, 'b': 90}", b"{'a': 90, 'b': 10}", REPORTED),
+        (b"[('a', 10), ('b', 90)]", b"[('a', 90), ('b', 10)]", REPORTED),
+        (b"\0\1\0\2", b"\0\2\0\1", REPORTED),
+    ],
+    ids=range(12),
+)
+def test_same_bytes_in_another_order(first: bytes, second: bytes, expected: str) -> None:
+    assert verdict([first], [second]) == expected
+
+
+def batches(items: Any, size: int) -> list[Any]:
+    return [items[at : at + size] for at in range(0, len(items), size)]
+
+
+def mixed(names: list[str]) -> list[Any]:
+    return [int(it[1:]) if it < "n2" else it for it in names]
+
+
+# Each one captures a set, in batches of the given size if it has any.
+RECOGNIZED_SETS: list[Callable[[list[str], int], list[bytes]]] = [
+    lambda names, _: [it.encode() for it in names],
+    lambda names, _: [as_json({"name": it, "tags": names}) for it in names],
+    lambda names, _: [",".join(names).encode(), " ".join(names).encode()],
+    lambda names, _: [repr({"admins": names, "ages": dict.fromkeys(names, 1)}).encode()],
+    lambda names, _: [pickle.dumps([tuple(names), [Account({1}, len(it)) for it in names]])],
+    lambda names, size: ["\n".join(it).encode() for it in batches(names, size)],
+    lambda names, size: batches(as_json(mixed(names)), size),
+    lambda names, size: [as_json(it) for it in batches(names, size)],
+    lambda names, size: [as_json(it) for it in batches([[it, 1] for it in names], size)],
+    lambda names, size: [as_json(dict.fromkeys(it, 1)) for it in batches(names, size)],
+    lambda names, size: [as_json({"users": {"admins": it}}) for it in batches(names, size)],
+    lambda names, size: [as_json({"kind": "admins", "items": it}) for it in batches(names, size)],
+    lambda names, size: [msgpack.packb(["admins", it]) for it in batches(names, size)],
+    lambda names, size: [pickle.dumps(Thing(names=set(it))) for it in batches(names, size)],
+]
+AMBIGUOUS_SETS: list[Callable[[list[str], int], list[bytes]]] = [
+    lambda names, _: ["".join(it[1:].zfill(2) for it in names).encode()],
+    lambda names, _: [as_json({"admins": ",".join(names)})],
+    lambda names, _: [gzip.compress(b"\0".join(map(str.encode, names)))],
+    # Some of these batches happen to be valid msgpack.
+    lambda names, size: batches(bytes(int(it[1:]) % 2 * 0x8F + int(it[1:]) for it in names), size),
+    lambda names, size: batches(",".join(names).encode(), size),
+    lambda names, size: [as_json([",".join(it)]) for it in batches(names, size)],
+    lambda names, size: [as_json(it) for it in batches(mixed(names), size)],
+    lambda names, size: [as_json(it) for it in enumerate(batches(names, size))],
+    lambda names, size: [
+        as_json({"part": at, "items": dict.fromkeys(it, 1)})
+        for at, it in enumerate(batches(names, size))
+    ],
+    lambda names, size: [pickle.dumps(set(it), protocol=2) for it in batches(names, size)],
+    lambda names, size: [pickle.dumps(SimpleNamespace(names=it)) for it in batches(names, size)],
+]
+
+
+@pytest.mark.parametrize("capture", RECOGNIZED_SETS + AMBIGUOUS_SETS)
+def test_order_of_a_set_stops_no_server(capture: Callable[[list[str], int], list[bytes]]) -> None:
+    rng = random.Random(1)
+    names = [f"n{it}" for it in range(22)]
+    for size in (2, 3, 4, 5, 10, 21):
+        chunks, others = capture(names, size), capture(shuffled(rng, names), size)
+        assert verdict(chunks, others) != STOPS
+        # Batches of two look like keys with their values.
+        if capture in RECOGNIZED_SETS and size > 2:
+            assert verdict(chunks, others) == EQUAL
+
+
+def test_shared_objects_are_digested_once() -> None:
+    value: Any = 1
+    for _ in range(25):
+        value = Transfer(value, {"a": value, "b": value})
+    assert verdict([pickle.dumps(value)], [pickle.dumps(value.sender)]) == STOPS

@@ -12,6 +12,8 @@ from mypy_extensions import i64
 from pyetcd.http.budget import HEADER_FIELD_BYTES
 
 Field: TypeAlias = tuple[bytes, bytes]
+# A field in the decoder, which compares them by identity. mypyc would copy a tuple of fixed length.
+_Entry: TypeAlias = tuple[bytes, ...]
 
 # The size of the tables. A client can choose a smaller one for the fields that it receives.
 TABLE_BYTES: Final = 4096
@@ -26,7 +28,7 @@ _MAX_INDEXED_BYTES: Final = 128
 # An integer has at most this many bytes after the first one.
 _MAX_SHIFT: Final = 28
 
-_STATIC_TABLE: Final[tuple[Field, ...]] = (
+_STATIC_TABLE: Final[tuple[_Entry, ...]] = (
     (b":authority", b""),
     (b":method", b"GET"),
     (b":method", b"POST"),
@@ -137,15 +139,17 @@ class Decoder:
         # The memory that the last headers need; 0 if they are those of the block before.
         self.new_bytes = 0
         # The newest field is the last one.
-        self._table: list[Field] = []
-        self._table_bytes = 0
-        self._limit = TABLE_BYTES
-        # Clients often send the last block again. It means the same until the table changes.
-        self._last_block = b""
+        self._table: list[_Entry] = []
+        self._table_bytes: i64 = 0
+        self._limit: i64 = TABLE_BYTES
+        # The previous request, unless it was large or repeated a name. Clients usually send the
+        # same block again, or one that differs in a single value such as a deadline.
+        self._last_fields: list[_Entry] = []
         self._last_headers: dict[bytes, bytes] = {}
+        self._last_bytes: i64 = 0
+        # Empty if the block changed the table, because it would mean something else a second time.
+        self._last_block = b""
         self._has_table_changed = False
-        # The names in the last block, which stay the same when a value such as a deadline changes
-        self._last_names: list[bytes] | None = None
         # The last `_last_headers` that `is_request` has accepted
         self._valid_headers: dict[bytes, bytes] | None = None
 
@@ -159,30 +163,51 @@ class Decoder:
             return self._last_headers
         self._has_table_changed = False
         fields = self._read_fields(block)
+        headers = self._update_last(fields)
+        if headers is None:
+            headers = self._collect(fields)
+        total = self._last_bytes
+        self.new_bytes = 2 * total + (HEADER_FIELD_BYTES - 2 * _FIELD_OVERHEAD) * len(headers)
+        # Every idle connection would keep a large block outside of its budget.
+        if total <= TABLE_BYTES and len(block) <= TABLE_BYTES and len(headers) == len(fields):
+            self._last_fields, self._last_headers = fields, headers
+            self._last_block = b"" if self._has_table_changed else block
+        else:
+            self._last_fields, self._last_headers, self._last_block = [], {}, b""
+        return headers
+
+    def _update_last(self, fields: list[_Entry]) -> dict[bytes, bytes] | None:
+        """Return a copy of the last headers with new values, or None if the names differ."""
+        last = self._last_fields
+        if not last or len(fields) != len(last):
+            return None
+        headers, total = self._last_headers.copy(), self._last_bytes
+        for field, known in zip(fields, last):  # noqa: B905, because mypyc optimizes only this form
+            if field is not known:
+                name, value = field[0], field[1]
+                if name != known[0]:
+                    return None
+                headers[name] = value
+                total += len(value) - len(known[1])
+        self._last_bytes = total
+        return headers if total <= HEADER_BYTES else None
+
+    def _collect(self, fields: list[_Entry]) -> dict[bytes, bytes]:
+        """Return the headers that the fields make up, which are empty if they are too large."""
         total = sum(map(len, chain.from_iterable(fields))) + _FIELD_OVERHEAD * len(fields)
         self.is_too_large = total > HEADER_BYTES
         if self.is_too_large:
             fields, total = [], 0
-        headers = dict(fields)
-        names = list(headers)
-        if len(names) < len(fields):
-            names = [name for name, _ in fields]
-            headers.update(reversed(fields))
-        if names != self._last_names:
-            self.pseudo_fields = _count_pseudo_fields(names)
-        self.new_bytes = 2 * total + (HEADER_FIELD_BYTES - 2 * _FIELD_OVERHEAD) * len(headers)
-        # Not a large block, because every idle connection would keep it outside of its budget.
-        is_small = total <= TABLE_BYTES and len(block) <= TABLE_BYTES and not self.is_too_large
-        self._last_names = names if is_small else None
-        if is_small and not self._has_table_changed:
-            self._last_block, self._last_headers = block, headers
-        else:
-            self._last_block, self._last_headers = b"", {}
+        self._last_bytes = total
+        self.pseudo_fields = _count_pseudo_fields([field[0] for field in fields])
+        headers: dict[bytes, bytes] = {}
+        for field in fields:
+            headers.setdefault(field[0], field[1])
         return headers
 
-    def _read_fields(self, block: bytes) -> list[Field]:
+    def _read_fields(self, block: bytes) -> list[_Entry]:
         """Return all fields of a block, and update the table. Raises HeaderError."""
-        fields: list[Field] = []
+        fields: list[_Entry] = []
         table = self._table
         position: i64 = 0
         end: i64 = len(block)
@@ -213,9 +238,10 @@ class Decoder:
                     if _is_forbidden(name):
                         self.has_forbidden_names = True
                 value, position = _read_text(block, position)
-                fields.append((name, value))
+                field: _Entry = (name, value)
+                fields.append(field)
                 if is_added:
-                    self._add(name, value)
+                    self._add(field)
         return fields
 
     def is_request(self, headers: dict[bytes, bytes]) -> bool:
@@ -234,7 +260,7 @@ class Decoder:
             self._valid_headers = headers
         return is_valid
 
-    def _field(self, index: i64) -> Field:
+    def _field(self, index: i64) -> _Entry:
         if 0 < index <= _STATIC_COUNT:
             return _STATIC_TABLE[index - 1]
         position: i64 = len(self._table) + _STATIC_COUNT - index
@@ -242,9 +268,9 @@ class Decoder:
             raise HeaderError(f"no field has the index {index}")
         return self._table[position]
 
-    def _add(self, name: bytes, value: bytes) -> None:
-        self._table.append((name, value))
-        self._table_bytes += len(name) + len(value) + _FIELD_OVERHEAD
+    def _add(self, field: _Entry) -> None:
+        self._table.append(field)
+        self._table_bytes += len(field[0]) + len(field[1]) + _FIELD_OVERHEAD
         self._shrink()
 
     def _resize(self, size: int) -> None:
@@ -257,8 +283,8 @@ class Decoder:
         """Remove the oldest fields until the others fit."""
         self._has_table_changed = True
         while self._table_bytes > self._limit:
-            name, value = self._table.pop(0)
-            self._table_bytes -= len(name) + len(value) + _FIELD_OVERHEAD
+            field = self._table.pop(0)
+            self._table_bytes -= len(field[0]) + len(field[1]) + _FIELD_OVERHEAD
 
 
 class Encoder:

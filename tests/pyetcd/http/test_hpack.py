@@ -123,3 +123,44 @@ def test_pseudo_headers_are_counted_again_when_the_names_change() -> None:
         decoder.decode(block)
         counts.append(decoder.pseudo_fields)
     assert counts == [3, -1, 3, -1, 0]
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_result_does_not_depend_on_the_previous_request(seed: int) -> None:
+    """A long-lived decoder agrees with a new one while single fields change, as deadlines do."""
+    rng = random.Random(seed)
+    names = [b":method", b":scheme", b":path", b"te", b"grpc-timeout", b"token", b"connection"]
+    values = [b"", b"trailers", b"/a", b"4999950u", b"x" * 3000, b"x" * (HEADER_BYTES - 100)]
+    fields = [(b":method", b"POST"), (b":scheme", b"http"), (b":path", b"/"), (b"te", b"trailers")]
+    fields += [(b"grpc-timeout", b"5S"), (b"token", b"a")]
+    encoder, decoder = hpack.Encoder(), Decoder()
+    earlier = []
+    for _ in range(30):
+        changed, at = fields.copy(), rng.randrange(len(fields))
+        name = rng.choice(names) if rng.random() < 0.2 else fields[at][0]
+        changed[at] = (name, rng.choice(values))
+        fresh = Decoder()
+        expected = fresh.decode(hpack.Encoder().encode(changed, huffman=False))
+        headers = decoder.decode(encoder.encode(changed, huffman=False))
+        assert headers == expected
+        assert decoder.is_request(headers) == fresh.is_request(expected)
+        assert decoder.is_too_large == fresh.is_too_large
+        assert decoder.pseudo_fields == fresh.pseudo_fields
+        assert decoder.new_bytes in (fresh.new_bytes, 0)
+        earlier.append((headers, expected))
+        if rng.random() < 0.3:
+            fields = changed
+    # Earlier requests may still be running.
+    assert all(headers == expected for headers, expected in earlier)
+
+
+@pytest.mark.sources_only
+def test_new_deadline_does_not_make_the_decoder_collect_all_fields_again(monkeypatch) -> None:
+    counted = []
+    monkeypatch.setattr("pyetcd.http.hpack._count_pseudo_fields", counted.append)
+    encoder, decoder = hpack.Encoder(), Decoder()
+    # The deadlines evict the other fields from the table several times.
+    for number in range(300):
+        headers = {b":path": b"/etcdserverpb.KV/Put", b"grpc-timeout": b"%du" % number}
+        assert decoder.decode(encoder.encode(headers)) == headers
+    assert len(counted) == 1

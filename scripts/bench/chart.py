@@ -6,15 +6,13 @@ from typing import Final
 from matplotlib.figure import Figure
 
 DOCS: Final = Path(__file__).resolve().parents[2] / "docs"
-# The rows to draw, and their labels
+# The rows to draw, and their labels. All have the same load.
 ROWS: Final = {
-    "Put, 64 connections": "Put",
+    "Put, 4 connections with 64 streams each": "Put",
     "three members: Put": "Put, three members",
     "Txn that compares a revision": "Transaction",
     "Range of one key, linearizable": "Get",
     "Range of 100 keys": "Range of 100 keys",
-    "events to 1,000 watches": "Watch events",
-    "LeaseKeepAlive": "Lease keep-alive",
 }
 COLORS: Final = {"compiled": "#0969da", "uncompiled": "#afb8c1"}
 
@@ -36,7 +34,9 @@ def main() -> None:
         axes.bar_label(bars, fmt="%.1f", padding=2, fontsize=8)
     axes.axvline(1, color="#24292f", linewidth=1, linestyle="--", label="etcd", zorder=0)
     axes.set_yticks(range(len(ROWS)), ROWS.values())
-    axes.set_xlabel("Throughput as a multiple of etcd 3.7's, on two cores")
+    figure.supxlabel(
+        "Throughput as a multiple of etcd 3.7's (two cores, 256 streams, deadlines)", size=10
+    )
     axes.invert_yaxis()
     axes.spines[["top", "right"]].set_visible(False)
     axes.legend(frameon=False, loc="lower right")

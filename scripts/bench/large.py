@@ -78,7 +78,7 @@ WORKLOAD: Final = Workload(
         "large data: loading {megabytes:,} MB",
         "large data: memory afterwards",
         "large data: rewriting everything",
-        "large data: longest Put meanwhile",
+        "large data: slowest Put during the rewrite",
         "large data: peak memory",
         "large data: disk",
         "large data: saving a snapshot",

@@ -20,10 +20,10 @@ def etcd_program(path: str) -> str:
     """Return the absolute path of an etcd, because members start in other directories."""
     program = shutil.which(path)
     if program is None:
-        raise argparse.ArgumentTypeError(f"{path} is no program")
+        raise argparse.ArgumentTypeError(f"{path} is not a program")
     program = os.path.abspath(program)
     if version_of(program) is None:
-        raise argparse.ArgumentTypeError(f"{path} is no etcd")
+        raise argparse.ArgumentTypeError(f"{path} is not etcd")
     return program
 
 

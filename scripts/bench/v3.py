@@ -95,7 +95,12 @@ def mixed(reads: Iterator[bytes], writes: Iterator[bytes], count: int) -> Iterat
 # ------------------------------------------------------------------------------------- the clients
 
 
-def put(streams: int = 1, *, has_deadlines: bool = False) -> Create:
+def timed(*paths: str) -> list[tuple[bytes, bytes]]:
+    """Return headers with deadlines, which real clients send with each request."""
+    return headers(*paths, has_deadlines=True)
+
+
+def put(streams: int = 1, *, has_deadlines: bool = True) -> Create:
     return lambda at, keys, values: Calls(
         at, headers(PUT, has_deadlines=has_deadlines), writes(PutRequest, keys, values), streams
     )
@@ -106,12 +111,12 @@ def put_once(at: Address, keys: Sequence[bytes], values: Values) -> Calls:
 
 
 def compare_and_put(streams: int) -> Create:
-    return lambda at, keys, values: Calls(at, headers(TXN), writes(txn, keys, values), streams)
+    return lambda at, keys, values: Calls(at, timed(TXN), writes(txn, keys, values), streams)
 
 
 def get(streams: int = 1, *, serializable: bool = False) -> Create:
     return lambda at, keys, _: Calls(
-        at, headers(RANGE), reads(keys, serializable=serializable), streams
+        at, timed(RANGE), reads(keys, serializable=serializable), streams
     )
 
 
@@ -120,13 +125,13 @@ def get_once(at: Address, keys: Sequence[bytes], _values: Values) -> Calls:
 
 
 def get_100(streams: int) -> Create:
-    return lambda at, keys, _: Calls(at, headers(RANGE), reads_of_100(keys), streams)
+    return lambda at, keys, _: Calls(at, timed(RANGE), reads_of_100(keys), streams)
 
 
 def get_and_put(streams: int) -> Create:
     return lambda at, keys, values: Calls(
         at,
-        headers(RANGE, RANGE, RANGE, RANGE, PUT),
+        timed(RANGE, RANGE, RANGE, RANGE, PUT),
         mixed(reads(keys), writes(PutRequest, keys, values), 4),
         streams,
     )
@@ -219,13 +224,13 @@ WORKLOADS: Final = (
     _row("Put, 1 client", put(), 1),
     _row("Put, 64 connections", put(), 64),
     _row("Put, 4 connections with 64 streams each", put(MANY)),
-    _row("the same with deadlines", put(MANY, has_deadlines=True)),
+    _row("the same without deadlines", put(MANY, has_deadlines=False)),
     _row("Txn that compares a revision", compare_and_put(MANY)),
     _row("Range of one key, 1 client", get(serializable=True), 1, values_read=1),
     _row("Range of one key, serializable", get(MANY, serializable=True), values_read=1),
     _row("Range of one key, linearizable", get(MANY), values_read=1),
     _row("80 % linearizable Range, 20 % Put", get_and_put(MANY), values_read=0.75),
-    _row("Range of 100 keys", get_100(4), values_read=100),
+    _row("Range of 100 keys", get_100(MANY), values_read=100),
     _row("three members: Put", put(MANY), members=3),
     _row("three members: linearizable Range", get(MANY), members=3, values_read=1),
     Workload(("events to {watches:,} watches",), watching),

@@ -127,7 +127,7 @@ def throughput(
 
 LOADING: Final = (
     "loading {loaded:,} keys",
-    "longest request meanwhile",
+    "slowest request during loading",
     "memory afterwards",
     "disk afterwards",
     "restart with {loaded:,} keys",

@@ -89,7 +89,7 @@ def test_relative_path_of_etcd_becomes_absolute(tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize(
-    ("path", "reason"), [("no/etcd", "no/etcd is no program"), ("true", "true is no etcd")]
+    ("path", "reason"), [("no/etcd", "no/etcd is not a program"), ("true", "true is not etcd")]
 )
 def test_wrong_program_for_etcd_is_refused(monkeypatch, capsys, path, reason):
     monkeypatch.setattr(sys, "argv", ["benchmark", "--etcd", path])

@@ -1,7 +1,7 @@
-"""What depends on the variables of an installation. The rest is in pyproject.toml.
+"""The parts of the build that depend on environment variables. The rest is in pyproject.toml.
 
-PYETCD_COMPILE=1 compiles the hot path with mypyc. Otherwise an installation runs the sources, and
-takes seconds instead of minutes. PYETCD_AS_ETCD=1 also installs the programs under etcd's names.
+PYETCD_COMPILE=1 compiles the hot path with mypyc; without it, pyetcd runs as plain Python.
+PYETCD_AS_ETCD=1 also installs the programs under etcd's names.
 """
 
 import os
@@ -11,9 +11,12 @@ import subprocess
 import sys
 import sysconfig
 import tempfile
+from collections import defaultdict
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from setuptools import setup
+from setuptools.command.build_ext import build_ext
 
 # The modules that most requests pass through. Each one adds some seconds to the build.
 # Commands are not among them, because they read their own annotations, which mypyc simplifies.
@@ -185,12 +188,14 @@ def extensions(directory):
     require_compiler()
     from mypyc.build import mypycify
 
+    report("translating Python to C")
     options = ["--config-file=", f"--cache-dir={directory}/mypy", "--ignore-missing-imports"]
     found = mypycify(
         [*options, *COMPILED["raft"], *COMPILED["pyetcd"]],
-        opt_level="2",
+        # -O2 takes much longer to build, and makes members hardly faster.
+        opt_level="1",
         debug_level="0",
-        # With all modules of a package in one file, the compiler needs half as much time again.
+        # One C file per module, so that they can be compiled in parallel.
         multi_file=True,
         separate=[(paths, package) for package, paths in COMPILED.items()],
         target_dir=f"{directory}/c",
@@ -199,6 +204,61 @@ def extensions(directory):
         # Hidden functions are called directly. Each file defines the table of the other package.
         extension.extra_compile_args += ["-fvisibility=hidden", "-fcommon"]
     return found
+
+
+def report(progress):
+    """Print a line of progress, which `pip --verbose` and the Makefile show."""
+    print(f"compiling pyetcd: {progress}", flush=True)
+
+
+class ParallelBuild(build_ext):
+    """Compiles the C files on all cores, where setuptools would use one core per extension."""
+
+    def build_extensions(self):
+        cores = os.sched_getaffinity(0) if hasattr(os, "sched_getaffinity") else ()
+        self.parallel = len(cores) or os.cpu_count() or 1
+        folders = {folder for it in self.extensions for folder in it.include_dirs}
+        compiler = [
+            *self.compiler.compiler_so,
+            *self.extensions[0].extra_compile_args,
+            *(f"-I{it}" for it in [*sorted(folders), *self.compiler.include_dirs]),
+        ]
+        sources = {path for it in self.extensions for path in it.sources}
+        with ThreadPoolExecutor(self.parallel) as pool:
+            compile_all(pool, compiler, sources)
+        for it in self.extensions:
+            it.extra_objects, it.sources = [f"{path}.o" for path in it.sources], []
+        report("linking")
+        super().build_extensions()
+
+
+def compile_all(pool, compiler, sources):
+    """Compile each FILE to FILE.o, and parse the headers that several files start with once."""
+    by_includes = defaultdict(list)
+    for path in sources:
+        includes = re.match(r'(#include .*\.h[>"]\n)*', Path(path).read_text("utf-8"))[0]
+        by_includes[includes].append(path)
+    commands = {path: [*compiler, "-c", path, "-o", f"{path}.o"] for path in sources}
+
+    def precompile(includes, paths):
+        header = Path(f"{paths[0]}.h")
+        header.write_text(includes, "utf-8")
+        command = [*compiler, "-x", "c-header", header, "-o", f"{header}.gch"]
+        # A compiler without precompiled headers parses them for each file.
+        if subprocess.run(command, capture_output=True).returncode == 0:
+            for path in paths:
+                commands[path] += ["-include", header]
+
+    shared = {text: paths for text, paths in by_includes.items() if text and len(paths) > 1}
+    list(pool.map(precompile, shared, shared.values()))
+    # The largest files go first, so that all cores finish at about the same time.
+    ordered = sorted(sources, key=os.path.getsize, reverse=True)
+    total, done = sum(map(os.path.getsize, ordered)), 0
+    results = pool.map(subprocess.check_call, [commands[path] for path in ordered])
+    for path, _ in zip(ordered, results, strict=True):
+        before, done = done, done + os.path.getsize(path)
+        if 10 * done // total > 10 * before // total:
+            report(f"{100 * done // total} % of the C code")
 
 
 def is_set(variable):
@@ -250,5 +310,6 @@ with tempfile.TemporaryDirectory() as build:
             "pyinstaller40": ["hook-dirs = pyetcd.pyinstaller:hook_directories"],
         },
         ext_modules=extensions(build) if compiles and "bdist_wheel" in sys.argv else [],
-        options={"build": {"build_base": build}, "build_ext": {"parallel": len(COMPILED)}},
+        options={"build": {"build_base": build}},
+        cmdclass={"build_ext": ParallelBuild},
     )

@@ -12,6 +12,7 @@ RUNTIME := .venv/runtime.stamp
 TOOLS := .venv/tools.stamp
 PYTEST := $(BIN)/python -m pytest
 SITE := .venv/site.stamp
+COMPILED_RUNTIME := build/wheel/runtime.stamp
 WHEEL := build/wheel/installed.stamp
 CONDA := build/conda/installed.stamp
 SEAWEEDFS := build/seaweedfs/installed.stamp
@@ -28,12 +29,20 @@ unexport PYTHONDONTWRITEBYTECODE
 .PHONY: test-pure test-wheel test-conda seaweedfs wheel release golden sim sim-pyetcd sim-ci soak faults
 .PHONY: mutants mutation-test bench run start kill docs site site-serve messages ci clean
 
-# PYTHONPATH, because .venv may hold a copy of the sources.
+# `make run COMPILED=1` runs the compiled wheel, and `make run` the sources, even if .venv holds a copy.
+ifeq ($(filter-out 0,$(COMPILED)),)
 run: $(RUNTIME)
 	@exec env PYTHONPATH=. $(BIN)/python scripts/local_cluster.py
+else
+run: $(COMPILED_RUNTIME)
+	@exec build/wheel/bin/python scripts/local_cluster.py
+endif
 
-start kill: $(RUNTIME)
-	@PYTHONPATH=. $(BIN)/python scripts/local_cluster.py $@ $(or $(MEMBER),$(error say which: make $@ MEMBER=infra0))
+# These use the environment that `make run` has created.
+start kill: RUNNING = $(dir $(firstword $(wildcard $(BIN)/pyetcd build/wheel/bin/pyetcd)))
+start kill:
+	@PYTHONPATH=. $(or $(RUNNING),$(error no cluster is running; start one with: make run))python \
+		scripts/local_cluster.py $@ $(or $(MEMBER),$(error name a member: make $@ MEMBER=infra0))
 
 test: $(TOOLS)
 	$(PYTEST) -m "not slow" --durations=10
@@ -233,10 +242,17 @@ $(SEAWEEDFS):
 	micromamba create --quiet --yes --prefix $(CURDIR)/build/seaweedfs --channel conda-forge seaweedfs=4.18
 	touch $@
 
+# pip shows the progress of a build only among all its other output.
+$(COMPILED_RUNTIME): pyproject.toml setup.py $(shell find raft pyetcd -name '*.py')
+	@echo "compiling pyetcd into build/wheel: about a minute on two cores"
+	@$(PYTHON) -m venv --clear build/wheel
+	@PYETCD_COMPILE=1 build/wheel/bin/python -m pip install --verbose . 2>&1 \
+		| tee build/wheel/pip.log | grep --line-buffered -o 'compiling pyetcd: .*' || true
+	@test -x build/wheel/bin/pyetcd || { tail -n 40 build/wheel/pip.log; exit 1; }
+	@touch $@
+
 # The checkout comes last on the path: `tests` and `scripts` are found there, raft and pyetcd are not.
-$(WHEEL): pyproject.toml setup.py $(shell find raft pyetcd -name '*.py')
-	@echo "compiling a wheel and installing it into build/wheel: some minutes"
-	$(PYTHON) -m venv --clear build/wheel
-	PYETCD_COMPILE=1 build/wheel/bin/python $(PIP) '.[dev]'
+$(WHEEL): $(COMPILED_RUNTIME)
+	build/wheel/bin/python $(PIP) 'pyetcd-server[dev]'
 	$(INSTALLED) -c 'import site; open(site.getsitepackages()[0] + "/checkout.pth", "w").write("$(CURDIR)")'
 	touch $@

@@ -1,6 +1,6 @@
 """Runs a cluster of three members on this machine: infra0, infra1 and infra2.
 
-`make run` starts the cluster and serves its web page, which has buttons that kill, pause, isolate
+`make run` starts the cluster and serves the web UI, which has buttons that kill, pause, isolate
 and start members. `make kill MEMBER=infra0` and `make start MEMBER=infra0` do the same through a
 Unix socket. Data and logs are in `local-cluster`; the next run continues with that data.
 """
@@ -8,6 +8,7 @@ Unix socket. Data and logs are in `local-cluster`; the next run continues with t
 import argparse
 import asyncio
 import json
+import os
 import signal
 import socket
 import sys
@@ -27,13 +28,15 @@ COMMANDS: Final = ("kill", "pause", "isolate", "start")
 DIRECTORY: Final = Path("local-cluster")
 CONTROL: Final = DIRECTORY / "control.sock"
 # infra0 serves clients at the base port, and members at the next two: one that it advertises, and
-# the one behind `Network`. infra1 adds 1000 to each. The page is at the port before the base port.
+# the one behind `Network`. infra1 adds 1000 to each. The web UI is one below the base port.
 PORT_STEP: Final = 1000
 POLL_SECONDS: Final = 0.1
 STOP_SECONDS: Final = 5.0
+# The pyetcdctl of this environment, as seen from the checkout
+CTL: Final = os.path.relpath(Path(sys.executable).with_name("pyetcdctl"), Path(__file__).parents[1])
 
 SUMMARY: Final = """
-The cluster is ready. Open its page, and click "Kill" to see how the members elect a new leader:
+The cluster is ready. Open the web UI, and click "Kill" to watch the members elect a new leader:
   {3}
 
 Clients can connect to any member:
@@ -42,9 +45,9 @@ Clients can connect to any member:
   infra2  {2}
 
 Try this in another terminal:
-  .venv/bin/pyetcdctl --endpoints={0} put message hello
+  {ctl} --endpoints={0} put message hello
   make kill MEMBER=infra0
-  .venv/bin/pyetcdctl --endpoints={1} get message
+  {ctl} --endpoints={1} get message
   make start MEMBER=infra0
 
 Press Ctrl-C to stop the cluster."""
@@ -79,13 +82,13 @@ class LocalCluster:
                 await self.wait_ready(name)
             await self.serve_page()
             page_url = f"http://127.0.0.1:{self.page_port}/"
-            print(SUMMARY.format(*map(self.client_url, NAMES), page_url), flush=True)
+            print(SUMMARY.format(*map(self.client_url, NAMES), page_url, ctl=CTL), flush=True)
             await asyncio.Event().wait()
         finally:
             await self.stop()
 
     async def serve_page(self) -> None:
-        """Serve the web page and its buttons, and the commands of other terminals."""
+        """Serve the web UI and its buttons, and the commands of other terminals."""
         files = Files(lambda: map(self.client_url, NAMES), has_buttons=True)
         buttons = [
             Route(
@@ -113,13 +116,14 @@ class LocalCluster:
             "listen-peer-urls": f"http://127.0.0.1:{self.ports[name] + 2}",
             "initial-advertise-peer-urls": peers[name],
             "initial-cluster": ",".join(f"{each}={url}" for each, url in peers.items()),
-            # The page talks to the members.
+            # The web UI talks to the members.
             "cors": f"http://127.0.0.1:{self.page_port},http://localhost:{self.page_port}",
         }
         with log_path(name).open("ab") as log:
             self.processes[name] = await asyncio.create_subprocess_exec(
-                *(sys.executable, "-m", "pyetcd"),
-                *(f"-{flag}={value}" for flag, value in flags.items()),
+                # With -P, sources in the current directory do not hide a compiled installation.
+                *(sys.executable, "-P", "-m", "pyetcd"),
+                *(f"--{flag}={value}" for flag, value in flags.items()),
                 stdin=asyncio.subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
@@ -128,7 +132,7 @@ class LocalCluster:
             )
 
     async def wait_ready(self, name: str) -> None:
-        """Wait until a member is healthy; without a majority, until it answers."""
+        """Wait until a member is healthy; without quorum, until it responds."""
         while True:
             status = await health_status(self.ports[name])
             connected = [each for each in NAMES if self.state(each) == "running"]
@@ -142,7 +146,7 @@ class LocalCluster:
             await asyncio.sleep(POLL_SECONDS)
 
     def show_members(self, request: Request) -> None:
-        """Answer with the state of each member."""
+        """Respond with the state of each member."""
         states = {name: self.state(name) for name in NAMES}
         request.respond(200, b"Content-Type: application/json\r\n", json.dumps(states).encode())
 
@@ -155,7 +159,7 @@ class LocalCluster:
         return "isolated" if name in self.network.unplugged else "running"
 
     def obey(self, name: str, command: str, request: Request) -> None:
-        """Carry out a command, then answer."""
+        """Carry out a command, then respond."""
 
         async def carry_out() -> None:
             try:
@@ -175,7 +179,7 @@ class LocalCluster:
             if state == "running":
                 raise LocalClusterError(f"{name} is already running")
             async with self.is_launching:
-                # Another page can have started it meanwhile.
+                # Another browser tab may have started it meanwhile.
                 if name not in self.running():
                     await self.launch(name)
             self.processes[name].send_signal(signal.SIGCONT)
@@ -231,7 +235,7 @@ def log_path(name: str) -> Path:
 
 
 async def health_status(port: int) -> int:
-    """Return the HTTP status of a member's /health, or 0 if it does not answer."""
+    """Return the HTTP status of a member's /health, or 0 if it does not respond."""
     try:
         reader, writer = await asyncio.open_connection("127.0.0.1", port)
     except OSError:
@@ -266,7 +270,7 @@ async def run(base_port: int) -> None:
 
 
 def send(command: str, name: str) -> str:
-    """Send a command to the running cluster and return its answer."""
+    """Send a command to the running cluster and return its response."""
     with socket.socket(socket.AF_UNIX) as connection:
         try:
             connection.connect(str(CONTROL))

@@ -76,6 +76,7 @@ simulated faults, and `testing/` provides in-memory clusters for testing your ow
 
 # ruff: noqa: E402
 
+from importlib import import_module
 from typing import TYPE_CHECKING
 
 from raft.assertions import keep_assertions
@@ -116,15 +117,9 @@ from raft.membership import (
     encode_change,
 )
 from raft.messages import Append, AppendResponse, Envelope, PreVoteResponse, VoteResponse
-from raft.runtime.application import Application, ApplicationWithContext, Context, Frozen
-from raft.runtime.blocking import BlockingServer
-from raft.runtime.force_new_cluster import force_new_cluster, remove_others
 from raft.runtime.node import Leadership, Node
 from raft.runtime.peer_events import PeerEvents
-from raft.runtime.server import Server
 from raft.runtime.snapshot_policy import SnapshotPolicy
-from raft.runtime.status import PeerStatus, ServerStatus
-from raft.runtime.tls import TLS
 from raft.storage.disk import DirectoryInUse, DiskStorage, StorageConfig, bootstrap
 from raft.storage.format_1 import read_snapshot_1, read_storage_1
 from raft.storage.inspection import (
@@ -148,6 +143,14 @@ from raft.types import (
     HardState,
     SnapshotMeta,
 )
+
+if TYPE_CHECKING:
+    from raft.runtime.application import Application, ApplicationWithContext, Context, Frozen
+    from raft.runtime.blocking import BlockingServer
+    from raft.runtime.force_new_cluster import force_new_cluster, remove_others
+    from raft.runtime.server import Server
+    from raft.runtime.status import PeerStatus, ServerStatus
+    from raft.runtime.tls import TLS
 
 __all__ = [
     # The high-level API.
@@ -241,6 +244,16 @@ __all__ = [
 ]
 
 if not TYPE_CHECKING:  # Otherwise, type checkers would accept any name.
+    # Imported from `raft.runtime` on first use, so that programs built on `Node` start faster.
+    _LAZY = {
+        **dict.fromkeys(("Application", "ApplicationWithContext"), "application"),
+        **dict.fromkeys(("Context", "Frozen"), "application"),
+        "BlockingServer": "blocking",
+        **dict.fromkeys(("force_new_cluster", "remove_others"), "force_new_cluster"),
+        "Server": "server",
+        **dict.fromkeys(("PeerStatus", "ServerStatus"), "status"),
+        "TLS": "tls",
+    }
     # Names that were removed after release 0.1, and their replacements.
     _MOVED = {
         "Compacted": "raft.RaftError",
@@ -256,7 +269,13 @@ if not TYPE_CHECKING:  # Otherwise, type checkers would accept any name.
         "set_aside": "raft.truncate_log",
     }
 
+    def __dir__():
+        return sorted({*globals(), *_LAZY})
+
     def __getattr__(name):
+        if name in _LAZY:
+            globals()[name] = getattr(import_module(f"raft.runtime.{_LAZY[name]}"), name)
+            return globals()[name]
         if name in _MOVED:
             raise ImportError(
                 f"raft.{name} of release 0.1 was replaced by {_MOVED[name]};"

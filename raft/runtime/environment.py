@@ -4,11 +4,11 @@
 """
 
 import random
-import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from raft.runtime.disk_threads import DiskThread, StartWorker
+from raft.runtime.real_time import monotonic_ns
 from raft.storage.filesystem import DiskFiles, Files
 from raft.storage.wal import SEGMENT_BYTES
 from raft.transport import Network, Tcp
@@ -25,5 +25,5 @@ class Environment:
     # The size of a log file.
     segment_bytes: int = SEGMENT_BYTES
     # Returns monotonic nanoseconds.
-    clock: Callable[[], int] = time.monotonic_ns
+    clock: Callable[[], int] = monotonic_ns
     rng: random.Random = field(default_factory=random.Random)

@@ -1,4 +1,4 @@
-"""The clocks that measure the disk, out of reach of freezegun and `mock.patch` in users' tests."""
+"""The clocks of the `time` module, out of reach of freezegun and `mock.patch` in users' tests."""
 
 from collections.abc import Callable
 from importlib.machinery import BuiltinImporter, ModuleSpec
@@ -10,4 +10,5 @@ _time: Final = module_from_spec(ModuleSpec("time", BuiltinImporter()))
 BuiltinImporter.exec_module(_time)
 
 monotonic: Final[Callable[[], float]] = _time.monotonic
+monotonic_ns: Final[Callable[[], int]] = _time.monotonic_ns
 perf_counter: Final[Callable[[], float]] = _time.perf_counter

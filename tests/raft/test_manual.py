@@ -17,7 +17,7 @@ def manual_code(name: str) -> Any:
     """Return what a code block of the docstring defines."""
     blocks = re.findall(r"\n\n((?: {4}.*\n|\n)+)", raft.__doc__ or "")
     (block,) = [block for block in blocks if f"def {name}(" in block]
-    names = dict(vars(raft))
+    names = {name: getattr(raft, name) for name in dir(raft)}
     exec(textwrap.dedent(block), names)
     return names[name]
 

@@ -1,0 +1,20 @@
+"""`raft.Server` is imported on first use, which may be in the middle of a user's test."""
+
+import subprocess
+import sys
+
+PROGRAM = """
+import time
+from unittest import mock
+import raft
+
+assert set(raft.__all__) <= set(dir(raft))
+with mock.patch("time.monotonic_ns", return_value=-1):
+    from raft import *
+from raft.runtime.environment import Environment
+assert Environment().clock() > 0
+"""
+
+
+def test_late_import_finds_all_names_and_keeps_no_patched_clock() -> None:
+    subprocess.run([sys.executable, "-c", PROGRAM], check=True)

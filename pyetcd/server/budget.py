@@ -23,8 +23,8 @@ from typing import Final
 
 from pyetcd.errors import RaftInternal
 from pyetcd.scheduler import Client
-from pyetcd.server.apply import ApiState
 from pyetcd.server.readers import PACING_SECONDS
+from pyetcd.server.sizes import SizedState
 from pyetcd.system.throttled_log import ThrottledLog
 
 log = logging.getLogger(__name__)
@@ -71,7 +71,7 @@ class StateBudget:
     """The size of the replicated state and its history on this member, and their limits."""
 
     def __init__(
-        self, quota_bytes: int, states: Sequence[ApiState], clock: Callable[[], float]
+        self, quota_bytes: int, states: Sequence[SizedState], clock: Callable[[], float]
     ) -> None:
         """A negative quota is unlimited. `clock` returns seconds."""
         self._states = states

@@ -2,13 +2,11 @@
 
 from collections.abc import Callable
 from enum import Enum
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import Any, TypeAlias
 
 from pyetcd.scheduler import Client
+from pyetcd.server.budget import StateBudget
 from pyetcd.server.commands import Command
-
-if TYPE_CHECKING:
-    from pyetcd.server.budget import StateBudget
 
 # The result of `ApiState.execute`; None or a MembershipError for a change of the members;
 # PermissionsChanged; or an EtcdError if the cluster did not answer in time.

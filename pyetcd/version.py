@@ -9,6 +9,10 @@ from pyetcd import errors
 
 VERSION: Final = "1.3.0"
 
+# The release to which a cluster can roll back, and the latest command version that it understands
+PREVIOUS_RELEASE: Final = "1.2"
+PREVIOUS_COMMAND_VERSION: Final = 3
+
 # "etcdserver" at `/version`.
 ETCD_VERSION: Final = "3.6.14"
 

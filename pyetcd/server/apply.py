@@ -20,6 +20,7 @@ from pyetcd.scheduler import SLICE_SECONDS, Steps, finish
 from pyetcd.server.ancestry import FORCED, Ancestry, capture_ancestry, take_ancestry
 from pyetcd.server.chunks import join, split
 from pyetcd.server.commands import (
+    COMMAND_VERSION,
     USERS_VERSION,
     AddLearner,
     AddMember,
@@ -43,6 +44,7 @@ from pyetcd.server.consistency_check import ConsistencyCheck
 from pyetcd.server.membership import Member, Membership, MembershipError
 from pyetcd.server.readers import Interrupt, PastReader
 from pyetcd.server.request_ids import peek_request_id
+from pyetcd.server.used_feature import UsedFeature
 from pyetcd.server.waiters import PermissionsChanged, Proposal, Result
 from raft import (
     NORMAL,
@@ -60,10 +62,12 @@ from raft import (
 log = logging.getLogger(__name__)
 
 # The first chunk of a snapshot names its format. A leader also sends snapshots to members of the
-# last release. So write a new format only if `Cluster.command_version` shows that all can read it.
+# last release, to which the cluster may roll back. So write something new only once it was used.
 SNAPSHOT_FORMAT = "pyetcd/6"
 # It can also have the times and users of revisions. An earlier release would take them for damage.
 DATED_FORMAT = "pyetcd/7"
+# Its head also has a `UsedFeature`, whose version tells which releases can read the rest.
+FEATURE_FORMAT = "pyetcd/8"
 # Names and URLs may hold bytes that are not UTF-8.
 _UNICODE = "surrogateescape"
 
@@ -223,6 +227,7 @@ class Applier:
         # cluster begins as one member.
         is_alone = len(self.cluster.members) == 1
         check = self.consistency_check
+        used_version = self.cluster.used_version
         clock = self.clock
         first = began = clock()
         count = 0
@@ -247,6 +252,8 @@ class Applier:
                     waiter = waiters.pop(request.request_id, None)
                     command, auth_revision = request.command, request.auth_revision
                     user = request.user
+                if version_of(command) > used_version:
+                    self._record_use(command)
                 state = self._state_of.get(type(command))
                 if state is None:
                     result = self._execute(command)
@@ -291,6 +298,7 @@ class Applier:
             self._observer.on_applied()
             return True
         request = _decode(entry.index, change.context)
+        self._record_use(request.command)
         if request.request_id == FORCED:
             # The entries of one --force-new-cluster have a term of their own.
             if self.ancestry is None or self.ancestry.term != entry.term:
@@ -307,6 +315,12 @@ class Applier:
         self.consistency_check.add(entry.index, entry.data, 0, "")
         self._observer.on_applied()
         return result is None
+
+    def _record_use(self, command: Command) -> None:
+        """Even a rejected command counts, because it stays in the log."""
+        version = version_of(command)
+        if version > self.cluster.used_version:
+            self.cluster.record_use(UsedFeature(version, type(command).__name__, self.raft_index))
 
     def configured(self, configuration: Configuration) -> None:
         """Tell the observer."""
@@ -472,7 +486,11 @@ def _decode(entry_index: int, data: bytes) -> ProposedCommand:
 def encode_head(cluster: Membership) -> bytes:
     """Return the first chunk of a snapshot, which holds the members."""
     name = SNAPSHOT_FORMAT if cluster.command_version < USERS_VERSION else DATED_FORMAT
-    head: bytes = msgpack.packb((name, cluster.encode()), unicode_errors=_UNICODE)
+    fields: list[object] = [name, cluster.encode()]
+    if cluster.used_feature is not None:
+        # Release 1.2 would take a third field for damage instead of a newer format.
+        fields = [FEATURE_FORMAT, [cluster.used_feature, cluster.encode()]]
+    head: bytes = msgpack.packb(fields, unicode_errors=_UNICODE)
     return head
 
 
@@ -482,13 +500,24 @@ def decode_head(head: bytes, name: str) -> Membership:
     Raises CorruptRecord with `name`, or UnknownFormat for a snapshot of another release.
     """
     try:
-        found, cluster = msgpack.unpackb(head, unicode_errors=_UNICODE)
-        if found not in (SNAPSHOT_FORMAT, DATED_FORMAT):
+        found, content = msgpack.unpackb(head, unicode_errors=_UNICODE)
+        feature: UsedFeature | None = None
+        if found == FEATURE_FORMAT:
+            record, content = content
+            feature = UsedFeature.decode(record)
+            if feature.version > COMMAND_VERSION:
+                raise UnknownFormat(
+                    f"{name} needs a newer release of pyetcd, because {feature.describe()}: use the"
+                    " release that wrote it"
+                )
+        elif found not in (SNAPSHOT_FORMAT, DATED_FORMAT):
             raise UnknownFormat(
                 f"{name} has the format {found!r:.40}, but this release of pyetcd reads "
-                f"{DATED_FORMAT!r}: use the release that wrote it"
+                f"{FEATURE_FORMAT!r}: use the release that wrote it"
             )
-        return Membership.decode(cluster)
+        cluster = Membership.decode(content)
+        cluster.used_feature = feature
+        return cluster
     except (ValueError, TypeError, msgpack.UnpackException) as error:
         raise CorruptRecord(name, 0, f"no members in it ({error})") from error
 

@@ -17,6 +17,7 @@ from typing import Final, NamedTuple
 
 from pyetcd.errors import go_json
 from pyetcd.parsers.urls import Urls
+from pyetcd.server.used_feature import UNRECORDED_VERSION, UsedFeature
 from pyetcd.system.logs import NOTICE
 from pyetcd.version import major_minor
 
@@ -204,9 +205,11 @@ class Membership:
     removed: set[int] = field(default_factory=set)
     # The etcd version in `/version`, such as "2.3.0"; None until a leader sets it.
     version: str | None = None
-    # All members understand commands up to this version. It never decreases, because the log may
-    # contain such commands.
+    # Commands up to this version may be proposed. It decreases when a member is rolled back, but
+    # not below a version that was used.
     command_version: int = 1
+    # None until a command above `UNRECORDED_VERSION` is applied
+    used_feature: UsedFeature | None = None
     # Of members that were removed while this one ran. For people only, so no snapshot has them.
     former_names: dict[int, str] = field(default_factory=dict, compare=False)
     # The members that have replaced one without data while this one ran, with its ID. For people
@@ -226,6 +229,11 @@ class Membership:
                 raise IdExists(member.id)
             members[member.id] = member
         return Membership(cluster_id(members), members)
+
+    @property
+    def used_version(self) -> int:
+        """The command version above which the log and the snapshots contain nothing."""
+        return UNRECORDED_VERSION if self.used_feature is None else self.used_feature.version
 
     def in_order(self) -> list[Member]:
         """Return the members sorted by id."""
@@ -324,6 +332,7 @@ class Membership:
         self.members[member] = known._replace(
             name=name, client_urls=client_urls, command_version=command_version
         )
+        self.command_version = min(self.command_version, max(command_version, self.used_version))
         self._raise_command_version()
         if command_version < self.command_version:
             log.warning(
@@ -334,6 +343,12 @@ class Membership:
                 self.command_version,
             )
         return True
+
+    def record_use(self, feature: UsedFeature) -> None:
+        """Record that a command above `used_version` is being applied."""
+        log.log(NOTICE, "%s, which rules out releases that lack it", feature.describe())
+        self.used_feature = feature
+        self.command_version = max(self.command_version, feature.version)
 
     def check_command_version(self, version: int, *, besides: int = 0) -> None:
         """Raise ValueError if not all members understand commands of this version.

@@ -11,6 +11,7 @@ import pytest
 
 from pyetcd.client import Client
 from pyetcd.server.commands import COMMAND_VERSION
+from pyetcd.version import PREVIOUS_RELEASE, major_minor
 from tests.cluster.clients import COUNTER, Clients
 from tests.cluster.load import OFTEN, compact_logs
 from tests.cluster.processes import (
@@ -63,6 +64,14 @@ def test_new_command_is_refused_until_all_members_are_upgraded(tmp_path: Path) -
                 assert answer.status == 500
                 assert f"not {understood} yet" in str(answer.body)
         wait_for(lambda: understood in first.log, 30, "the members to publish their version")
+        # Until the command is used, a member can return, which disables the command again.
+        last = cluster.members[-1]
+        restart(last, COMMAND)
+        wait_for(lambda: last.log.count("published {Name") == 3, 30, "its version")
+        assert first.put("sync", "").status == 201
+        assert first.request("DELETE", key_path("infra0")).status == 500
+        restart(last, [sys.executable, "-c", NEXT_RELEASE])
+        wait_for(lambda: first.log.count(understood) == 2, 30, "its version")
         assert first.request("DELETE", key_path("infra0")).status == 200
         cluster.wait_agreed()
         restart(first, COMMAND)
@@ -75,7 +84,10 @@ def test_new_command_is_refused_until_all_members_are_upgraded(tmp_path: Path) -
         cluster.wait_agreed()
 
 
-@pytest.mark.parametrize("release", RELEASES.values())
+# `tests/releases/test_rollback.py` covers the previous release.
+@pytest.mark.parametrize(
+    "release", [it for name, it in RELEASES.items() if major_minor(name) != PREVIOUS_RELEASE]
+)
 def test_clients_do_not_notice_members_of_two_releases(release: str, tmp_path: Path) -> None:
     sources = extract(release, tmp_path)
     if sources is None:

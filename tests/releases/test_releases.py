@@ -9,6 +9,7 @@ from pyetcd.bootstrap import Identity
 from pyetcd.server import commands
 from pyetcd.server.commands import decode
 from pyetcd.testing.reset import Reset
+from pyetcd.version import PREVIOUS_COMMAND_VERSION, PREVIOUS_RELEASE, VERSION, major_minor
 from raft import CONFIG, DiskStorage, StorageConfig, decode_change
 from raft.codec import decode_envelopes, encode_envelopes
 from raft.transport.handshake import check_hello
@@ -71,6 +72,14 @@ def test_commands_that_a_release_lacks_have_a_later_version(release: Path) -> No
     understood = replica.applier.cluster.command_version
     expected = {kind for kind, version in commands._VERSIONS.items() if version <= understood}
     assert {type(decode(it).command) for it in data} == expected - {Reset}
+
+
+def test_rollback_leads_to_the_last_recorded_release(tmp_path: Path) -> None:
+    earlier = [it for it in RELEASES if major_minor(it) != major_minor(VERSION)]
+    last = max(earlier, key=lambda it: [*map(int, it.split("."))])
+    assert major_minor(last) == PREVIOUS_RELEASE
+    shutil.unpack_archive(Path(__file__).with_name(f"{last}.zip"), tmp_path)
+    assert start(tmp_path / "log").applier.cluster.command_version == PREVIOUS_COMMAND_VERSION
 
 
 def test_messages_of_a_release_are_understood(release: Path) -> None:

@@ -9,7 +9,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from pyetcd.scheduler import SLICE_SECONDS
-from pyetcd.server.apply import SNAPSHOT_FORMAT, decode_head, encode_head
+from pyetcd.server import apply
+from pyetcd.server.apply import FEATURE_FORMAT, SNAPSHOT_FORMAT, decode_head, encode_head
 from pyetcd.server.commands import (
     COMMAND_VERSION,
     AddMember,
@@ -297,6 +298,28 @@ def test_earlier_releases_get_only_snapshots_that_they_know():
         assert decode_head(head, "snapshot") == cluster
 
 
+def test_first_use_of_the_newest_version_is_recorded_in_snapshots(monkeypatch) -> None:
+    """`Set` and `RemoveMember` stand for the commands of two later releases."""
+    versions = {Set: COMMAND_VERSION + 1, RemoveMember: COMMAND_VERSION + 2}
+    monkeypatch.setattr(apply, "version_of", lambda it: versions.get(type(it), COMMAND_VERSION))
+    world = World()
+    assert world.applier.cluster.used_feature is None
+    world.run(PUT)
+    world.run(PUT)
+    assert world.applier.cluster.used_feature == (COMMAND_VERSION + 1, "Set", 2)
+    assert not world.change(None, OTHER.id)[0]
+    world.run(PUT)
+    record = (COMMAND_VERSION + 2, "RemoveMember", 4)
+    assert world.applier.cluster.used_feature == record
+
+    chunks, other = list(world.applier.capture()), World()
+    with pytest.raises(UnknownFormat, match="newer release of pyetcd, because log entry 4 used Re"):
+        other.applier.restore(META, chunks)
+    monkeypatch.setattr(apply, "COMMAND_VERSION", COMMAND_VERSION + 2)
+    other.applier.restore(META, chunks)
+    assert other.applier.cluster.used_feature == record
+
+
 HEAD, USERS, *KEYS = filled_world().applier.capture()
 
 
@@ -307,6 +330,7 @@ HEAD, USERS, *KEYS = filled_world().applier.capture()
         ([b"\xc1"], "no members in it"),
         ([msgpack.packb(3)], "no members in it"),
         ([msgpack.packb([SNAPSHOT_FORMAT, [1, 2]])], "no members in it"),
+        ([msgpack.packb([FEATURE_FORMAT, [["4"], []]])], "invalid record of a used feature"),
         ([HEAD], "no users"),
         ([HEAD, b"\xc1"], "no users"),
         ([HEAD, msgpack.packb([1])], "not a state of auth"),

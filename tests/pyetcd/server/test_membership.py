@@ -19,6 +19,7 @@ from pyetcd.server.membership import (
     member_id,
     members_from_peer_json,
 )
+from pyetcd.server.used_feature import UsedFeature
 
 GUIDE = parse_urls_map(
     "infra0=http://127.0.0.1:2380,infra1=http://127.0.0.1:3380,infra2=http://127.0.0.1:4380"
@@ -211,8 +212,8 @@ def test_new_version_is_logged(
     assert one.version == "2.3.0"
 
 
-def test_command_version_never_decreases() -> None:
-    """It is the lowest version that all members have published."""
+def test_command_versions_of_release_1_2_never_decrease() -> None:
+    """Its members compute the same: the lowest version that all of them have published."""
     one = cluster(member(1), member(2), member(3))
     agreed = []
     for number, version in ((1, 3), (2, 2), (3, 4), (2, 3), (1, 1)):
@@ -223,6 +224,18 @@ def test_command_version_never_decreases() -> None:
     assert one.command_version == 3
     with pytest.raises(ValueError, match="not all members understand commands of version 4"):
         one.check_command_version(4)
+
+
+def test_rollback_lowers_the_command_version_until_it_is_used() -> None:
+    one = cluster(member(1), member(2))
+    agreed = []
+    for number, version in ((1, 5), (2, 5), (1, 4), (2, 3), (2, 5), (1, 5)):
+        one.publish(number, "name", (), version)
+        agreed.append(one.command_version)
+    assert agreed == [1, 5, 4, 3, 4, 5]
+    one.record_use(UsedFeature(4, "Future", 9))
+    one.publish(1, "name", (), 3)
+    assert one.command_version == 4
 
 
 def test_outdated_member_is_logged(

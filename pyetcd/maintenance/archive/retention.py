@@ -40,6 +40,34 @@ def retained(
     return with_changes | daily | weekly, with_changes
 
 
+def most_scheduled(config: BackupConfig) -> int:
+    """Return how many scheduled backups `retained` keeps at most, unless it keeps all."""
+    seconds = config.interval_seconds
+
+    def periods(count: int, step: float, period: int) -> int:
+        """Return the fewest days or weeks that this many successive backups fall into."""
+        return min(count, int((count - 1) * step // period) + 1)
+
+    days = periods(config.max_files, seconds, _DAY)
+    weeks = max(
+        periods(config.max_files, seconds, _WEEK),
+        periods(config.max_daily, max(seconds, _DAY), _WEEK),
+    )
+    return config.max_files + max(config.max_daily - days, 0) + max(config.max_weekly - weeks, 0)
+
+
+def describe_retention(config: BackupConfig) -> str:
+    """Return what the flags keep, for the log."""
+    if not config.max_files:
+        return "keeping all backups (--max-backups=0)"
+    return (
+        f"keeping up to {most_scheduled(config)} scheduled backups"
+        f" (--max-backups={config.max_files} --max-daily-backups={config.max_daily}"
+        f" --max-weekly-backups={config.max_weekly}), plus up to {config.max_files} unscheduled"
+        " ones and the last one before each mass deletion"
+    )
+
+
 def kept_changes(
     history: Sequence[Backup], shipped: Sequence[Span], config: BackupConfig, now: float
 ) -> tuple[Span, ...]:

@@ -29,7 +29,7 @@ from pyetcd.maintenance.archive.full_backup import (
     summarize,
 )
 from pyetcd.maintenance.archive.location import Location, open_location
-from pyetcd.maintenance.archive.retention import Span, kept_changes, prune
+from pyetcd.maintenance.archive.retention import Span, describe_retention, kept_changes, prune
 from pyetcd.maintenance.archive.shipper import Shipper
 from pyetcd.maintenance.archive.worker import Failures, ThreadWorker, Worker, catch_up
 from pyetcd.maintenance.errors import BackupError
@@ -109,6 +109,7 @@ class ScheduledBackups:
 
     def start(self) -> None:
         """Save the first backup soon, so that a mistake in the flags is noticed now."""
+        log.info("%s", describe_retention(self._config))
         self._tasks.append(asyncio.create_task(self._run()))
         if self._config.changes_seconds:
             self._tasks.append(asyncio.create_task(self._shipper.run()))

@@ -11,7 +11,7 @@ from pyetcd.maintenance.archive.catalog import Backup, Listing, Name
 from pyetcd.maintenance.archive.changes import Changes, Position, encode, file_name
 from pyetcd.maintenance.archive.choice import Ambiguous, choose, current_histories
 from pyetcd.maintenance.archive.full_backup import Beginning, End, Summary
-from pyetcd.maintenance.archive.retention import prune, retained
+from pyetcd.maintenance.archive.retention import describe_retention, most_scheduled, prune, retained
 from pyetcd.maintenance.backup import SKIPPED_REVISIONS
 from pyetcd.server.ancestry import Ancestry
 from raft import NORMAL, Entry
@@ -44,6 +44,22 @@ def test_hourly_daily_and_weekly_backups_are_kept() -> None:
     hours = [divmod((it - MONDAY) // HOUR, 24) for it in survivors(hourly(38))]
     sundays, days = (20, 27), range(31, 37)
     assert hours == [(day, 23) for day in (*sundays, *days)] + [(37, it) for it in range(24)]
+
+
+@pytest.mark.parametrize("hours", [6, 24, 7 * 24, 10 * 24])
+@pytest.mark.parametrize("counts", [(2, 7, 4), (24, 7, 4), (1, 0, 0), (3, 0, 5), (5, 15, 2)])
+def test_announced_number_of_backups_is_the_most_that_is_kept(hours, counts) -> None:
+    config = BackupConfig(Path(), hours * HOUR, *counts)
+    backups = [backup(MONDAY + it * hours * HOUR) for it in range(170)]
+    kept = (retained(backups[:end], config, math.inf)[0] for end in range(142, 170))
+    assert max(map(len, kept)) == most_scheduled(config)
+
+
+def test_retention_is_described_with_its_flags() -> None:
+    assert "up to 11 scheduled backups (--max-backups=2 --max-daily-backups=7" in (
+        describe_retention(DEFAULTS._replace(max_files=2))
+    )
+    assert "all backups" in describe_retention(DEFAULTS._replace(max_files=0))
 
 
 def test_extra_backups_are_bounded_and_do_not_displace_the_scheduled_ones() -> None:

@@ -23,6 +23,7 @@ from pyetcd.monitoring.metrics import server_metrics
 from pyetcd.monitoring.pages import Pages
 from pyetcd.monitoring.prometheus import MetricsPage
 from pyetcd.monitoring.report import Reporter
+from pyetcd.monitoring.rollback import RollbackPage
 from pyetcd.monitoring.tolerance import tolerance_metrics
 from pyetcd.pages import Ports
 from pyetcd.parsers.urls import address, is_secure
@@ -100,6 +101,7 @@ class Listeners:
             "info": Pages(server),
             "health": health,
             "cluster_health": self._cluster_health,
+            "rollback": RollbackPage(server),
             "metrics": metrics_page,
             "restored_peers": self._restored_peers,
         }

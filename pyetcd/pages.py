@@ -37,6 +37,7 @@ PAGES: Final = (
     Page("/metrics", None, "metrics.get", _MONITORING),
     Page("/health", "GET", "health.health", _MONITORING),
     Page("/health/cluster", "GET", "cluster_health.verdict", _MONITORING),
+    Page("/rollback", "GET", "rollback.get", Ports.CLIENT),
     Page("/report", "GET", "cluster_health.report", Ports.PEER),
     Page("/ancestry", "GET", "restored_peers.page", Ports.PEER),
     *(Page(path, "GET", "health.check", _MONITORING) for path in CHECKS),

@@ -40,6 +40,10 @@ V3: Final = {
     "mirror": ("v3.mirror", "Continuously replicate keys to another cluster until interrupted."),
     "make-mirror": ("v3.mirror", ""),
     "health": ("v3.health", "Check the cluster's health, and suggest a remedy for each problem."),
+    "rollback-status": (
+        "v3.rollback",
+        "Check whether the cluster can roll back to the previous release.",
+    ),
     "top": ("v3.top", "Print the busiest clients and key prefixes of the last minute."),
     "endpoint": ("v3.endpoint", "Show the state of each endpoint."),
     "defrag": (

@@ -8,6 +8,7 @@ the users of these metrics. `activity.py` has the counters of an API that the we
 
 `cluster_health.py` serves `/health/cluster`: it collects each member's `report.py`, and
 `quorum.py` and `verdict.py` judge them. `tolerance.py` has one member's view of who can fail.
+`rollback.py` tells whether the cluster can return to the previous release.
 
 Relies on `pyetcd.server` and `pyetcd.http`. `pyetcd/pages.py` has the table of paths.
 """

@@ -1,32 +1,20 @@
 """The command health, which prints the verdict of `pyetcd/monitoring/verdict.py`."""
 
-import json
-from collections.abc import Iterable, Iterator
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from collections.abc import Iterator
 from typing import Any, Final
 
 import click
 
-from pyetcd.client.errors import ClientError, NotEtcd
-from pyetcd.client.exchange import complete
-from pyetcd.client.request import EndpointRequest
+from pyetcd.client.errors import NotEtcd
 from pyetcd.ctl.grammar import GoCommand, arguments
 from pyetcd.ctl.settings import Failed, Settings, pass_settings
-from pyetcd.ctl.v3.connection import (
-    Exit,
-    bad_arguments,
-    connect_directly,
-    describe,
-    failure,
-    find_now,
-)
+from pyetcd.ctl.v3.connection import Exit, bad_arguments, describe, failure
 from pyetcd.ctl.v3.output import show_json
+from pyetcd.ctl.v3.public_pages import ask_members
 
 # The convention of Nagios and other monitoring systems
 _EXIT_CODES: Final = {"healthy": 0, "warning": 1, "critical": 2}
 _UNKNOWN: Final = 3
-_MAX_THREADS: Final = 16
 
 
 @click.command("health", cls=GoCommand)
@@ -42,7 +30,7 @@ def health(settings: Settings, args: tuple[str, ...]) -> None:
         raise bad_arguments("health command accepts no arguments")
     if settings.output not in ("simple", "json"):
         raise failure(f"{settings.output} not supported as output format", Exit.BAD_FEATURE)
-    verdict = _best_verdict(settings, find_now(settings)[0])
+    verdict = _best_verdict(settings)
     if settings.output == "json":
         show_json(verdict)
     else:
@@ -54,26 +42,21 @@ def health(settings: Settings, args: tuple[str, ...]) -> None:
 COMMANDS: Final = (health,)
 
 
-def _best_verdict(settings: Settings, urls: Iterable[str]) -> dict[str, Any]:
+def _best_verdict(settings: Settings) -> dict[str, Any]:
     """Return the verdict of the member that sees the most of the cluster. Raises Failed."""
-    found = _ask_all(settings, urls)
-    verdicts = [it for it in found.values() if isinstance(it, dict)]
-    reached = [url for url, it in found.items() if isinstance(it, dict | NotEtcd)]
-    if reached and not any(_sees_leader(it) and "writable" in it for it in verdicts):
-        # These endpoints may be cut off from a working cluster, or be of an earlier release.
-        members = _advertised_urls(settings, reached[0])
-        for url, it in _ask_all(settings, members.keys() - found.keys()).items():
-            # From here, a URL such as localhost may lead to another cluster.
-            if isinstance(it, dict) and it["member_id"] == members[url]:
-                verdicts.append(it)
+    verdicts, errors = ask_members(
+        settings,
+        "/health/cluster",
+        "failure_tolerance",
+        lambda it: _sees_leader(it) and "writable" in it,
+    )
     if verdicts:
         return max(verdicts, key=_credibility)
     reasons = (
         f"{url} gives no verdict; for etcd and pyetcd 1.1, use pyetcdctl endpoint health --cluster"
         if isinstance(error, NotEtcd)
         else describe(error)
-        for url, error in found.items()
-        if isinstance(error, Exception)
+        for url, error in errors.items()
     )
     raise failure("the health of the cluster is unknown", _UNKNOWN, "\n".join(reasons))
 
@@ -89,43 +72,6 @@ def _credibility(verdict: dict[str, Any]) -> tuple[bool, bool, bool, int]:
     """
     tolerance = verdict["failure_tolerance"]
     return _sees_leader(verdict), "writable" in verdict, tolerance >= 0, -tolerance
-
-
-def _ask_all(settings: Settings, urls: Iterable[str]) -> dict[str, dict[str, Any] | Exception]:
-    def ask(url: str) -> tuple[str, dict[str, Any] | Exception]:
-        try:
-            verdict = _get(settings, url, "/health/cluster")
-        except (ClientError, TimeoutError) as error:
-            return url, error
-        is_valid = isinstance(verdict, dict) and "failure_tolerance" in verdict
-        return url, verdict if is_valid else NotEtcd()
-
-    with ThreadPoolExecutor(_MAX_THREADS) as threads:
-        return dict(threads.map(ask, sorted(urls)))
-
-
-def _advertised_urls(settings: Settings, url: str) -> dict[str, str]:
-    """Return the member ID of each client URL, from a list that needs neither login nor quorum."""
-    with suppress(ClientError, TimeoutError, KeyError, TypeError, ValueError):
-        members = _get(settings, url, "/members")
-        return {
-            each: f"{it['id']:x}" for it in members for each in dict(it).get("clientURLs") or ()
-        }
-    return {}
-
-
-def _get(settings: Settings, url: str, path: str) -> Any:
-    """Return the JSON of a public page. Raises ClientError or TimeoutError."""
-
-    async def action() -> Any:
-        async with connect_directly(settings, [url], ("", "")) as member:
-            answer = await member.endpoints.send(EndpointRequest("GET", path))
-        try:
-            return json.loads(answer.body)
-        except ValueError:
-            raise NotEtcd from None
-
-    return complete(action())
 
 
 def _lines(verdict: dict[str, Any]) -> Iterator[str]:

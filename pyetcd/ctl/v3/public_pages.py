@@ -1,0 +1,75 @@
+"""Requests a public JSON page from the members, which needs neither a login nor a quorum."""
+
+import json
+from collections.abc import Callable, Iterable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from typing import Any, Final, TypeAlias
+
+from pyetcd.client.errors import ClientError, NotEtcd
+from pyetcd.client.exchange import complete
+from pyetcd.client.request import EndpointRequest
+from pyetcd.ctl.settings import Settings
+from pyetcd.ctl.v3.connection import connect_directly, find_now
+
+Page: TypeAlias = dict[str, Any]
+
+_MAX_THREADS: Final = 16
+
+
+def ask_members(
+    settings: Settings, path: str, field: str, is_enough: Callable[[Page], bool]
+) -> tuple[list[Page], dict[str, Exception]]:
+    """Return the pages that have `field`, and the error of each endpoint without one.
+
+    The error is NotEtcd if the endpoint lacks the page. Unless one page is enough, the other
+    members are asked too, because the endpoints may be cut off or run an earlier release.
+    """
+    found = _ask_all(settings, find_now(settings)[0], path, field)
+    pages = [it for it in found.values() if isinstance(it, dict)]
+    reached = [url for url, it in found.items() if isinstance(it, dict | NotEtcd)]
+    if reached and not any(map(is_enough, pages)):
+        members = _advertised_urls(settings, reached[0])
+        for url, it in _ask_all(settings, members.keys() - found.keys(), path, field).items():
+            # From here, a URL such as localhost may lead to another cluster.
+            if isinstance(it, dict) and it["member_id"] == members[url]:
+                pages.append(it)
+    return pages, {url: it for url, it in found.items() if isinstance(it, Exception)}
+
+
+def _ask_all(
+    settings: Settings, urls: Iterable[str], path: str, field: str
+) -> dict[str, Page | Exception]:
+    def ask(url: str) -> tuple[str, Page | Exception]:
+        try:
+            page = _get(settings, url, path)
+        except (ClientError, TimeoutError) as error:
+            return url, error
+        return url, page if isinstance(page, dict) and field in page else NotEtcd()
+
+    with ThreadPoolExecutor(_MAX_THREADS) as threads:
+        return dict(threads.map(ask, sorted(urls)))
+
+
+def _advertised_urls(settings: Settings, url: str) -> dict[str, str]:
+    """Return the member ID of each client URL, from a list that needs neither login nor quorum."""
+    with suppress(ClientError, TimeoutError, KeyError, TypeError, ValueError):
+        members = _get(settings, url, "/members")
+        return {
+            each: f"{it['id']:x}" for it in members for each in dict(it).get("clientURLs") or ()
+        }
+    return {}
+
+
+def _get(settings: Settings, url: str, path: str) -> Any:
+    """Return the JSON of a public page. Raises ClientError or TimeoutError."""
+
+    async def action() -> Any:
+        async with connect_directly(settings, [url], ("", "")) as member:
+            answer = await member.endpoints.send(EndpointRequest("GET", path))
+        try:
+            return json.loads(answer.body)
+        except ValueError:
+            raise NotEtcd from None
+
+    return complete(action())

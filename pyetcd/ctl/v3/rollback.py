@@ -1,0 +1,75 @@
+"""The command rollback-status, which prints the page of `pyetcd/monitoring/rollback.py`."""
+
+from collections.abc import Iterator
+from typing import Final
+
+import click
+
+from pyetcd.client.errors import NotEtcd
+from pyetcd.ctl.grammar import GoCommand, arguments
+from pyetcd.ctl.settings import Failed, Settings, pass_settings
+from pyetcd.ctl.v3.connection import Exit, bad_arguments, describe, failure
+from pyetcd.ctl.v3.output import show_json
+from pyetcd.ctl.v3.public_pages import Page, ask_members
+
+# As in the command health
+_EXIT_CODES: Final = {"possible": 0, "impossible": 2}
+_UNKNOWN: Final = 3
+_NO_RECORD: Final = (
+    "keeps no record, which requires pyetcd 1.3 or later (for etcd, use `downgrade validate`)"
+)
+
+
+@click.command("rollback-status", cls=GoCommand)
+@arguments("")
+@pass_settings
+def rollback_status(settings: Settings, args: tuple[str, ...]) -> None:
+    """Check whether the cluster can roll back to the previous release.
+
+    The exit code is 0 if it can, 2 if it has used a newer feature, and 3 if no member can tell.
+    """
+    if args:
+        raise bad_arguments("rollback-status command accepts no arguments")
+    if settings.output not in ("simple", "json"):
+        raise failure(f"{settings.output} not supported as output format", Exit.BAD_FEATURE)
+    pages, errors = ask_members(settings, "/rollback", "release", _is_certain)
+    page = max(pages, key=_is_certain) if pages else _without_report(errors)
+    if settings.output == "json":
+        show_json(page)
+    else:
+        click.echo("\n".join(_lines(page)))
+    if code := _EXIT_CODES.get(page["status"], _UNKNOWN):
+        raise Failed(code)
+
+
+COMMANDS: Final = (rollback_status,)
+
+
+def _is_certain(page: Page) -> bool:
+    return page["status"] in _EXIT_CODES
+
+
+def _without_report(errors: dict[str, Exception]) -> Page:
+    reason = "; ".join(
+        f"{url} {_NO_RECORD}" if isinstance(error, NotEtcd) else describe(error)
+        for url, error in errors.items()
+    )
+    page: Page = {"status": "unknown", "release": "", "reason": reason}
+    return page | {"members": [], "member": "", "member_id": ""}
+
+
+def _lines(page: Page) -> Iterator[str]:
+    release = f"pyetcd {page['release']}"
+    match page["status"]:
+        case "possible":
+            yield f"The cluster can roll back to {release}: no newer feature has been used."
+        case "impossible":
+            yield f"The cluster cannot roll back to {release}: {page['reason']}."
+        case _:
+            yield f"Cannot tell whether the cluster can roll back: {page['reason']}"
+    for member in page["members"]:
+        name = member["name"] or f"member {member['id']}"
+        if member["version"]:
+            yield f"{name} runs {member['version']}"
+        else:
+            yield f"{name} is not connected to {page['member']}"

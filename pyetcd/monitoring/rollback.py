@@ -1,0 +1,75 @@
+"""Serves `/rollback`, which tells whether the cluster can return to the previous release.
+
+The answer follows from the replicated `UsedFeature`, so any member that is up to date can give it,
+whichever release the others run and even if some of them are down.
+"""
+
+import json
+import re
+from functools import partial
+from typing import Final
+
+from pyetcd.errors import EtcdError, RaftInternal
+from pyetcd.http import Request
+from pyetcd.http.json_body import JSON_HEAD
+from pyetcd.server.server import MemberServer
+from pyetcd.version import PREVIOUS_COMMAND_VERSION, PREVIOUS_RELEASE, VERSION, major_minor
+
+# Enough for an election, and less than the default --command-timeout of pyetcdctl
+QUORUM_SECONDS: Final = 3.0
+_RELEASE: Final = re.compile(r"(\d{1,9})\.(\d{1,9})\.\S*")
+
+
+class RollbackPage:
+    """The handler of the page."""
+
+    def __init__(self, server: MemberServer) -> None:
+        self._server = server
+
+    def get(self, request: Request) -> None:
+        """Respond once this member has applied all committed entries, or has failed to."""
+        respond = partial(self._respond, request)
+        self._server.call_later(QUORUM_SECONDS, partial(respond, RaftInternal("timeout")))
+        self._server.read_index(respond)
+
+    def _respond(self, request: Request, error: EtcdError | None) -> None:
+        if request.answered:
+            return
+        server = self._server
+        members = sorted(server.cluster.in_order(), key=lambda it: it.name)
+        versions = [self._version_of(it.id) for it in members]
+        release, understood = PREVIOUS_RELEASE, PREVIOUS_COMMAND_VERSION
+        feature = server.cluster.used_feature
+        if any(_minor(it) > _minor(VERSION) for it in versions):
+            # The previous release is this member's, and it has understood every entry.
+            release, understood = major_minor(VERSION), server.cluster.used_version
+        status, reason = "possible", ""
+        if feature is not None and feature.version > understood:
+            status, reason = "impossible", feature.describe()
+        elif error is not None:
+            status, reason = "unknown", f"{server.name} has no quorum, so it may lack recent writes"
+        content = {
+            "status": status,
+            "release": release,
+            "reason": reason,
+            "members": [
+                {"id": f"{it.id:x}", "name": it.name, "version": version}
+                for it, version in zip(members, versions, strict=True)
+            ],
+            "member": server.name,
+            "member_id": f"{server.member_id:x}",
+        }
+        request.respond(200, JSON_HEAD, json.dumps(content).encode())
+
+    def _version_of(self, member_id: int) -> str:
+        """Return the version that a member runs, or "" if it is not connected."""
+        transport = self._server.transport
+        if member_id == self._server.member_id:
+            return VERSION
+        found = _RELEASE.match(transport.introduction(member_id))
+        return found[0] if found and transport.hears(member_id) else ""
+
+
+def _minor(version: str) -> tuple[int, int]:
+    found = _RELEASE.match(version)
+    return (int(found[1]), int(found[2])) if found else (0, 0)

@@ -1,0 +1,113 @@
+"""What `pyetcdctl rollback-status` says; `tests/releases/test_rollback.py` checks that it holds."""
+
+import json
+
+import pytest
+
+from pyetcd.ctl.main import run
+from pyetcd.monitoring import rollback
+from pyetcd.server import leader_priority
+from pyetcd.testing import Cluster, Server
+from pyetcd.version import PREVIOUS_RELEASE, VERSION, major_minor
+from tests.cluster.processes import Cluster as Processes
+from tests.cluster.processes import free_port, wait_for
+from tests.real_etcd import ETCD, needs_etcd
+
+
+@pytest.fixture
+def status(capsys):
+    def ask(url, *flags):
+        capsys.readouterr()
+        code = run(["--endpoints", url, "--dial-timeout=100ms", "rollback-status", *flags])
+        return code, "".join(capsys.readouterr())
+
+    return ask
+
+
+def test_answer_needs_no_login(status):
+    with Server() as server:
+        server.enable_auth("secret")
+        assert status(server.url) == (
+            0,
+            f"The cluster can roll back to pyetcd {PREVIOUS_RELEASE}: no newer feature has been"
+            f" used.\n{server.name} runs {VERSION}\n",
+        )
+        member_id = f"{server.member_id:x}"
+        assert json.loads(status(server.url, "-w", "json")[1]) == {
+            "status": "possible",
+            "release": PREVIOUS_RELEASE,
+            "reason": "",
+            "members": [{"id": member_id, "name": server.name, "version": VERSION}],
+            "member": server.name,
+            "member_id": member_id,
+        }
+
+
+@pytest.mark.slow
+def test_only_a_member_with_a_quorum_promises_a_rollback(status, monkeypatch):
+    monkeypatch.setattr(rollback, "QUORUM_SECONDS", 0.3)
+    with Cluster(3) as cluster:
+        first, second, third = cluster.members
+
+        def expect(code, text):
+            def is_right():
+                found = status(first.url)
+                return found[0] == code and text in found[1]
+
+            wait_for(is_right, 30, text)
+
+        cluster.partition([0], [1, 2])
+        page = wait_for(
+            lambda: (it := status(first.url, "-w", "json"))[0] == 0 and it[1], 30, "the others"
+        )
+        assert json.loads(page)["member"] != first.name
+        cluster.heal()
+        third.kill()
+        expect(0, f"{third.name} is not connected to {first.name}")
+        second.kill()
+        expect(3, f"Cannot tell whether the cluster can roll back: {first.name} has no quorum")
+        second.start()
+        expect(0, f"{second.name} runs {VERSION}")
+
+
+@pytest.mark.slow
+def test_beside_a_newer_member_the_previous_release_is_this_one(status, monkeypatch):
+    monkeypatch.setattr(leader_priority, "VERSION", "1.100.0")
+    with Cluster(2, "--leader-priority=1") as cluster:
+        code, printed = status(cluster.members[0].url)
+    assert code == 0
+    assert f"can roll back to pyetcd {major_minor(VERSION)}:" in printed
+    assert printed.endswith(" runs 1.100.0\n")
+
+
+def test_without_a_member_the_answer_is_unknown(status):
+    code, printed = status(f"http://127.0.0.1:{free_port()}", "-w", "json")
+    page = json.loads(printed)
+    assert (code, page["status"], page["release"]) == (3, "unknown", "")
+    assert "refused" in page["reason"].lower()
+
+
+@needs_etcd
+@pytest.mark.slow
+def test_etcd_has_its_own_command(status, tmp_path):
+    (member,) = Processes(tmp_path, size=1, command=[str(ETCD)]).members
+    member.start()
+    try:
+        code, printed = wait_for(
+            lambda: (it := status(member.client_url)) and "keeps no record" in it[1] and it,
+            30,
+            "etcd",
+        )
+    finally:
+        member.close()
+    assert code == 3
+    assert "for etcd, use `downgrade validate`" in printed
+
+
+@pytest.mark.parametrize(
+    ("words", "complaint"), [(["1.2"], "no arguments"), (["-w", "table"], "not supported")]
+)
+def test_bad_arguments_are_rejected(status, words, complaint):
+    code, printed = status(f"http://127.0.0.1:{free_port()}", *words)
+    assert code not in (0, 2, 3)
+    assert complaint in printed

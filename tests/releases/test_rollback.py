@@ -1,0 +1,215 @@
+"""A cluster returns to the previous release without loss, until it has used a newer feature."""
+
+import asyncio
+import json
+import re
+import subprocess
+import sys
+import time
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from pyetcd.client import Client
+from pyetcd.ctl.main import run
+from pyetcd.maintenance.backup import read
+from pyetcd.version import PREVIOUS_RELEASE, VERSION
+from tests.cluster.clients import COUNTER, Clients
+from tests.cluster.processes import (
+    COMMAND,
+    IMPORT_PATH,
+    OTHER_SERVER,
+    Cluster,
+    Member,
+    key_path,
+    last_number,
+    wait_for,
+)
+from tests.cluster.test_upgrade import NEXT_RELEASE, hash_keys, restart, use_during
+from tests.releases.sources import RELEASES, extract
+
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.timeout(300),
+    pytest.mark.skipif(OTHER_SERVER, reason="data of pyetcd"),
+]
+
+OLD = f"{PREVIOUS_RELEASE}.0"
+SNAPSHOTS = ["--snapshot-count=20", "--snapshot-catchup-entries=5"]
+SAVED = r"saved the snapshot at index (\d+)"
+
+Status = Callable[[Member], tuple[int, dict[str, Any]]]
+
+
+@pytest.fixture(scope="module")
+def old_python(tmp_path_factory: pytest.TempPathFactory) -> list[str]:
+    """The command for an interpreter that imports the previous release."""
+    sources = extract(RELEASES[OLD], tmp_path_factory.mktemp("sources"))
+    if sources is None:
+        pytest.skip(f"git does not have release {OLD}")
+    # With bytecode, restarts are faster.
+    return ["env", "-u", "PYTHONDONTWRITEBYTECODE", f"PYTHONPATH={sources}", sys.executable]
+
+
+@pytest.fixture
+def status(capsys: pytest.CaptureFixture[str]) -> Status:
+    def ask(member: Member) -> tuple[int, dict[str, Any]]:
+        capsys.readouterr()
+        code = run(["--endpoints", member.client_url, "rollback-status", "-w", "json"])
+        return code, json.loads(capsys.readouterr().out)
+
+    return ask
+
+
+def test_upgrade_and_rollback_under_load_lose_nothing(
+    tmp_path: Path, old_python: list[str], status: Status
+) -> None:
+    location, old = tmp_path / "backups", [*old_python, "-m", "pyetcd"]
+    location.mkdir()
+    flags = [f"--backup-dir={location}", "--backup-interval=2s", "--backup-changes-interval=0.2s"]
+    cluster = Cluster(tmp_path, flags=[*SNAPSHOTS, *flags], command=old)
+    first, second, third = members = cluster.members
+
+    def expect(*versions: str) -> None:
+        """Every member, whatever its release, leads to the same answer."""
+
+        def is_right(member: Member) -> bool:
+            code, page = status(member)
+            found = tuple(it["version"] for it in page["members"])
+            return (code, page["release"], found) == (0, PREVIOUS_RELEASE, versions)
+
+        for member in cluster.answering():
+            wait_for(partial(is_right, member), 30, f"the versions {versions}")
+
+    def switch(clients: Clients, member: Member, command: list[str], *, by_snapshot: bool) -> None:
+        clients.wait_for_events()
+        with clients.without(member):
+            if by_snapshot:
+                catch_up_from_snapshot(cluster, member, command)
+            else:
+                restart(member, command)
+            member.wait_serving()
+
+    def change(clients: Clients) -> None:
+        switch(clients, first, COMMAND, by_snapshot=True)
+        expect(VERSION, OLD, OLD)
+        assert "scheduled backups (--max-backups=" in first.log
+        switch(clients, second, COMMAND, by_snapshot=False)
+        switch(clients, third, COMMAND, by_snapshot=False)
+        expect(VERSION, VERSION, VERSION)
+        # From here on, the newest snapshots and backups are those of this release.
+        backups = set(location.glob("*.db"))
+        wait_for(lambda: set(location.glob("*.db")) - backups, 30, "a full backup")
+        write_until_snapshots(members)
+        check_restore(cluster, clients, old_python, "old-during")
+
+        switch(clients, first, old, by_snapshot=True)
+        expect(OLD, VERSION, VERSION)
+        switch(clients, second, old, by_snapshot=False)
+        expect(OLD, OLD, VERSION)
+        switch(clients, third, old, by_snapshot=False)
+        clients.wait_for_events()
+
+    with cluster:
+        clients = asyncio.run(use_during(cluster, change))
+        code, page = status(first)
+        assert (code, page["status"]) == (3, "unknown")
+        cluster.wait_agreed()
+        wait_for(lambda: len(set(map(hash_keys, members))) == 1, 30, "equal hashes")
+        with Client(first.client_url) as client:
+            assert clients.written["v3"] <= {it.key for it in client.get_prefix("load/").kvs}
+            counter = client.get(COUNTER)
+        assert counter is not None
+        assert 0 < clients.counted <= int(counter.value) <= clients.counted + clients.uncertain
+        assert clients.written["v2"] <= set(
+            re.findall(r"load/\w+/\d+", str(first.get("load", recursive="true").body))
+        )
+        check_restore(cluster, clients, old_python, "old-after")
+        check_restore(cluster, clients, [sys.executable], "new-after")
+    for api, written in clients.written.items():
+        events, *others = clients.events[api]
+        assert len(set(events)) == len(events)
+        assert written < set(events)
+        assert others == [events, events]
+
+
+def test_new_feature_rules_out_earlier_releases_and_loses_nothing(
+    tmp_path: Path, old_python: list[str], status: Status
+) -> None:
+    """The stand-in for the next release has a new command for deleting a v2 key."""
+    old, later = [*old_python, "-m", "pyetcd"], [sys.executable, "-c", NEXT_RELEASE]
+    cluster = Cluster(tmp_path, size=1, flags=SNAPSHOTS, command=later)
+    (member,) = cluster.members
+    member.environment["PYTHONPATH"] = IMPORT_PATH
+
+    def refuses(command: list[str], message: str) -> None:
+        seen = len(member.log)
+        restart(member, command)
+        assert member.wait_exit() == 1
+        assert message in member.log[seen:]
+        member.command = later
+        cluster.start()
+        assert (member.value("kept"), member.value("deleted")) == ("v", None)
+        assert status(member) == (2, verdict)
+
+    with cluster:
+        member.put("kept", "v")
+        write_until_snapshots([member])
+        assert status(member)[0] == 0
+        for command in (old, later):
+            restart(member, command)
+            member.wait_serving()
+
+        # The next snapshot is twenty entries away, so only the log has the new command.
+        write_until_snapshots([member])
+        member.put("deleted", "v")
+        assert member.request("DELETE", key_path("deleted")).status == 200
+        code, verdict = status(member)
+        assert (code, verdict["status"]) == (2, "impossible")
+        assert re.fullmatch(r"log entry \d+ used Delete \(.*\)", verdict["reason"])
+        refuses(old, "install the release of pyetcd that the other members run")
+
+        write_until_snapshots([member])
+        refuses(old, "use the release that wrote it")
+        refuses(COMMAND, f"needs a newer release of pyetcd, because {verdict['reason']}")
+
+
+def write_until_snapshots(members: list[Member], after: int = 0) -> None:
+    """Write until each member has a snapshot that is `after` entries newer than this moment."""
+    index = max(it.raft_index() for it in members) + after
+
+    def have_saved() -> bool:
+        # This makes the log grow, but not the state.
+        members[0].request("POST", "/v3/kv/deleterange", body={"key": "eHh4" * 2000})
+        return all(last_number(SAVED, it.log) > index for it in members)
+
+    wait_for(have_saved, 60, "snapshots")
+
+
+def catch_up_from_snapshot(cluster: Cluster, member: Member, command: list[str]) -> None:
+    """Kill a member, and start another release once it needs a snapshot from the leader."""
+    member.kill()
+    write_until_snapshots(cluster.answering(), after=20)
+    seen, member.command = len(member.log), command
+    member.start()
+    wait_for(lambda: "received the snapshot" in member.log[seen:], 30, "a snapshot")
+
+
+def check_restore(cluster: Cluster, clients: Clients, python: list[str], name: str) -> None:
+    """Restore the backups with a release, and look for all writes acknowledged so far."""
+    written, now = {api: set(keys) for api, keys in clients.written.items()}, time.time()
+
+    def is_shipped() -> bool:
+        page = cluster.leader().request("GET", "/metrics").body.decode()
+        (covered,) = re.findall(r"\n\w+_changes_last_success_timestamp_seconds (\S+)", page)
+        return float(covered) > now
+
+    wait_for(is_shipped, 30, "the continuous backup")
+    command = [*python, "-m", "pyetcd.ctl", "snapshot", "restore", "backups", "--data-dir", name]
+    subprocess.run(command, cwd=cluster.directory, check=True, stdout=subprocess.DEVNULL)
+    _, v2, v3 = read(cluster.directory / name)
+    assert written["v2"] <= {it.path.removeprefix("/") for it in v2.store.nodes()}
+    assert all(v3.store.keys.get(key.encode()) for key in written["v3"])

@@ -159,6 +159,9 @@ class Listeners:
             await serve(listener, sockets, certificates)
         for url in config.listen_client_urls:
             log.info("listening for client requests on %s", url)
+        if config.ui != "off":
+            for url in [it for it in config.advertise_client_urls if it.startswith("http")][:1]:
+                log.info("serving the web UI at %s/ui/", url)
         for url in config.listen_metrics_urls:
             log.info("serving metrics and health checks on %s", url)
         self._v3_api.start()

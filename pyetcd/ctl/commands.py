@@ -77,7 +77,6 @@ V2: Final = {
     "rmdir": ("v2.keys", "Delete an empty directory or a key."),
     "watch": ("v2.watch", "Print the next change of a key."),
     "exec-watch": ("v2.watch", "Run a program for every change of a key."),
-    "cluster-health": ("v2.health", "Check the health of all members."),
     "member": ("v2.member", "Manage cluster membership."),
     "user": ("v2.user", "Manage users."),
     "role": ("v2.role", "Manage roles and their permissions."),
@@ -86,6 +85,7 @@ V2: Final = {
 }
 # Of both APIs
 SHARED: Final = {
+    "cluster-health": ("v2.health", "Check that each member is healthy, or wait until all are."),
     "backup": ("data_dir", "Copy a data directory."),
     "snapshot": ("snapshot", "Back up a running cluster, or restore a backup."),
     "doctor": (

@@ -93,7 +93,7 @@ class Root(Program):
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         shown = [row for row in _COMMANDS.lines.items() if row[1]]
-        older = [row for row in shown if _COMMANDS.modules[row[0]].startswith("v2.")]
+        older = [row for row in shown if row[0] not in V3 and row[0] not in SHARED]
         others = [row for row in shown if row not in older]
         for title, rows in (("Commands", others), ("Commands of the v2 API", older)):
             with formatter.section(title):

@@ -29,7 +29,7 @@ Report = Callable[[str], None]
 @arguments("")
 @pass_settings
 def cluster_health(settings: Settings, args: tuple[str, ...], wait: bool, forever: bool) -> None:
-    """Check the health of all members.
+    """Check that each member is healthy, or wait until all are.
 
     The exit code is 5 if no member is healthy.
     """

@@ -222,6 +222,15 @@ async def test_help_and_version_exit_with_0(ctl: Ctl, args: list[str]) -> None:
     assert "pyetcdctl" in outcome.out
 
 
+async def test_help_lists_as_v2_commands_only_those_that_need_the_v2_api(
+    ctl: Ctl, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.delenv("ETCDCTL_API", raising=False)
+    general, v2 = (await ctl("--help")).out.split("Commands of the v2 API:")
+    assert "\n  cluster-health " in general
+    assert "\n  mkdir " in v2
+
+
 async def test_help_shows_the_arguments_of_a_command_in_a_group(ctl: Ctl) -> None:
     outcome = await ctl("help", "member", "add")
     assert "pyetcdctl member add [OPTIONS] <name> <peerURL>" in outcome.out

@@ -1,5 +1,6 @@
 """The files of the page, and the flag `-ui`."""
 
+import logging
 import re
 import urllib.error
 import urllib.request
@@ -84,6 +85,14 @@ def test_page_knows_whether_it_offers_changes(etcd_factory, mode, can_edit):
 def test_switched_off_page_does_not_exist(etcd_factory):
     url = etcd_factory("--ui=off").url
     assert [get(url + path, Accept="text/html")[0] for path in ("/", "/ui", "/ui/")] == [404] * 3
+
+
+@pytest.mark.parametrize(("mode", "statuses"), [("edit", [200]), ("off", [])])
+def test_log_names_the_address_of_the_page(etcd_factory, caplog, mode, statuses):
+    with caplog.at_level(logging.INFO, "pyetcd"):
+        etcd_factory(f"--ui={mode}")
+    urls = re.findall(r"serving the web UI at (\S+)", caplog.text)
+    assert [get(url)[0] for url in urls] == statuses
 
 
 def test_page_explains_errors_that_the_server_sends():

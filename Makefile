@@ -53,7 +53,7 @@ test-slow: test-slow-cluster test-slow-docs test-slow-pyetcd test-slow-others
 test-slow-cluster: $(TOOLS)
 	$(PYTEST) -m slow --durations=10 tests/cluster
 
-test-slow-docs: $(TOOLS)
+test-slow-docs: $(TOOLS) site
 	$(PYTEST) -m slow --durations=10 tests/docs
 
 test-slow-pyetcd: $(TOOLS)

@@ -1,4 +1,4 @@
-"""Adds the pages that are not in `docs` to the site: the API reference, and repository files.
+"""Adapts the manual to the site: adds the API reference and repository files, and tunes search.
 
 The manual links to source files and to pages such as the README with relative paths, so that it is
 readable as plain Markdown. The site gets a copy of each such file below `repository/`.
@@ -14,21 +14,29 @@ from mkdocs.config.defaults import MkDocsConfig
 from mkdocs.structure.files import File, Files
 from mkdocs.structure.pages import Page
 
-ROOT = Path(__file__).resolve().parents[2]
+HERE = Path(__file__).resolve().parent
+ROOT = HERE.parents[1]
 DOCS = ROOT / "docs"
 COPIES = "repository/"
 LINK = re.compile(r"(?<=\]\()(?!\w+:)[^)#\s]+")
+FLAG_TABLE = re.compile(r"^\| Flag \|.*\n.*\n((?:\|.*\n)+)", re.MULTILINE)
 # Each page's title, and the modules whose public names it describes
 API = {
     "api/client.md": ("Python client API", ["pyetcd.client"]),
     "api/testing.md": ("Test fixtures API", ["pyetcd.pytest_plugin", "pyetcd.testing"]),
     "api/raft.md": ("Raft library API", ["raft", "raft.objects", "raft.testing"]),
 }
+# Classes that users reach only through attributes, such as `client.auth`
+UNEXPORTED = {"pyetcd.client.v2": ["members.Members", "auth.Auth"]}
 
 
 def on_files(files: Files, config: MkDocsConfig) -> Files:
+    shown: set[str] = set()
     for uri, (title, modules) in API.items():
-        sections = "".join(f"\n{line}\n" for module in modules for line in reference(module))
+        # Both clients export the same exceptions, but an object can have only one entry.
+        lines = [line for module in modules for line in reference(module) if line not in shown]
+        shown.update(lines)
+        sections = "".join(f"\n{line}\n" for line in lines)
         # Otherwise, the many short entries would push the manual out of the search results.
         content = f"---\nsearch:\n  boost: 0.2\n---\n# {title}\n{sections}"
         files.append(File.generated(config, uri, content=content))
@@ -47,10 +55,11 @@ def reference(name: str) -> Iterator[str]:
         value = getattr(module, exported)
         if getattr(value, "__name__", "") == exported:
             yield f"::: {value.__module__}.{exported}"
+    yield from (f"::: {name}.{it}" for it in UNEXPORTED.get(name, []))
 
 
 def on_page_markdown(markdown: str, page: Page, **_: object) -> str:
-    """Point the links of a page to the places that their targets have in the site."""
+    """Point the links of a page to their targets in the site, and give each flag a section."""
     uri = page.file.src_uri
     source = ROOT / uri.removeprefix(COPIES) if uri.startswith(COPIES) else DOCS / uri
     if not source.exists():
@@ -59,7 +68,19 @@ def on_page_markdown(markdown: str, page: Page, **_: object) -> str:
     def relocate(link: re.Match[str]) -> str:
         return os.path.relpath(uri_of((source.parent / link[0]).resolve()), Path(uri).parent)
 
-    return LINK.sub(relocate, markdown)
+    return FLAG_TABLE.sub(flag_sections, LINK.sub(relocate, markdown))
+
+
+def flag_sections(table: re.Match[str]) -> str:
+    """Turn a table of flags into sections, which have anchors, are searchable and fit a phone."""
+    sections = []
+    for row in table[1].splitlines():
+        names, *default, description = (cell.strip() for cell in row.strip("|").split("|"))
+        for name in re.findall(r"`--[^`]+`", names):
+            sections += [f"### {name}", description[0].upper() + description[1:]]
+            sections += [f"Short form: {it}" for it in re.findall(r"`-\w`", names)]
+            sections += [f"Default: {it}" for it in default if it]
+    return "\n\n".join(sections) + "\n"
 
 
 def on_page_content(html: str, page: Page, **_: object) -> str:
@@ -67,6 +88,12 @@ def on_page_content(html: str, page: Page, **_: object) -> str:
     if page.file.src_uri == "errors.md":
         page.meta["search"] = {"boost": 3}
     return html
+
+
+def on_post_build(config: MkDocsConfig) -> None:
+    """Add search.js to the theme's search worker, which has no setting for rewriting queries."""
+    (worker,) = Path(config.site_dir).glob("assets/javascripts/workers/search.*.min.js")
+    worker.write_text(f"{{\n{(HERE / 'search.js').read_text()}}}\n{worker.read_text()}")
 
 
 def linked_files() -> Iterator[Path]:

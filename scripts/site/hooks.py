@@ -23,6 +23,7 @@ FLAG_TABLE = re.compile(r"^\| Flag \|.*\n.*\n((?:\|.*\n)+)", re.MULTILINE)
 # Each page's title, and the modules whose public names it describes
 API = {
     "api/client.md": ("Python client API", ["pyetcd.client"]),
+    "api/client-v2.md": ("v2 client API", ["pyetcd.client.v2"]),
     "api/testing.md": ("Test fixtures API", ["pyetcd.pytest_plugin", "pyetcd.testing"]),
     "api/raft.md": ("Raft library API", ["raft", "raft.objects", "raft.testing"]),
 }

@@ -88,11 +88,11 @@ nav:
       - compatibility.md
       - v2-api.md
       - api/client.md
+      - api/client-v2.md
       - api/testing.md
       - api/raft.md
       - repository/CHANGELOG.md
   - Explanation:
-      - how-it-works.md
       - data-model.md
       - security.md
       - performance.md

@@ -39,6 +39,10 @@ def shell(text: str) -> str:
     return f"```sh\n{text}\n```\n"
 
 
+# The step of the restore that links to the commands which start the members
+START = "".join(shell(f"# terminal infra{n}\nenv $(cat infra{n}.env) pyetcd") for n in range(3))
+
+
 @pytest.mark.slow
 @pytest.mark.timeout(240)
 def test_cluster_returns_from_a_directory_by_the_manual(reader: Reader) -> None:  # noqa: F811
@@ -57,7 +61,7 @@ def test_cluster_returns_from_a_directory_by_the_manual(reader: Reader) -> None:
     )
     reader.read(
         backups["Verify backups"]
-        + restore["Restore the cluster"]
+        + restore["Restore the cluster"].replace("**4. ", START)
         + restore["Restore a snapshot or data directory"],
         alone=True,
     )
@@ -88,8 +92,7 @@ def test_cluster_returns_from_s3_by_the_manual(reader: Reader, tmp_path: Path) -
 
     with s3_server(tmp_path / "s3", 8333, reader.network.enter):
         reader.read(tls["Create certificates"] + page["Back up to S3"])
-        for number in range(3):
-            reader.read(shell(f"# terminal infra{number}\nenv $(cat infra{number}.env) pyetcd"))
+        reader.read(START)
         reader.read(
             login
             + shell(
@@ -107,8 +110,8 @@ def test_cluster_returns_from_s3_by_the_manual(reader: Reader, tmp_path: Path) -
             shutil.rmtree(tmp_path / f"infra{number}.etcd")
 
         verify = "env $(cat s3.env) pyetcdctl snapshot status s3://backups/production"
-        _, start = restore["Restore the cluster"].split("**3. ")
-        reader.read(login + shell(verify) + restore["Restore from S3"] + start)
+        _, check = restore["Restore the cluster"].split("**4. ")
+        reader.read(login + shell(verify) + restore["Restore from S3"] + START + check)
         times = map(float, acknowledged.read_text().split())
         required = [it for it in times if it < covered]
         assert required

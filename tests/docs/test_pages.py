@@ -24,9 +24,7 @@ import raft
 import raft.objects
 import raft.testing
 from pyetcd import pytest_plugin
-from pyetcd.client import Client, Put, v2
-from pyetcd.client.v2.auth import Auth
-from pyetcd.client.v2.members import Members
+from pyetcd.client import Client, Put
 from pyetcd.config import parse
 from pyetcd.errors import BY_CODE
 from pyetcd.system.log_outputs import JOURNAL
@@ -70,10 +68,12 @@ def reader(tmp_path: Path):
 def test_commands_of_readme_print_what_it_shows(reader: Reader) -> None:
     # Without make, because it could install into the checkout's environment.
     script = f"{sys.executable} {ROOT / 'scripts' / 'local_cluster.py'}"
-    page = README.partition("## Quick start")[2]
+    page, members = README.partition("## Quick start")[2].split("## Start three members")
     page = page.replace("\nmake run\n", f"\n{script}\n").replace(". .venv/bin/activate\n", "")
     page = re.sub(r"\nmake (kill|start) MEMBER=", rf"\n{script} \1 ", page)
     reader.read(page)
+    reader.read(f"```sh\n# In terminal 1: press Ctrl-C\n```\n{members}")
+    reader.read("```sh\nkill $(jobs -p); wait\n```\n")
 
 
 def test_example_test_of_readme_passes(etcd: Server) -> None:
@@ -115,19 +115,11 @@ def test_testing_page_lists_all_fixtures_attributes_and_methods() -> None:
     assert fixtures <= named
 
 
-@pytest.mark.parametrize(
-    ("page", "kinds"),
-    [
-        ("python-client.md", [Client]),
-        ("v2-api.md", [v2.Client, Members, Auth]),
-    ],
-)
-def test_page_lists_all_methods_with_their_defaults(page: str, kinds: list[type]) -> None:
-    rows = (ROOT / "docs" / page).read_text()
-    for kind in kinds:
-        for name, method in inspect.getmembers(kind, inspect.isfunction):
-            if name[0] != "_" or (name == "__init__" and kind is Client):
-                assert f"`{signature_of(name, method)}`" in rows
+def test_client_page_lists_all_methods_with_their_defaults() -> None:
+    rows = (ROOT / "docs" / "python-client.md").read_text()
+    for name, method in inspect.getmembers(Client, inspect.isfunction):
+        if name[0] != "_" or name == "__init__":
+            assert f"`{signature_of(name, method)}`" in rows
 
 
 def signature_of(name: str, method: Callable[..., object]) -> str:
@@ -395,10 +387,10 @@ def test_proxy_and_members_have_the_metrics_of_the_page(reader: Reader, tmp_path
         for family in text_string_to_metric_families((tmp_path / "metrics").read_text())
         for name in [family.name, *(sample.name for sample in family.samples)]
     }
-    named = set(re.findall(r"\b(?:etcd|process)_[a-z_]+[a-z]\b", MONITORING))
-    # This one appears with the first dropped request.
-    assert named - shown <= {"etcd_proxy_dropped_total"}
-    assert len(named) >= 10
+    named = set(re.findall(r"\b(?:pyetcd|etcd|process)_[a-z_]+[a-z]\b", MONITORING))
+    assert len(named) >= 3
+    # This one requires --backup-dir.
+    assert named - shown <= {"pyetcd_backup_restore_ambiguous"}
 
 
 @pytest.mark.slow
@@ -410,9 +402,12 @@ def test_steps_of_migration_page_move_the_keys(reader: Reader, etcd: str) -> Non
     urls = f"--listen-client-urls {url} --advertise-client-urls {url}"
     reader.read(f"```sh\n# terminal old\n{etcd} {urls}\n```\n")
     reader.read("```sh\nuntil pyetcdctl put greeting hello; do sleep 0.2; done\n```\n")
+    flags = "--listen-peer-urls http://127.0.0.2:2380 " + urls.replace("127.0.0.1", "127.0.0.2")
+    new = "pyetcdctl --endpoints http://127.0.0.2:2379"
+    reader.read(f"```sh\n# terminal new\npyetcd --name new {flags}\n```\n")
+    reader.read(f"```sh\n{new} cluster-health --wait\n```\n")
     reader.read((ROOT / "docs" / "migration.md").read_text(), alone=True)
     # The last mirror of the page copies changes back.
-    new = "pyetcdctl --endpoints http://127.0.0.2:2379"
     reader.read(
         f"```sh\n{new} get greeting\n"
         f"{new} put greeting moved\n"

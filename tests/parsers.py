@@ -9,7 +9,7 @@ from pyetcd.bbolt import CorruptDatabase, Database, DatabaseWriter
 from pyetcd.http import FormError, Request, frames, read_form
 from pyetcd.http.json_body import BadBody, read_value
 from pyetcd.scheduler import Scheduler, finish
-from pyetcd.server.commands import BadCommand, decode, encode
+from pyetcd.server.commands import BadCommand, check_command, decode, encode
 from pyetcd.v2.state import V2State
 from pyetcd.v3.machine.commands import GrantLease
 from pyetcd.v3.machine.state import V3State
@@ -134,7 +134,7 @@ def command(data: bytes) -> None:
         request = decode(data)
         for state in (V2State(), V3State()):
             if type(request.command) in state.commands:
-                state.check_command(request.command)
+                check_command(request.command)
                 state.execute(request.command, now=1)
     except BadCommand:
         pass

@@ -14,8 +14,9 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 # Their import makes the commands known to `decode`.
-import pyetcd.v2.commands
-import pyetcd.v3.machine.commands  # noqa: F401
+import pyetcd.server.apply
+import pyetcd.v2.state
+import pyetcd.v3.machine.state  # noqa: F401
 import raft
 from pyetcd.bootstrap import BadIdentity, Identity
 from pyetcd.bootstrap.data_dir import SET_ASIDE

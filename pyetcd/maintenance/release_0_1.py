@@ -15,8 +15,9 @@ from typing import Any, Final, NamedTuple
 import msgpack
 
 # Their import makes the commands known to `decode`.
-import pyetcd.v2.commands
-import pyetcd.v3.machine.commands  # noqa: F401
+import pyetcd.server.apply
+import pyetcd.v2.state
+import pyetcd.v3.machine.state  # noqa: F401
 import raft
 from pyetcd.bootstrap import FIRST_TIME, Identity
 from pyetcd.server.apply import encode_head

@@ -10,9 +10,9 @@ all versions share them.
 """
 
 import logging
-from collections.abc import Callable, Iterable, Iterator, Sequence, Set
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import chain
-from typing import Protocol
+from typing import Any, Final, Protocol
 
 import msgpack
 
@@ -36,11 +36,14 @@ from pyetcd.server.commands import (
     SetVersion,
     Sync,
     UpdateMember,
+    check_command,
     config_change,
+    declare,
     decode,
     version_of,
 )
 from pyetcd.server.consistency_check import ConsistencyCheck
+from pyetcd.server.declarations import NO_ALARM, CommandRow
 from pyetcd.server.membership import Member, Membership, MembershipError
 from pyetcd.server.readers import Interrupt, PastReader
 from pyetcd.server.request_ids import peek_request_id
@@ -76,7 +79,7 @@ class ApiState(Protocol):
     """The replicated keys and users of one version of etcd's API."""
 
     @property
-    def commands(self) -> Set[type[Command]]:
+    def commands(self) -> Mapping[type[Command], CommandRow]:
         """The commands that it executes."""
 
     @property
@@ -94,12 +97,6 @@ class ApiState(Protocol):
     @property
     def history_size(self) -> int:
         """The bytes that count towards the budget for history."""
-
-    def needs_space(self, command: Command) -> bool:
-        """Return whether a command can enlarge the state."""
-
-    def check_command(self, command: Command) -> None:
-        """Raise BadCommand for a command that `execute` could not handle."""
 
     def execute(self, command: Command, now: int, user: str = "") -> Result:
         """Execute a command at this cluster time; return its result or its refusal.
@@ -203,11 +200,6 @@ class Applier:
         state = self._state_of.get(type(command))
         return 0 if state is None else state.auth_revision
 
-    def needs_space(self, command: Command) -> bool:
-        """Return whether a command can enlarge the state."""
-        state = self._state_of.get(type(command))
-        return state is not None and state.needs_space(command)
-
     def next_expiration(self) -> int | None:
         """Return the cluster time at which something expires next; None if nothing does."""
         times = [state.next_expiration() for state in self.states]
@@ -305,7 +297,9 @@ class Applier:
                 self.ancestry = Ancestry(self.cluster.id, entry.index - 1, entry.term, 0)
         result: Result = None
         try:
-            self._change_members(request.command)
+            if not isinstance(request.command, MemberChange):
+                raise BadCommand(f"not a change of the members: {request.command!r:.60}")
+            _COMMANDS[type(request.command)].apply(self, request.command, self.time, "")
         except MembershipError as refusal:
             log.info("membership change in entry %d rejected: %s", entry.index, refusal)
             result = refusal.with_traceback(None)
@@ -349,12 +343,7 @@ class Applier:
                 raise BadCommand("a change of raft's configuration without one of the members")
             if change.changes != config_change(0, command).changes:
                 raise BadCommand("raft's configuration and the members would differ")
-        if isinstance(command, AddMember | AddLearner | UpdateMember):
-            if command.member_id < 1 or not command.peer_urls:
-                raise BadCommand(f"member {command.member_id} at {command.peer_urls}")
-        state = self._state_of.get(type(command))
-        if state is not None:
-            state.check_command(command)
+        check_command(command)
         self.check_version(command, user)
 
     def check_version(self, command: Command, user: str = "") -> None:
@@ -365,58 +354,64 @@ class Applier:
     # ------------------------------------------------------------------- the members' own commands
 
     def _execute(self, command: Command) -> MembershipError | None:
-        cluster = self.cluster
-        match command:
-            case Sync(limit):
-                began = self.clock()
-                for state in self.states:
-                    state.expire(self.time, limit)
-                self.expiry_seconds = self.clock() - began
-            case ReportDigest():
-                self.consistency_check.take(command, cluster.members)
-            case Publish(member_id, name, client_urls, command_version):
-                if cluster.publish(member_id, name, client_urls, command_version):
-                    self._advance_indexes(1)
-            case UpdateMember(member_id, peer_urls):
-                try:
-                    cluster.update(member_id, peer_urls)
-                except MembershipError as refusal:
-                    return refusal.with_traceback(None)
-                self._advance_indexes(1)
-                self._observer.on_member_updated(cluster.members[member_id])
-            case SetVersion(version):
-                cluster.set_version(version)
-                self._advance_indexes(1)
-            case _:
-                raise BadCommand(f"cannot apply {command!r:.60} in a normal entry")
+        row = _COMMANDS.get(type(command))
+        if row is None or isinstance(command, MemberChange):
+            raise BadCommand(f"cannot apply {command!r:.60} in a normal entry")
+        try:
+            row.apply(self, command, self.time, "")
+        except MembershipError as refusal:
+            return refusal.with_traceback(None)
         return None
 
-    def _change_members(self, command: Command) -> None:
-        match command:
-            case AddMember(member_id, name, peer_urls):
-                member = Member(member_id, name, peer_urls)
-                self.cluster.add(member)
-                self._advance_indexes(1)
-                self._observer.on_member_added(member)
-            case AddLearner(member_id, peer_urls, max_learners):
-                member = self.cluster.add_learner(member_id, peer_urls, max_learners)
-                self._advance_indexes(1)
-                self._observer.on_member_added(member)
-            case PromoteMember(member_id):
-                self.cluster.promote(member_id)
-                self._advance_indexes(1)
-            case ReplaceMember(member_id, replaced_id, command_version):
-                member = self.cluster.replace(replaced_id, member_id, command_version)
-                self._advance_indexes(3)
-                self._observer.on_member_removed(replaced_id)
-                self._observer.on_member_added(member)
-            case RemoveMember(member_id):
-                self.cluster.remove(member_id)
-                # etcd deletes one key and creates another, so that no member can have the id again.
-                self._advance_indexes(2)
-                self._observer.on_member_removed(member_id)
-            case _:
-                raise BadCommand(f"not a change of the members: {command!r:.60}")
+    def _sync(self, command: Sync, now: int, user: str) -> None:
+        began = self.clock()
+        for state in self.states:
+            state.expire(now, command.limit)
+        self.expiry_seconds = self.clock() - began
+
+    def _compare(self, command: ReportDigest, now: int, user: str) -> None:
+        self.consistency_check.take(command, self.cluster.members)
+
+    def _publish(self, command: Publish, now: int, user: str) -> None:
+        if self.cluster.publish(*command):
+            self._advance_indexes(1)
+
+    def _update(self, command: UpdateMember, now: int, user: str) -> None:
+        self.cluster.update(command.member_id, command.peer_urls)
+        self._advance_indexes(1)
+        self._observer.on_member_updated(self.cluster.members[command.member_id])
+
+    def _set_version(self, command: SetVersion, now: int, user: str) -> None:
+        self.cluster.set_version(command.version)
+        self._advance_indexes(1)
+
+    def _add(self, command: AddMember, now: int, user: str) -> None:
+        member = Member(command.member_id, command.name, command.peer_urls)
+        self.cluster.add(member)
+        self._advance_indexes(1)
+        self._observer.on_member_added(member)
+
+    def _add_learner(self, command: AddLearner, now: int, user: str) -> None:
+        member = self.cluster.add_learner(*command)
+        self._advance_indexes(1)
+        self._observer.on_member_added(member)
+
+    def _promote(self, command: PromoteMember, now: int, user: str) -> None:
+        self.cluster.promote(command.member_id)
+        self._advance_indexes(1)
+
+    def _replace(self, command: ReplaceMember, now: int, user: str) -> None:
+        member_id, replaced_id, command_version = command
+        member = self.cluster.replace(replaced_id, member_id, command_version)
+        self._advance_indexes(3)
+        self._observer.on_member_removed(replaced_id)
+        self._observer.on_member_added(member)
+
+    def _remove(self, command: RemoveMember, now: int, user: str) -> None:
+        self.cluster.remove(command.member_id)
+        # etcd deletes one key and creates another, so that no member can have the id again.
+        self._advance_indexes(2)
+        self._observer.on_member_removed(command.member_id)
 
     def _advance_indexes(self, hidden_keys: int) -> None:
         for state in self.states:
@@ -530,3 +525,24 @@ def _no_clock() -> float:
 
 
 def _ignore(command: Command, waiter: Proposal | None, seconds: float) -> None: ...
+
+
+def _check_member(command: Any) -> None:
+    if command.member_id < 1 or not command.peer_urls:
+        raise BadCommand(f"member {command.member_id} at {command.peer_urls}")
+
+
+_COMMANDS: Final = declare(
+    # Number, class, command version, handler, check, space, blocking alarms
+    CommandRow(8, Sync, 1, Applier._sync, None, None, NO_ALARM),
+    CommandRow(9, Publish, 1, Applier._publish, None, None, NO_ALARM),
+    CommandRow(10, UpdateMember, 1, Applier._update, _check_member, None, NO_ALARM),
+    CommandRow(11, SetVersion, 1, Applier._set_version, None, None, NO_ALARM),
+    CommandRow(20, ReportDigest, 1, Applier._compare, None, None, NO_ALARM),
+    CommandRow(21, AddMember, 1, Applier._add, _check_member, None, NO_ALARM),
+    CommandRow(22, RemoveMember, 1, Applier._remove, None, None, NO_ALARM),
+    CommandRow(23, AddLearner, 1, Applier._add_learner, _check_member, None, NO_ALARM),
+    CommandRow(24, PromoteMember, 1, Applier._promote, None, None, NO_ALARM),
+    CommandRow(25, ReplaceMember, 2, Applier._replace, None, None, NO_ALARM),
+    parts=(ProposedCommand,),
+)

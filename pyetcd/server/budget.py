@@ -19,6 +19,7 @@ knows those of the others, so each one may only reserve its share of the free sp
 import logging
 import math
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Final
 
 from pyetcd.errors import RaftInternal
@@ -64,7 +65,7 @@ _EXPLANATIONS: Final = {
 
 
 class OverBudget(RaftInternal):
-    """A write that had to wait was not proposed. Its cause is NO_SPACE or TOO_MANY_REQUESTS."""
+    """A write was not proposed. The cause is NO_SPACE or TOO_MANY_REQUESTS."""
 
 
 class StateBudget:
@@ -84,6 +85,8 @@ class StateBudget:
         self.listeners: list[Callable[[], object]] = []
         # Called when a write exceeds the quota
         self.on_full: Callable[[], object] = _do_nothing
+        # The responses to refused writes while this member proposes the alarm NOSPACE; else None
+        self.after_alarm: list[Callable[[], object]] | None = None
         # Whether the alarm NOSPACE is active
         self.has_alarm = False
         # The container's memory limit
@@ -216,6 +219,14 @@ class StateBudget:
         else:
             return ""
         return NO_SPACE
+
+    def refuse(self, size: int, client: Client, done: Callable[[OverBudget], object]) -> None:
+        """Respond to a write that has no space, once its client can find the alarm as the cause."""
+        respond = partial(done, OverBudget(self.refusal(size, client)))
+        if self.after_alarm is None:
+            respond()
+        else:
+            self.after_alarm.append(respond)
 
     def timeout(self, size: int, client: Client) -> str:
         """Return etcd's error text for a write that has waited until its deadline."""

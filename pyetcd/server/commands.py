@@ -12,29 +12,22 @@ A command that has a binary form of its own, such as a request of the v3 API, is
 The request id connects the result with the request that waits for it on the proposing member; 0 if
 no request waits. Strings may hold bytes that are not UTF-8 (surrogateescape).
 
-This module has the commands that members propose by themselves. Each version of the API registers
-its own with `@command` (see `pyetcd/v2/commands.py`).
+This module has the commands that members propose by themselves, and each API has a module with its
+own. A command can be encoded once it is declared; see `declarations.py`.
 
 The command version lets members of two releases work together. A member understands the commands of
 all versions up to its `COMMAND_VERSION`, and publishes that number. A command of a later version is
 only proposed when all members understand it (`Cluster.command_version`).
 """
 
+import sys
 from collections.abc import Callable
-from typing import (
-    Any,
-    Final,
-    NamedTuple,
-    Protocol,
-    TypeAlias,
-    TypeVar,
-    get_args,
-    get_origin,
-)
+from typing import Any, Final, NamedTuple, Protocol, TypeAlias, get_args, get_origin
 
 import msgpack
 
 from pyetcd.parsers.urls import Urls
+from pyetcd.server.declarations import ANY_ALARM, NOSPACE, CommandRow
 from raft import ADD_LEARNER, ADD_VOTER, REMOVE, Change, ConfigChange
 
 
@@ -49,7 +42,7 @@ class Binary(Protocol):
         """Read the binary form. Raises ValueError."""
 
 
-# An instance of a class that is registered with `command`: a NamedTuple, or one with a binary form.
+# An instance of a class that is passed to `declare`: a NamedTuple, or one with a binary form.
 Command: TypeAlias = tuple[Any, ...] | Binary
 
 # The latest version of commands that this release understands. Raise it if you add a command, or
@@ -60,47 +53,55 @@ COMMAND_VERSION: Final = 3
 # The command version that knows the users of commands
 USERS_VERSION: Final = 2
 
-_KINDS: Final[dict[int, type[Command]]] = {}
-_NUMBERS: Final[dict[type[Command], int]] = {}
-# The version of commands that introduced each kind.
-_VERSIONS: Final[dict[type[Command], int]] = {}
-# The types of each encoded array: four integers, then the fields of the command.
-_TYPES: Final[dict[type[Command], tuple[Any, ...]]] = {}
-# Functions that create a command from its fields.
-_DECODERS: Final[dict[type[Command], Callable[..., Command]]] = {}
+DECLARED: Final[dict[type[Command], CommandRow]] = {}
+# By number: the types in the encoded array, and a function that creates the command from its fields
+_DECODERS: Final[dict[int, tuple[tuple[Any, ...], Callable[..., Command]]]] = {}
 
 # One packer for all commands, because creating it takes as long as using it.
 _pack: Final = msgpack.Packer(unicode_errors="surrogateescape").pack
-
-C = TypeVar("C", bound=type[Command])
 
 
 class BadCommand(ValueError):
     """These bytes are not a command that this member understands; the message says why."""
 
 
-def command(number: int, *, version: int = 1) -> Callable[[C], C]:
-    """Register a class as the command of this number, introduced by this command version.
+def declare(*rows: CommandRow, parts: tuple[type, ...] = ()) -> dict[type[Command], CommandRow]:
+    """Register the commands of one state, and return them by class.
 
-    The number is part of the log's format: it never changes, and no other command ever gets it.
-    `git grep 'command([0-9]'` lists the numbers of all modules.
+    Raises ValueError for an inconsistent row, and if a module has a NamedTuple without a row.
+    `parts` are the NamedTuples of those modules that are not commands.
     """
-
-    def register(kind: C) -> C:
-        assert number not in _KINDS, f"{kind} and {_KINDS[number]} have the same number"
-        _KINDS[number], _NUMBERS[kind], _VERSIONS[kind] = kind, number, version
+    table = {row.kind: row for row in rows}
+    for module in {kind.__module__ for kind in table if issubclass(kind, tuple)}:
+        for it in vars(sys.modules[module]).values():
+            is_own = isinstance(it, type) and issubclass(it, tuple) and it.__module__ == module
+            if is_own and it not in table and it not in parts:
+                raise ValueError(f"{module}.{it.__name__} needs a row in the table of commands")
+    for row in rows:
+        kind, name = row.kind, row.kind.__name__
+        if row.number in _DECODERS or kind in DECLARED:
+            raise ValueError(f"{name} or its number {row.number} is already declared")
+        if row.version > COMMAND_VERSION:
+            raise ValueError(f"{name} has version {row.version}; raise COMMAND_VERSION to match")
+        if row.space is None and row.blocked_by in (ANY_ALARM, NOSPACE):
+            raise ValueError(f"{name} declares no space, so NOSPACE would never block it")
+        DECLARED[kind] = row
         if issubclass(kind, tuple):
-            _TYPES[kind] = (int, int, int, int, *kind.__annotations__.values())
-            _DECODERS[kind] = kind
+            _DECODERS[row.number] = (int, int, int, int, *kind.__annotations__.values()), kind
         else:
-            _TYPES[kind] = (int, int, int, int, bytes)
-            _DECODERS[kind] = kind.decode
-        return kind
-
-    return register
+            _DECODERS[row.number] = (int, int, int, int, bytes), kind.decode
+    return table
 
 
-@command(8)
+def check_command(command: Command) -> None:
+    """Raise BadCommand if the declared check fails, with the error of whichever API."""
+    try:
+        if (check := DECLARED[type(command)].check) is not None:
+            check(command)
+    except Exception as error:
+        raise BadCommand(f"invalid {type(command).__name__}: {error}") from None
+
+
 class Sync(NamedTuple):
     """Remove everything that has expired by the cluster time of this entry, the earliest first."""
 
@@ -108,7 +109,6 @@ class Sync(NamedTuple):
     limit: int
 
 
-@command(9)
 class Publish(NamedTuple):
     """Tell all members the name and the client URLs of the proposing member."""
 
@@ -119,7 +119,6 @@ class Publish(NamedTuple):
     command_version: int
 
 
-@command(10)
 class UpdateMember(NamedTuple):
     """Replace the peer URLs of a member."""
 
@@ -127,14 +126,12 @@ class UpdateMember(NamedTuple):
     peer_urls: Urls
 
 
-@command(11)
 class SetVersion(NamedTuple):
     """Set the version of etcd that the cluster is compatible with."""
 
     version: str
 
 
-@command(20)
 class ReportDigest(NamedTuple):
     """Report a member's digest of a block of entries; see `consistency_check.py`."""
 
@@ -146,7 +143,6 @@ class ReportDigest(NamedTuple):
     digest: int
 
 
-@command(21)
 class AddMember(NamedTuple):
     """Add a member; the context of a configuration entry."""
 
@@ -156,14 +152,12 @@ class AddMember(NamedTuple):
     peer_urls: Urls
 
 
-@command(22)
 class RemoveMember(NamedTuple):
     """Remove a member for good; the context of a configuration entry."""
 
     member_id: int
 
 
-@command(23)
 class AddLearner(NamedTuple):
     """Add a member without a vote; the context of a configuration entry."""
 
@@ -173,14 +167,12 @@ class AddLearner(NamedTuple):
     max_learners: int
 
 
-@command(24)
 class PromoteMember(NamedTuple):
     """Give a learner a vote; the context of a configuration entry."""
 
     member_id: int
 
 
-@command(25, version=2)
 class ReplaceMember(NamedTuple):
     """Let a learner take the place of a member that has lost its data.
 
@@ -219,15 +211,17 @@ class ProposedCommand(NamedTuple):
 
 def version_of(command: Command, user: str = "") -> int:
     """Return the command version that a member needs to apply a command."""
-    version = _VERSIONS[type(command)]
+    version = DECLARED[type(command)].version
     return max(version, USERS_VERSION) if user else version
 
 
 def encode(request_id: int, command: Command, auth_revision: int = 0, user: str = "") -> bytes:
     """Return the data of the log entry that holds a command."""
-    kind = type(command)
-    permission = (auth_revision, user) if user else auth_revision
-    head = (_NUMBERS[kind], request_id, version_of(command, user), permission)
+    row = DECLARED[type(command)]
+    if user:
+        head: Any = (row.number, request_id, version_of(command, user), (auth_revision, user))
+    else:
+        head = (row.number, request_id, row.version, auth_revision)
     fields = command if isinstance(command, tuple) else (command.encode(),)
     packed: bytes = _pack(head + fields)
     return packed
@@ -241,10 +235,10 @@ def decode(data: bytes) -> ProposedCommand:
             f"a command of version {fields[2]}, but this member understands versions up to "
             f"{COMMAND_VERSION} only: install the release of pyetcd that the other members run"
         )
-    kind = _KINDS.get(fields[0])
-    if kind is None:
+    decoder = _DECODERS.get(fields[0])
+    if decoder is None:
         raise BadCommand(f"not a command: there is no kind {fields[0]}")
-    types = _TYPES[kind]
+    types, create = decoder
     user = ""
     # `type` first, because most commands have no user, and every follower decodes each command.
     if len(fields) > 3 and type(fields[3]) is tuple and _has_type(fields[3], tuple[int, str]):
@@ -252,11 +246,11 @@ def decode(data: bytes) -> ProposedCommand:
         fields = (*fields[:3], auth_revision, *fields[4:])
     # Most commands have plain fields only, which one comparison checks.
     if tuple(map(type, fields)) != types and not _has_types(fields, types):
-        raise BadCommand(f"not a command: wrong fields for {kind.__name__}: {fields[4:]!r:.60}")
+        raise BadCommand(f"not a command: wrong fields for kind {fields[0]}: {fields[4:]!r:.60}")
     try:
-        command = _DECODERS[kind](*fields[4:])
+        command = create(*fields[4:])
     except ValueError as error:
-        raise BadCommand(f"not a command: no valid {kind.__name__}: {error}") from None
+        raise BadCommand(f"not a command: invalid data for kind {fields[0]}: {error}") from None
     return ProposedCommand(fields[1], command, fields[3], user)
 
 

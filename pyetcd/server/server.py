@@ -19,6 +19,7 @@ from pyetcd.server.apply import ApiState, Applier
 from pyetcd.server.budget import StateBudget
 from pyetcd.server.commands import (
     COMMAND_VERSION,
+    DECLARED,
     USERS_VERSION,
     AddLearner,
     AddMember,
@@ -33,6 +34,7 @@ from pyetcd.server.commands import (
     UpdateMember,
     encode,
 )
+from pyetcd.server.declarations import ANY_ALARM, NOSPACE
 from pyetcd.server.expiry import Expiry
 from pyetcd.server.first_election import FirstElection
 from pyetcd.server.interfaces import Peers, RaftNode, RaftObserver
@@ -322,17 +324,28 @@ class MemberServer:
         again, and proposes the command again with the same `last_sweep`, so that the first deadline
         holds.
 
-        A client's command that needs space may have to wait for the budget, and is OverBudget if
-        that fails. A command that has reached no leader is dropped when its `client` has left. The
-        history names the `user`, if all members understand that.
+        A client's command that needs space is OverBudget if it exceeds the quota, or waits too long
+        for the budget. A command that has reached no leader is dropped when its `client` has left.
+        The history names the `user`, if all members understand that.
         """
-        if self._is_understood(command, done):
-            auth_revision = self.applier.auth_revision(command)
-            if user and self.cluster.command_version < USERS_VERSION:
-                user = ""
-            is_tight = self.budget.in_flight > self.budget.in_flight_limit
-            may_wait = is_tight and self.applier.needs_space(command)
-            self.pending.propose(command, done, auth_revision, last_sweep, client, user, may_wait)
+        if not self._is_understood(command, done):
+            return
+        budget, row = self.budget, DECLARED[type(command)]
+        space = row.space
+        size = 0 if space is None else space(command)
+        if size and client is not None:
+            if size > budget.room or (budget.has_alarm and row.blocked_by is NOSPACE):
+                budget.refuse(size, client, done)
+                return
+            if budget.has_alarm and row.blocked_by is ANY_ALARM:
+                # Only for the log and the metric. The write is refused when it is applied, unless
+                # another member has already deactivated the alarm.
+                budget.refusal(size, client)
+        auth_revision = self.applier.auth_revision(command)
+        if user and self.cluster.command_version < USERS_VERSION:
+            user = ""
+        may_wait = size > 0 and budget.in_flight > budget.in_flight_limit
+        self.pending.propose(command, done, auth_revision, last_sweep, client, user, may_wait)
 
     def read_index(
         self, done: ReadDone, client: Client | None = None, request: object = None

@@ -10,7 +10,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from itertools import accumulate, count
-from typing import TYPE_CHECKING, Final, cast, get_args
+from typing import TYPE_CHECKING, Final, cast
 
 from pyetcd.authentication.passwords import Requester
 from pyetcd.config import AUTO, Config, parse
@@ -26,10 +26,8 @@ from pyetcd.sim.node import SimulatedNode, SimulatedPeers
 from pyetcd.sim.rights import Rights, hash_of
 from pyetcd.sim.wire import Call
 from pyetcd.v2.api import V2Api
-from pyetcd.v2.commands import AuthCommand
 from pyetcd.v2.state import V2State
 from pyetcd.v3.api import V3Api
-from pyetcd.v3.machine.commands import AuthCommand as V3AuthCommand
 from pyetcd.v3.machine.state import V3State
 from raft import NORMAL, ConfigChange, Configuration, Entry, Rejected, SnapshotMeta
 from raft.sim import MILLISECOND, SECOND, Process, Unsafe, World
@@ -44,7 +42,8 @@ _NANOSECONDS: Final = 1_000_000_000
 _HASHING_US: Final = 3 * MILLISECOND
 # What an answer or a change takes, on average
 _WORK_SECONDS: Final = 0.001
-_AUTH_COMMANDS: Final = frozenset(get_args(AuthCommand) + get_args(V3AuthCommand))
+# How the names of the commands on users and roles end, in both APIs
+_AUTH_NAMES: Final = ("Auth", "Password", "Permission", "Role", "Token", "User")
 
 
 @dataclass(slots=True)
@@ -249,7 +248,7 @@ def peer_url(number: int) -> str:
 
 
 def _changes_auth(entry: Entry) -> bool:
-    return entry.kind == NORMAL and type(decode(entry.data).command) in _AUTH_COMMANDS
+    return entry.kind == NORMAL and type(decode(entry.data).command).__name__.endswith(_AUTH_NAMES)
 
 
 def _config(etcd: "Etcd", server_id: int) -> Config:

@@ -6,13 +6,13 @@ from typing import Final, NamedTuple
 
 from pyetcd.scheduler import Steps, finish
 from pyetcd.server.apply import ApiState
-from pyetcd.server.commands import Command, command
+from pyetcd.server.commands import Command, declare
+from pyetcd.server.declarations import NO_ALARM, CommandRow
 from pyetcd.server.readers import Interrupt, PastReader
 from pyetcd.v2.state import V2State
 from pyetcd.v3.machine.state import V3State
 
 
-@command(1000)
 class Reset(NamedTuple):
     """Return to the state of a new cluster, and end all watches."""
 
@@ -23,12 +23,12 @@ class Reset(NamedTuple):
 class Resetting:
     """The `ApiState` that executes `Reset`."""
 
-    commands: Final = frozenset((Reset,))
     auth_revision: Final = 0
     copied_size: Final = 0
 
     def __init__(self, v2: V2State, v3: V3State) -> None:
         """The states must be new."""
+        self.commands = _COMMANDS
         self._v2 = v2
         self._v3 = v3
         self._empty: list[tuple[ApiState, list[bytes]]] = [
@@ -49,12 +49,6 @@ class Resetting:
     @property
     def history_size(self) -> int:
         return 0
-
-    def needs_space(self, command: Command) -> bool:
-        return False
-
-    def check_command(self, command: Command) -> None:
-        pass
 
     def execute(self, command: Command, now: int, user: str = "") -> None:
         assert isinstance(command, Reset)
@@ -97,3 +91,6 @@ class Resetting:
     def restore_in_steps(self, chunks: Iterator[bytes]) -> Steps[Callable[[], None]]:
         yield
         return lambda: None
+
+
+_COMMANDS: Final = declare(CommandRow(1000, Reset, 1, Resetting.execute, None, None, NO_ALARM))

@@ -1,11 +1,9 @@
 """The commands of the v2 API: writes of keys, and changes of users and roles.
 
-`pyetcd/server/commands.py` encodes them. A ttl counts from the cluster time of the command's entry.
+The table in `state.py` declares them. A ttl counts from the cluster time of the command's entry.
 """
 
 from typing import Final, NamedTuple, TypeAlias
-
-from pyetcd.server.commands import command
 
 _NANOSECONDS: Final = 1_000_000_000
 _INT64_MAX: Final = (1 << 63) - 1
@@ -26,7 +24,6 @@ class Ttl(NamedTuple):
     wall_time: int
 
 
-@command(1)
 class Set(NamedTuple):
     """Create or replace a key."""
 
@@ -37,7 +34,6 @@ class Set(NamedTuple):
     refresh: bool
 
 
-@command(2)
 class Create(NamedTuple):
     """Create a key that must not exist."""
 
@@ -47,7 +43,6 @@ class Create(NamedTuple):
     ttl: Ttl | None
 
 
-@command(3)
 class CreateInOrder(NamedTuple):
     """Create a key below a directory, named by its index."""
 
@@ -57,7 +52,6 @@ class CreateInOrder(NamedTuple):
     ttl: Ttl | None
 
 
-@command(4)
 class Update(NamedTuple):
     """Change a key that must exist."""
 
@@ -67,7 +61,6 @@ class Update(NamedTuple):
     refresh: bool
 
 
-@command(5)
 class CompareAndSwap(NamedTuple):
     """Change a key if its value and index match; "" and 0 match any."""
 
@@ -79,7 +72,6 @@ class CompareAndSwap(NamedTuple):
     refresh: bool
 
 
-@command(6)
 class Delete(NamedTuple):
     """Remove a key or a directory."""
 
@@ -88,7 +80,6 @@ class Delete(NamedTuple):
     recursive: bool
 
 
-@command(7)
 class CompareAndDelete(NamedTuple):
     """Remove a key if its value and index match; "" and 0 match any."""
 
@@ -97,7 +88,6 @@ class CompareAndDelete(NamedTuple):
     prev_index: int
 
 
-@command(12)
 class CreateUser(NamedTuple):
     """Create a user, or set the password of an existing one if `may_exist`."""
 
@@ -108,7 +98,6 @@ class CreateUser(NamedTuple):
     may_exist: bool
 
 
-@command(13)
 class UpdateUser(NamedTuple):
     """Change the password or the roles of a user."""
 
@@ -119,14 +108,12 @@ class UpdateUser(NamedTuple):
     revoke: tuple[str, ...]
 
 
-@command(14)
 class DeleteUser(NamedTuple):
     """Remove a user."""
 
     name: str
 
 
-@command(15)
 class CreateRole(NamedTuple):
     """Create a role."""
 
@@ -137,7 +124,6 @@ class CreateRole(NamedTuple):
     revoke: Permissions | None
 
 
-@command(16)
 class UpdateRole(NamedTuple):
     """Change the permissions of a role."""
 
@@ -148,36 +134,18 @@ class UpdateRole(NamedTuple):
     revoke_write: tuple[str, ...]
 
 
-@command(17)
 class DeleteRole(NamedTuple):
     """Remove a role."""
 
     name: str
 
 
-@command(18)
 class EnableAuth(NamedTuple):
     """Check the permissions of all requests from now on."""
 
 
-@command(19)
 class DisableAuth(NamedTuple):
     """Stop checking permissions."""
-
-
-KeyCommand: TypeAlias = (
-    Set | Create | CreateInOrder | Update | CompareAndSwap | Delete | CompareAndDelete
-)
-AuthCommand: TypeAlias = (
-    CreateUser
-    | UpdateUser
-    | DeleteUser
-    | CreateRole
-    | UpdateRole
-    | DeleteRole
-    | EnableAuth
-    | DisableAuth
-)
 
 
 def ttl_expiration(ttl_seconds: int, now: int) -> int:

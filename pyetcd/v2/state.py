@@ -5,34 +5,20 @@ Every member executes the same commands at the same cluster times, and comes to 
 
 from collections.abc import Callable, Iterator
 from itertools import chain
-from typing import Any, Final, TypeAlias, get_args
+from typing import Any, Final
 
 import msgpack
 
 from pyetcd.errors import EtcdError
 from pyetcd.scheduler import Steps
-from pyetcd.server.commands import BadCommand
+from pyetcd.server.commands import BadCommand, declare
+from pyetcd.server.declarations import NO_ALARM, NOSPACE, CommandRow
 from pyetcd.server.readers import Interrupt, PastReader
-from pyetcd.v2.commands import (
-    AuthCommand,
-    CompareAndDelete,
-    CompareAndSwap,
-    Create,
-    CreateInOrder,
-    Delete,
-    KeyCommand,
-    Set,
-    Ttl,
-    Update,
-    ttl_expiration,
-)
+from pyetcd.server.sizes import text_size
+from pyetcd.v2 import commands
+from pyetcd.v2.commands import Ttl, ttl_expiration
 from pyetcd.v2.store import Event, Expiration, Store
-from pyetcd.v2.users import AuthError, BadAuth, V2Auth, Written, growth
-
-# The event of a write; the changed user or role, or None if it was deleted; or the refusal.
-Result: TypeAlias = Event | Written | EtcdError | AuthError | None
-
-_KEY_COMMANDS: Final = frozenset(get_args(KeyCommand))
+from pyetcd.v2.users import AuthError, BadAuth, V2Auth, size_of
 
 
 class V2State:
@@ -41,7 +27,7 @@ class V2State:
     def __init__(self) -> None:
         self.store = Store()
         self.auth = V2Auth(self.store.advance_index)
-        self.commands = _KEY_COMMANDS | frozenset(get_args(AuthCommand))
+        self.commands = _COMMANDS
 
     @property
     def auth_revision(self) -> int:
@@ -63,63 +49,12 @@ class V2State:
         """The bytes of the recent events."""
         return self.store.events.size
 
-    def needs_space(self, command: Any) -> bool:
-        """Return whether a command can enlarge the state."""
-        if isinstance(command, (Set, Update, CompareAndSwap)):
-            return not command.refresh
-        return isinstance(command, (Create, CreateInOrder)) or growth(command) > 0
-
-    def check_command(self, command: Any) -> None:
-        """Raise BadCommand if the command has a path that no key can have."""
-        if type(command) in _KEY_COMMANDS:
-            path = command[0]
-            if path != "/" and (path[:1] != "/" or path[-1] == "/" or "//" in path):
-                raise BadCommand(f"{path!r:.60} is not the path of a key")
-
-    def execute(self, command: Any, now: int, user: str = "") -> Result:
+    def execute(self, command: Any, now: int, user: str = "") -> Any:
         try:
-            return self._execute(command, now)
+            return _COMMANDS[type(command)].apply(self, command, now, user)
         except (EtcdError, AuthError) as error:
             # A traceback would lead to the callers, which keep the result: a reference cycle.
             return error.with_traceback(None)
-
-    def _execute(self, command: KeyCommand | AuthCommand, now: int) -> Event | Written | None:
-        store = self.store
-        match command:
-            case Set(path, value, directory, ttl, refresh):
-                expiration = _expiration(ttl, now)
-                return store.set(
-                    path, value, now, directory=directory, expiration=expiration, refresh=refresh
-                )
-            case CompareAndSwap(path, value, prev_value, prev_index, ttl, refresh):
-                return store.compare_and_swap(
-                    path,
-                    value,
-                    now,
-                    prev_value=prev_value,
-                    prev_index=prev_index,
-                    expiration=_expiration(ttl, now),
-                    refresh=refresh,
-                )
-            case Create(path, value, directory, ttl):
-                expiration = _expiration(ttl, now)
-                return store.create(path, value, now, directory=directory, expiration=expiration)
-            case CreateInOrder(path, value, directory, ttl):
-                expiration = _expiration(ttl, now)
-                return store.create_in_order(
-                    path, value, now, directory=directory, expiration=expiration
-                )
-            case Update(path, value, ttl, refresh):
-                expiration = _expiration(ttl, now)
-                return store.update(path, value, now, expiration=expiration, refresh=refresh)
-            case Delete(path, directory, recursive):
-                return store.delete(path, now, directory=directory, recursive=recursive)
-            case CompareAndDelete(path, prev_value, prev_index):
-                return store.compare_and_delete(
-                    path, now, prev_value=prev_value, prev_index=prev_index
-                )
-            case _:
-                return self.auth.execute(command)
 
     def outcome(self, result: object) -> tuple[int, str]:
         """Return what the consistency check digests for this result.
@@ -185,3 +120,93 @@ def _expiration(ttl: Ttl | None, now: int) -> Expiration | None:
         return None
     seconds, wall_time = ttl
     return Expiration(ttl_expiration(seconds, now), ttl_expiration(seconds, wall_time))
+
+
+# ----------------------------------------------------------------------------------------- commands
+
+
+def _set(state: V2State, command: commands.Set, now: int, user: str) -> Event:
+    path, value, directory, ttl, refresh = command
+    return state.store.set(
+        path, value, now, directory=directory, expiration=_expiration(ttl, now), refresh=refresh
+    )
+
+
+def _create(state: V2State, command: commands.Create, now: int, user: str) -> Event:
+    path, value, directory, ttl = command
+    expiry = _expiration(ttl, now)
+    return state.store.create(path, value, now, directory=directory, expiration=expiry)
+
+
+def _append(state: V2State, command: commands.CreateInOrder, now: int, user: str) -> Event:
+    path, value, directory, ttl = command
+    expiry = _expiration(ttl, now)
+    return state.store.create_in_order(path, value, now, directory=directory, expiration=expiry)
+
+
+def _update(state: V2State, command: commands.Update, now: int, user: str) -> Event:
+    path, value, ttl, refresh = command
+    return state.store.update(path, value, now, expiration=_expiration(ttl, now), refresh=refresh)
+
+
+def _swap(state: V2State, command: commands.CompareAndSwap, now: int, user: str) -> Event:
+    path, value, previous, index, ttl, refresh = command
+    expiry = _expiration(ttl, now)
+    return state.store.compare_and_swap(
+        path, value, now, prev_value=previous, prev_index=index, expiration=expiry, refresh=refresh
+    )
+
+
+def _delete(state: V2State, command: commands.Delete, now: int, user: str) -> Event:
+    path, directory, recursive = command
+    return state.store.delete(path, now, directory=directory, recursive=recursive)
+
+
+def _delete_if(state: V2State, command: commands.CompareAndDelete, now: int, user: str) -> Event:
+    path, previous, index = command
+    return state.store.compare_and_delete(path, now, prev_value=previous, prev_index=index)
+
+
+def _auth(method: Callable[..., object]) -> Callable[[V2State, Any, int, str], object]:
+    """Return a handler that passes the fields of a command to a method of `V2Auth`."""
+    return lambda state, command, now, user: method(state.auth, *command)
+
+
+def _check_path(command: Any) -> None:
+    path = command.path
+    if path != "/" and (path[:1] != "/" or path[-1] == "/" or "//" in path):
+        raise BadCommand(f"{path!r:.60} is not the path of a key")
+
+
+def _key_size(command: Any) -> int:
+    return text_size(command.path) + text_size(command.value)
+
+
+def _unless_refresh(command: Any) -> int:
+    return 0 if command.refresh else _key_size(command)
+
+
+# fmt: off
+_COMMANDS: Final = declare(
+    # Number, class, command version, handler, check, space, blocking alarms
+    CommandRow(1, commands.Set, 1, _set, _check_path, _unless_refresh, NOSPACE),
+    CommandRow(2, commands.Create, 1, _create, _check_path, _key_size, NOSPACE),
+    CommandRow(3, commands.CreateInOrder, 1, _append, _check_path, _key_size, NOSPACE),
+    CommandRow(4, commands.Update, 1, _update, _check_path, _unless_refresh, NOSPACE),
+    CommandRow(5, commands.CompareAndSwap, 1, _swap, _check_path, _unless_refresh, NOSPACE),
+    CommandRow(6, commands.Delete, 1, _delete, _check_path, None, NO_ALARM),
+    CommandRow(7, commands.CompareAndDelete, 1, _delete_if, _check_path, None, NO_ALARM),
+
+    CommandRow(12, commands.CreateUser, 1, _auth(V2Auth.create_user), None, size_of, NOSPACE),
+    CommandRow(13, commands.UpdateUser, 1, _auth(V2Auth.update_user),
+        None, lambda it: size_of(it.grant), NOSPACE),
+    CommandRow(14, commands.DeleteUser, 1, _auth(V2Auth.delete_user), None, None, NO_ALARM),
+    CommandRow(15, commands.CreateRole, 1, _auth(V2Auth.create_role), None, size_of, NOSPACE),
+    CommandRow(16, commands.UpdateRole, 1, _auth(V2Auth.update_role),
+        None, lambda it: size_of((it.grant_read, it.grant_write)), NOSPACE),
+    CommandRow(17, commands.DeleteRole, 1, _auth(V2Auth.delete_role), None, None, NO_ALARM),
+    CommandRow(18, commands.EnableAuth, 1, _auth(V2Auth.enable), None, None, NO_ALARM),
+    CommandRow(19, commands.DisableAuth, 1, _auth(V2Auth.disable), None, None, NO_ALARM),
+    parts=(Ttl,),
+)
+# fmt: on

@@ -1,6 +1,6 @@
 """Users, roles and permissions, with the rules and messages of etcd 2.3.8.
 
-`V2Auth.execute` applies the commands of the log. Commands contain password hashes; only the API
+The commands of the log call the methods that change them, with password hashes. Only the API
 hashes and verifies passwords.
 
 etcd 2 stores users and roles in hidden keys, and clients can see that. So each change advances the
@@ -10,23 +10,11 @@ store's index (`on_key`), the first one by four more, and no listing includes na
 
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field, replace
-from typing import Final, NamedTuple, TypeVar, assert_never
+from typing import Any, Final, NamedTuple, TypeVar
 
 from pyetcd.server.sizes import text_size
 from pyetcd.server.tables import Table, expand, pack_in_steps
-from pyetcd.v2.commands import (
-    AuthCommand,
-    CreateRole,
-    CreateUser,
-    DeleteRole,
-    DeleteUser,
-    DisableAuth,
-    EnableAuth,
-    Names,
-    Permissions,
-    UpdateRole,
-    UpdateUser,
-)
+from pyetcd.v2.commands import Names, Permissions
 
 # The user that must exist to enable auth, and the role with all permissions.
 ROOT: Final = "root"
@@ -197,38 +185,9 @@ class V2Auth:
 
     # -------------------------------------------------------------------------------- changes
 
-    def execute(self, command: AuthCommand) -> Written | None:
-        """Execute a command. Raises AuthError."""
-        try:
-            return self._run(command)
-        finally:
-            self.revision_in_force = self.revision if self.enabled else 0
-
-    def _run(self, command: AuthCommand) -> Written | None:
-        match command:
-            case CreateUser(name, password_hash, roles, may_exist):
-                if may_exist and name in self.users:
-                    return self._update_user(UpdateUser(name, password_hash, (), ()))
-                return self._create_user(name, password_hash, roles)
-            case UpdateUser():
-                return self._update_user(command)
-            case DeleteUser(name):
-                self._delete_user(name)
-            case CreateRole():
-                return self._create_role(command)
-            case UpdateRole():
-                return self._update_role(command)
-            case DeleteRole(name):
-                self._delete_role(name)
-            case EnableAuth():
-                self._enable()
-            case DisableAuth():
-                self._disable()
-            case unreachable:
-                assert_never(unreachable)
-        return None
-
-    def _create_user(self, name: str, password_hash: str, roles: Names) -> Written:
+    def create_user(self, name: str, password_hash: str, roles: Names, may_exist: bool) -> Written:
+        if may_exist and name in self.users:
+            return self.update_user(name, password_hash, (), ())
         if not password_hash:
             raise AuthError(400, f"Cannot create user {name} with an empty password")
         self._prepare()
@@ -239,19 +198,18 @@ class V2Auth:
         self._write_key()
         return Written(user, created=True)
 
-    def _update_user(self, command: UpdateUser) -> Written:
-        name = command.name
+    def update_user(self, name: str, password_hash: str, grant: Names, revoke: Names) -> Written:
         old = self.user(name)
         roles = set(old.roles or ())
-        for role in command.grant:
+        for role in grant or ():
             if role in roles:
                 raise AuthError(409, f"Granting duplicate role {role} for user {name}")
             roles.add(role)
-        for role in command.revoke:
+        for role in revoke or ():
             if role not in roles:
                 raise AuthError(409, f"Revoking ungranted role {role} for user {name}")
             roles.remove(role)
-        new = User(name, command.password_hash or old.password_hash, tuple(sorted(roles)))
+        new = User(name, password_hash or old.password_hash, tuple(sorted(roles)))
         if new == old:
             what = "Use grant/revoke/password to update the user."
             raise AuthError(400, f"User not updated. {what}")
@@ -259,17 +217,17 @@ class V2Auth:
         self._write_key()
         return Written(new, created=False)
 
-    def _delete_user(self, name: str) -> None:
+    def delete_user(self, name: str) -> None:
         if self.enabled and name == ROOT:
             raise AuthError(403, "Cannot delete root user while auth is enabled.")
         self._prepare()
         if name not in self.users:
             raise AuthError(404, f"User {name} does not exist")
-        self.size -= _size_of(self.users.pop(name))
+        self.size -= size_of(self.users.pop(name))
         self._write_key()
 
-    def _create_role(self, command: CreateRole) -> Written:
-        role = Role(*command)
+    def create_role(self, *fields: Any) -> Written:
+        role = Role(*fields)
         _refuse_root(role.name)
         self._prepare()
         if role.name in self.roles:
@@ -278,8 +236,8 @@ class V2Auth:
         self._write_key()
         return Written(role, created=True)
 
-    def _update_role(self, command: UpdateRole) -> Written:
-        name, grant_read, grant_write, revoke_read, revoke_write = command
+    def update_role(self, name: str, *changes: tuple[str, ...]) -> Written:
+        grant_read, grant_write, revoke_read, revoke_write = changes
         _refuse_root(name)
         old = self.role(name)
         read = _granted("read", old.permissions[0], grant_read) - set(revoke_read)
@@ -291,15 +249,15 @@ class V2Auth:
         self._write_key()
         return Written(new, created=False)
 
-    def _delete_role(self, name: str) -> None:
+    def delete_role(self, name: str) -> None:
         _refuse_root(name)
         self._prepare()
         if name not in self.roles:
             raise AuthError(404, f"Role {name} doesn't exist.")
-        self.size -= _size_of(self.roles.pop(name))
+        self.size -= size_of(self.roles.pop(name))
         self._write_key()
 
-    def _enable(self) -> None:
+    def enable(self) -> None:
         if self.enabled:
             raise AuthError(409, "already enabled")
         if ROOT not in self.users:
@@ -311,7 +269,7 @@ class V2Auth:
         self.enabled = True
         self._write_key()
 
-    def _disable(self) -> None:
+    def disable(self) -> None:
         if not self.enabled:
             raise AuthError(409, "already disabled")
         self.enabled = False
@@ -319,11 +277,11 @@ class V2Auth:
 
     def _store(self, subjects: dict[str, S], subject: S) -> None:
         """Add or replace a user or a role."""
-        self.size += _size_of(subject) - _size_of(subjects.get(subject.name))
+        self.size += size_of(subject) - size_of(subjects.get(subject.name))
         subjects[subject.name] = subject
 
     def _measure(self) -> int:
-        return sum(map(_size_of, (*self.users.values(), *self.roles.values())))
+        return sum(map(size_of, (*self.users.values(), *self.roles.values())))
 
     def _prepare(self) -> None:
         """Before the first change, even a refused one, count the keys that etcd creates."""
@@ -334,6 +292,7 @@ class V2Auth:
 
     def _write_key(self) -> None:
         self.revision += 1
+        self.revision_in_force = self.revision if self.enabled else 0
         self._on_key()
 
     # ------------------------------------------------------------------------------ snapshots
@@ -387,28 +346,15 @@ class V2Auth:
         assert self.size == self._measure(), "the size is wrong"
 
 
-def growth(command: AuthCommand) -> int:
-    """Return about how many bytes a command can add to the size of the users and roles."""
-    match command:
-        case CreateUser() | CreateRole():
-            return _size_of(command)
-        case UpdateUser():
-            return _size_of(command.grant)
-        case UpdateRole():
-            return _size_of((command.grant_read, command.grant_write))
-        case _:
-            return 0
-
-
-def _size_of(value: object) -> int:
+def size_of(value: object) -> int:
     """Return the size of all strings in a user, a role or a command."""
     match value:
         case str():
             return _STRING_BYTES + text_size(value)
         case User(name, password_hash, roles):
-            return _size_of((name, password_hash, roles))
+            return size_of((name, password_hash, roles))
         case tuple():
-            return sum(map(_size_of, value))
+            return sum(map(size_of, value))
         case _:
             return 0
 

@@ -55,7 +55,7 @@ class V3Api:
         state.compaction_times = CompactionTimes(perf_counter, server.wall_clock)
         self._load = load = Load()
         self._call_later = server.call_later
-        served = methods(server, state, self._quota, config, passwords, v2_access, load)
+        served = methods(server, state, config, passwords, v2_access, load)
         served = wrap_methods(served)
         # As in etcd, so that a write that is slightly too large gets the error for that
         max_message_bytes = config.max_request_bytes + (512 << 10)

@@ -34,9 +34,10 @@ pytestmark = [
 # A later release, which has a new command for the deletion of keys.
 NEXT_RELEASE = """
 from pyetcd.server import commands
+from pyetcd.v2 import state
 from pyetcd.v2.commands import Delete
 commands.COMMAND_VERSION += 1
-commands._VERSIONS[Delete] = commands.COMMAND_VERSION
+commands.DECLARED[Delete] = commands.DECLARED[Delete]._replace(version=commands.COMMAND_VERSION)
 from pyetcd.cli import main
 main()
 """

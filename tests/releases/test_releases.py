@@ -70,7 +70,7 @@ def test_commands_that_a_release_lacks_have_a_later_version(release: Path) -> No
         for entry in replica.entries
     ]
     understood = replica.applier.cluster.command_version
-    expected = {kind for kind, version in commands._VERSIONS.items() if version <= understood}
+    expected = {kind for kind, row in commands.DECLARED.items() if row.version <= understood}
     assert {type(decode(it).command) for it in data} == expected - {Reset}
 
 

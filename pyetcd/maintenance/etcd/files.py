@@ -23,7 +23,7 @@ from pyetcd.maintenance.errors import BackupError
 from pyetcd.maintenance.etcd.log import read_entries
 from pyetcd.maintenance.etcd.v2 import V2Replay
 from pyetcd.scheduler import finish
-from pyetcd.server.commands import Command
+from pyetcd.server.commands import Command, check_command
 from pyetcd.v2.state import V2State
 from pyetcd.v3.errors import V3Error
 from pyetcd.v3.machine.commands import (
@@ -166,7 +166,7 @@ def _replay(log: Path, snapshot: Snapshot, database: Database | None) -> Data:
         finish(v2.restore_in_steps(extra[1]))()
     v3 = V3State() if database is None else _read_state(database, Extra("", time, 0, {}))
     for sender, message, command in changes:
-        v3.check_command(command)
+        check_command(command)
         if _is_permitted(sender, message, v3):
             v3.execute(command, time)
     last = entries[-1] if entries else saved

@@ -11,14 +11,13 @@ per request, because most requests pass through here.
 from functools import partial
 from typing import Final, Protocol
 
-from pyetcd.errors import EtcdError, RaftInternal, Unauthorized
+from pyetcd.errors import EtcdError, Unauthorized
 from pyetcd.http import Handler, Request
 from pyetcd.http import error as respond_with_error
 from pyetcd.http.json_body import JSON_HEAD
 from pyetcd.http.long_form import decode_first, is_long
 from pyetcd.http.response import TOO_MANY_REQUESTS
 from pyetcd.scheduler import Client, Scheduler
-from pyetcd.server.budget import StateBudget
 from pyetcd.server.commands import Command
 from pyetcd.server.proposals import ReadDone
 from pyetcd.server.sizes import text_size
@@ -65,8 +64,6 @@ class Server(Protocol):
     def term(self) -> int: ...
     @property
     def scheduler(self) -> Scheduler: ...
-    @property
-    def budget(self) -> StateBudget: ...
     def wall_clock(self) -> int: ...
     def cluster_time(self) -> int: ...
     def propose(
@@ -89,7 +86,6 @@ class Keys:
         self._error_head = JSON_HEAD + cluster
         self.requests = KeyRequests()
         self._scheduler = server.scheduler
-        self._budget = server.budget
         self._watches = Watches(self._store, self._format_head, self._refuse, self._scheduler)
 
     def get(self, request: Request) -> None:
@@ -181,11 +177,6 @@ class Keys:
                 return
         if not last_sweep:
             self.requests.writes[request.method] += 1
-        if request.method != b"DELETE" and not wanted.refresh:
-            size = len(request.target) + len(request.body)
-            if cause := self._budget.refusal(size, request):
-                self._refuse(request, RaftInternal(cause))
-                return
         done = partial(self._answer_write, request, command, wanted)
         self._server.propose(command, done, last_sweep, request)
 

@@ -9,7 +9,7 @@ import logging
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
 from pyetcd.authentication.open_access import GUESTS_ARE_ADMITTED, V3_IS_OPEN
 from pyetcd.errors import go_json
@@ -31,7 +31,6 @@ from pyetcd.system.logs import NOTICE
 from pyetcd.v2.api.authentication import Guard
 from pyetcd.v2.api.long_answer import answer_in_pieces
 from pyetcd.v2.commands import (
-    AuthCommand,
     CreateRole,
     CreateUser,
     DeleteRole,
@@ -44,7 +43,7 @@ from pyetcd.v2.commands import (
     UpdateUser,
 )
 from pyetcd.v2.store.listing import PIECE_BYTES
-from pyetcd.v2.users import AuthError, Role, User, Written, growth
+from pyetcd.v2.users import AuthError, Role, User, Written
 
 log = logging.getLogger(__name__)
 
@@ -54,7 +53,7 @@ ROLES: Final = b"/v2/auth/roles"
 _ALLOW: Final = (b"GET", b"PUT", b"DELETE")
 _ALLOW_ON_LISTS: Final = (b"GET",)
 
-_NOTICES: Final[Mapping[type[AuthCommand], str]] = {
+_NOTICES: Final[Mapping[type[tuple[Any, ...]], str]] = {
     CreateUser: "auth: wrote user %r",
     UpdateUser: "auth: updated user %r",
     DeleteUser: "auth: deleted user %r",
@@ -72,7 +71,6 @@ class Accounts:
     def __init__(self, server: MemberServer, guard: Guard) -> None:
         self._changes = PermissionChanges(server)
         self._scheduler = server.scheduler
-        self._budget = server.budget
         self._guard = guard
         self._auth = guard.auth
         self._cluster_head = b"X-Etcd-Cluster-Id: %x\r\n" % server.cluster_id
@@ -162,7 +160,7 @@ class Accounts:
             self._propose_user(request, wanted, "")
 
     def _propose_user(self, request: Request, wanted: "_UserBody", password_hash: str) -> None:
-        command: AuthCommand
+        command: tuple[Any, ...]
         if wanted.grant or wanted.revoke:
             command = UpdateUser(wanted.name, password_hash, wanted.grant, wanted.revoke)
         else:
@@ -212,7 +210,7 @@ class Accounts:
     def _propose(
         self,
         request: Request,
-        command: AuthCommand,
+        command: tuple[Any, ...],
         created_status: int = 201,
         last_sweep: int = 0,
     ) -> None:
@@ -220,17 +218,12 @@ class Accounts:
         again = partial(
             self._propose, command=command, created_status=created_status, last_sweep=last_sweep
         )
-        if not self._guard.admits_root(request, again):
-            return
-        size = growth(command)
-        if size and (cause := self._budget.refusal(size, request)):
-            self._answer_message(request, 500, cause)
-        else:
+        if self._guard.admits_root(request, again):
             done = partial(self._answer_change, request, command, created_status)
             self._changes.propose(command, done, last_sweep, request)
 
     def _answer_change(
-        self, request: Request, command: AuthCommand, created_status: int, result: Result
+        self, request: Request, command: tuple[Any, ...], created_status: int, result: Result
     ) -> None:
         if isinstance(result, PermissionsChanged):
             # The command was not applied.

@@ -3,28 +3,14 @@
 While one is active, members refuse the commands that etcd refuses.
 """
 
-import sys
 from collections.abc import Iterable
-from typing import Any, Final, NamedTuple
+from typing import Any, NamedTuple
 
 import msgpack
 
+from pyetcd.server.declarations import ANY_ALARM, NO_ALARM, CommandRow
 from pyetcd.v3.errors import CORRUPT, NO_SPACE, V3Error
-from pyetcd.v3.machine.commands import Compact, GrantLease, Revert, RevokeLease, Undo
-from pyetcd.v3.machine.requests import check_txn
 from pyetcd.v3.messages.maintenance import AlarmType
-from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest, TxnRequest
-
-_CHANGES: Final = (
-    PutRequest
-    | DeleteRangeRequest
-    | TxnRequest
-    | Compact
-    | GrantLease
-    | RevokeLease
-    | Revert
-    | Undo
-)
 
 
 class Alarm(NamedTuple):
@@ -39,20 +25,14 @@ class Alarm(NamedTuple):
         return f"{member}alarm:{self.kind.name} "
 
 
-def check_alarms(alarms: Iterable[Alarm], command: Any) -> None:
+def check_alarms(alarms: Iterable[Alarm], row: CommandRow, command: Any) -> None:
     """Raise V3Error if an alarm forbids a command."""
     kinds = {alarm.kind for alarm in alarms}
-    if AlarmType.CORRUPT in kinds and isinstance(command, _CHANGES):
+    if AlarmType.CORRUPT in kinds and row.blocked_by is not NO_ALARM:
         raise V3Error(*CORRUPT)
-    if AlarmType.NOSPACE in kinds and writes_keys_or_leases(command):
+    needs_space = row.space is not None and row.space(command) > 0
+    if AlarmType.NOSPACE in kinds and row.blocked_by is ANY_ALARM and needs_space:
         raise V3Error(*NO_SPACE)
-
-
-def writes_keys_or_leases(command: Any) -> bool:
-    """Return whether a command can add a key, a version of a key, or a lease."""
-    if isinstance(command, TxnRequest):
-        return check_txn(command, max_operations=sys.maxsize).put_bytes > 0
-    return isinstance(command, PutRequest | GrantLease | Revert | Undo)
 
 
 def encode_alarms(alarms: Iterable[Alarm]) -> bytes:

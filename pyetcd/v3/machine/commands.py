@@ -1,27 +1,18 @@
 """The commands of the v3 API: the writes that every member executes.
 
-Passwords and tokens are never part of a command, only their hashes.
+Put, DeleteRange and Txn need no class here, because the request itself is the command. The table in
+`state.py` declares all of them. Passwords and tokens are never part of one, only their hashes.
 """
 
-from typing import NamedTuple, TypeAlias
-
-from pyetcd.server.commands import command
-from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest, TxnRequest
-
-# Commands on keys are the requests of the clients.
-command(40)(PutRequest)
-command(41)(DeleteRangeRequest)
-command(42)(TxnRequest)
+from typing import NamedTuple
 
 
-@command(43)
 class Compact(NamedTuple):
     """Drop the history before a revision."""
 
     revision: int
 
 
-@command(44)
 class GrantLease(NamedTuple):
     """Add a lease that expires `ttl` seconds after the cluster time of the entry."""
 
@@ -29,7 +20,6 @@ class GrantLease(NamedTuple):
     ttl: int
 
 
-@command(45)
 class RevokeLease(NamedTuple):
     """Remove a lease and its keys."""
 
@@ -38,14 +28,12 @@ class RevokeLease(NamedTuple):
     user: str
 
 
-@command(46)
 class RenewLeases(NamedTuple):
     """Let leases expire a full TTL after the cluster time of the entry."""
 
     lease_ids: tuple[int, ...]
 
 
-@command(47)
 class SetAlarm(NamedTuple):
     """Activate or deactivate an alarm of a member."""
 
@@ -55,7 +43,6 @@ class SetAlarm(NamedTuple):
     is_active: bool
 
 
-@command(48, version=2)
 class SetClock(NamedTuple):
     """Tell all members what the clock of the leader shows at the cluster time of this entry."""
 
@@ -65,7 +52,6 @@ class SetClock(NamedTuple):
     since: int
 
 
-@command(49, version=2)
 class Revert(NamedTuple):
     """Give the keys of a range the content that they had at a revision, in one new revision."""
 
@@ -77,7 +63,6 @@ class Revert(NamedTuple):
     without_lease: bool
 
 
-@command(63, version=3)
 class Undo(NamedTuple):
     """Reverse what certain revisions did to a range, except for keys that have changed since."""
 
@@ -92,7 +77,6 @@ class Undo(NamedTuple):
         return min(self.revisions) - 1
 
 
-@command(50)
 class AddUser(NamedTuple):
     """Create a user."""
 
@@ -101,14 +85,12 @@ class AddUser(NamedTuple):
     password_hash: str | None
 
 
-@command(51)
 class DeleteUser(NamedTuple):
     """Remove a user."""
 
     name: str
 
 
-@command(52)
 class ChangePassword(NamedTuple):
     """Replace the password of a user, unless the user has none."""
 
@@ -117,7 +99,6 @@ class ChangePassword(NamedTuple):
     password_hash: str
 
 
-@command(53)
 class GrantRole(NamedTuple):
     """Give a role to a user."""
 
@@ -125,7 +106,6 @@ class GrantRole(NamedTuple):
     role: str
 
 
-@command(54)
 class RevokeRole(NamedTuple):
     """Take a role from a user."""
 
@@ -133,21 +113,18 @@ class RevokeRole(NamedTuple):
     role: str
 
 
-@command(55)
 class AddRole(NamedTuple):
     """Create a role without permissions."""
 
     name: str
 
 
-@command(56)
 class DeleteRole(NamedTuple):
     """Remove a role, also from its users."""
 
     name: str
 
 
-@command(57)
 class GrantPermission(NamedTuple):
     """Add a permission to a role, or change the kind of the permission for the same range."""
 
@@ -157,7 +134,6 @@ class GrantPermission(NamedTuple):
     kind: int
 
 
-@command(58)
 class RevokePermission(NamedTuple):
     """Remove the permission for exactly this range from a role."""
 
@@ -166,17 +142,14 @@ class RevokePermission(NamedTuple):
     range_end: bytes
 
 
-@command(59)
 class EnableAuth(NamedTuple):
     """Check the permissions of all requests from now on."""
 
 
-@command(60)
 class DisableAuth(NamedTuple):
     """Stop checking permissions, and drop all tokens."""
 
 
-@command(61)
 class AddToken(NamedTuple):
     """Add a token for a user. It expires `ttl` seconds after its last renewal."""
 
@@ -185,25 +158,7 @@ class AddToken(NamedTuple):
     ttl: int
 
 
-@command(62)
 class RenewToken(NamedTuple):
     """Let a token expire a full TTL after the cluster time of the entry."""
 
     digest: bytes
-
-
-AuthCommand: TypeAlias = (
-    AddUser
-    | DeleteUser
-    | ChangePassword
-    | GrantRole
-    | RevokeRole
-    | AddRole
-    | DeleteRole
-    | GrantPermission
-    | RevokePermission
-    | EnableAuth
-    | DisableAuth
-    | AddToken
-    | RenewToken
-)

@@ -106,7 +106,7 @@ def check_delete_range(request: DeleteRangeRequest) -> None:
 class TxnContent:
     """What the branches of a transaction have, nested transactions included."""
 
-    __slots__ = ("can_write", "cost", "has_ranges", "put_bytes", "reads")
+    __slots__ = ("can_write", "cost", "has_ranges", "reads")
 
     def __init__(self) -> None:
         self.can_write = False
@@ -114,8 +114,6 @@ class TxnContent:
         self.reads = 0
         # Whether one of these, or a comparison, covers a range instead of a single key
         self.has_ranges = False
-        # The size of all keys and values that it can put
-        self.put_bytes = 0
         # Most operations count as 1.
         self.cost = 0
 
@@ -139,6 +137,26 @@ def check_txn(request: TxnRequest, max_operations: int) -> TxnContent:
     if not _is_single(request.failure):
         _check_changed_keys(request.failure)
     return content
+
+
+def put_bytes(request: PutRequest) -> int:
+    """Return the size of the key and the value."""
+    return len(request.key) + len(request.value)
+
+
+def txn_bytes(request: TxnRequest) -> int:
+    """Return the size of all keys and values that a transaction can put."""
+    return _branch_bytes(request.success) + _branch_bytes(request.failure)
+
+
+def _branch_bytes(operations: list[RequestOp]) -> int:
+    size = 0
+    for operation in operations:
+        if operation.request_put is not None:
+            size += put_bytes(operation.request_put)
+        elif operation.request_txn is not None:
+            size += txn_bytes(operation.request_txn)
+    return size
 
 
 def count_operations(request: TxnRequest) -> int:
@@ -199,7 +217,6 @@ def _check_operations(
         elif operation.request_put is not None:
             check_put(operation.request_put)
             content.can_write = True
-            content.put_bytes += len(operation.request_put.key) + len(operation.request_put.value)
         elif operation.request_delete_range is not None:
             check_delete_range(operation.request_delete_range)
             content.can_write = True

@@ -4,69 +4,38 @@ import logging
 import sys
 from collections.abc import Callable, Iterator
 from itertools import chain
-from typing import Any, Final, TypeAlias, get_args
+from typing import Any, Final
 from zlib import crc32
 
 import msgpack
 
 from pyetcd.scheduler import Steps
-from pyetcd.server.commands import BadCommand, Command
+from pyetcd.server.commands import declare
+from pyetcd.server.declarations import ANY_ALARM, CORRUPT, NO_ALARM, CommandRow
 from pyetcd.server.readers import Interrupt, PastReader
 from pyetcd.step_size import StepSize
-from pyetcd.v3.errors import V3Error
-from pyetcd.v3.machine.alarms import (
-    Alarm,
-    check_alarms,
-    decode_alarms,
-    encode_alarms,
-    writes_keys_or_leases,
-)
-from pyetcd.v3.machine.commands import (
-    AddToken,
-    AuthCommand,
-    Compact,
-    GrantLease,
-    RenewLeases,
-    Revert,
-    RevokeLease,
-    SetAlarm,
-    SetClock,
-    Undo,
-)
+from pyetcd.v3.errors import INVALID_ARGUMENT, V3Error
+from pyetcd.v3.machine import commands
+from pyetcd.v3.machine.alarms import Alarm, check_alarms, decode_alarms, encode_alarms
 from pyetcd.v3.machine.compaction_times import CompactionTimes
 from pyetcd.v3.machine.past import Reversion
 from pyetcd.v3.machine.permissions import may_change_lease
-from pyetcd.v3.machine.requests import check_delete_range, check_put, check_txn
+from pyetcd.v3.machine.requests import (
+    check_delete_range,
+    check_put,
+    check_txn,
+    put_bytes,
+    txn_bytes,
+)
 from pyetcd.v3.machine.revision_times import RevisionTimes
-from pyetcd.v3.machine.users import BadAuth, V3Auth, growth
-from pyetcd.v3.messages.history import RevertResponse
+from pyetcd.v3.machine.users import BadAuth, V3Auth, name_size, permission_size
 from pyetcd.v3.messages.lease import LeaseRevokeRequest
 from pyetcd.v3.messages.maintenance import AlarmType
-from pyetcd.v3.messages.rpc import (
-    DeleteRangeRequest,
-    DeleteRangeResponse,
-    PutRequest,
-    PutResponse,
-    TxnRequest,
-    TxnResponse,
-)
+from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest, TxnRequest
 from pyetcd.v3.store import Store
 from pyetcd.v3.store.leases import LEASE_BYTES, MAX_TTL
 
 log = logging.getLogger(__name__)
-
-# The response of etcd to the request; the TTLs of renewed leases; whether an alarm is or was
-# active; or the refusal. Compactions and other changes have no result.
-Result: TypeAlias = (
-    PutResponse
-    | DeleteRangeResponse
-    | TxnResponse
-    | RevertResponse
-    | list[int]
-    | bool
-    | V3Error
-    | None
-)
 
 # The compacted versions that one step frees. A command frees this many more than it adds.
 _DISCARDED_VERSIONS: Final[StepSize] = 200
@@ -87,22 +56,7 @@ class V3State:
         self.revision_times = RevisionTimes()
         # Called after a change of the members, or of what they understand
         self.on_members: Callable[[], object] = _do_nothing
-        self.commands = frozenset(
-            (
-                PutRequest,
-                DeleteRangeRequest,
-                TxnRequest,
-                Compact,
-                GrantLease,
-                RevokeLease,
-                RenewLeases,
-                SetAlarm,
-                SetClock,
-                Revert,
-                Undo,
-                *get_args(AuthCommand),
-            )
-        )
+        self.commands = _COMMANDS
 
     @property
     def auth_revision(self) -> int:
@@ -130,39 +84,14 @@ class V3State:
         can_shrink = store.compact_revision < store.revision or store.is_discarding
         return store.pinned_size + (store.history_size if can_shrink else 0)
 
-    def needs_space(self, command: Any) -> bool:
-        """Return whether a command can enlarge the state."""
-        return writes_keys_or_leases(command) or growth(command) > 0
-
-    def check_command(self, command: Command) -> None:
-        """Raise BadCommand if no member would have proposed the command."""
-        try:
-            match command:
-                case PutRequest():
-                    check_put(command)
-                case DeleteRangeRequest():
-                    check_delete_range(command)
-                case TxnRequest():
-                    # The member that proposed the command has checked its own limit.
-                    check_txn(command, max_operations=sys.maxsize)
-                case GrantLease(lease_id, ttl) if lease_id == 0 or not 1 <= ttl <= MAX_TTL:
-                    raise BadCommand(f"lease {lease_id} with a TTL of {ttl}")
-                case Undo(revisions=revisions) if min(revisions, default=0) < 2:
-                    raise BadCommand("an undo without valid revisions")
-                case AddToken(ttl=ttl) if not 1 <= ttl <= MAX_TTL:
-                    raise BadCommand(f"a token with a TTL of {ttl}")
-                case SetAlarm(kind=kind) if kind not in (AlarmType.NOSPACE, AlarmType.CORRUPT):
-                    raise BadCommand(f"there is no alarm {kind}")
-                case _:
-                    pass
-        except V3Error as error:
-            raise BadCommand(f"invalid {type(command).__name__} request: {error}") from None
-
-    def execute(self, command: Any, now: int, user: str = "") -> Result:
+    def execute(self, command: Any, now: int, user: str = "") -> Any:
+        row = _COMMANDS[type(command)]
         store = self.store
         before, changes = store.revision, store.change_count
         try:
-            return self._execute(command, now, user)
+            if self.alarms:
+                check_alarms(self.alarms, row, command)
+            return row.apply(self, command, now, user)
         except V3Error as error:
             # A traceback would lead to the callers, which keep the result: a reference cycle.
             return error.with_traceback(None)
@@ -171,46 +100,6 @@ class V3State:
                 self.revision_times.note_change(now, before, user)
             if store.is_discarding:
                 self.discard(store.change_count - changes)
-
-    def _execute(self, command: Any, now: int, user: str) -> Result:
-        store = self.store
-        if self.alarms:
-            check_alarms(self.alarms, command)
-        # The most frequent commands come first, because class patterns are slow when uncompiled.
-        if isinstance(command, PutRequest):
-            return store.put(command)
-        if isinstance(command, TxnRequest):
-            return store.txn(command)
-        match command:
-            case DeleteRangeRequest():
-                return store.delete_range(command)
-            case RenewLeases(lease_ids):
-                return store.renew_leases(lease_ids, now)
-            case GrantLease(lease_id, ttl):
-                store.grant_lease(lease_id, ttl, now)
-            case Revert() | Undo():
-                reversion = Reversion(store, command, self.auth.writable(user))
-                for _ in reversion.steps():
-                    pass
-                reversion.apply()
-                return reversion.response()
-            case RevokeLease(lease_id, owner):
-                if owner:
-                    # The lease can have got keys since a member checked the permission.
-                    access = self.auth.access_of(owner)
-                    access.check(may_change_lease, LeaseRevokeRequest(lease_id), store.leases)
-                store.revoke_lease(lease_id)
-            case Compact(revision):
-                store.compact(revision)
-                self.revision_times.compact(revision)
-                self.discard()
-            case SetAlarm(member_id, kind, is_active):
-                return self._set_alarm(Alarm(member_id, AlarmType(kind)), is_active=is_active)
-            case SetClock(clock, since):
-                self.revision_times.set_clock(now, clock, since, store.revision)
-            case _:
-                self.auth.execute(command, now)
-        return None
 
     def discard(self, added: int = 0) -> None:
         """Free some compacted versions: more than the number that was just `added`.
@@ -231,19 +120,6 @@ class V3State:
     def owned_alarms(self) -> list[tuple[str, int]]:
         """Return the name of each active alarm, with the member that it was raised for."""
         return [(alarm.kind.name, alarm.member_id) for alarm in self.alarms]
-
-    def _set_alarm(self, alarm: Alarm, *, is_active: bool) -> bool:
-        """Change an alarm; return whether it is active, or was."""
-        was_active = alarm in self.alarms
-        if is_active:
-            self.alarms.add(alarm)
-            self.alarm_activations += 1
-        else:
-            self.alarms.discard(alarm)
-        if is_active != was_active:
-            state = "activated" if is_active else "deactivated"
-            log.warning("alarm %s of member %x is %s", alarm.kind.name, alarm.member_id, state)
-        return is_active or was_active
 
     def outcome(self, result: object) -> tuple[int, str]:
         """Return what the consistency check digests for this result.
@@ -313,3 +189,135 @@ def _unpack(chunk: bytes) -> object:
 
 
 def _do_nothing() -> None: ...
+
+
+# ----------------------------------------------------------------------------------------- commands
+
+
+def _put(state: V3State, command: PutRequest, now: int, user: str) -> object:
+    return state.store.put(command)
+
+
+def _delete(state: V3State, command: DeleteRangeRequest, now: int, user: str) -> object:
+    return state.store.delete_range(command)
+
+
+def _txn(state: V3State, command: TxnRequest, now: int, user: str) -> object:
+    return state.store.txn(command)
+
+
+def _compact(state: V3State, command: commands.Compact, now: int, user: str) -> None:
+    state.store.compact(command.revision)
+    state.revision_times.compact(command.revision)
+    state.discard()
+
+
+def _grant_lease(state: V3State, command: commands.GrantLease, now: int, user: str) -> None:
+    state.store.grant_lease(command.lease_id, command.ttl, now)
+
+
+def _revoke_lease(state: V3State, command: commands.RevokeLease, now: int, user: str) -> None:
+    if command.user:
+        # The lease can have got keys since a member checked the permission.
+        access = state.auth.access_of(command.user)
+        access.check(may_change_lease, LeaseRevokeRequest(command.lease_id), state.store.leases)
+    state.store.revoke_lease(command.lease_id)
+
+
+def _renew_leases(state: V3State, command: commands.RenewLeases, now: int, user: str) -> list[int]:
+    return state.store.renew_leases(command.lease_ids, now)
+
+
+def _set_alarm(state: V3State, command: commands.SetAlarm, now: int, user: str) -> bool:
+    """Change an alarm; return whether it is active, or was."""
+    alarm = Alarm(command.member_id, AlarmType(command.kind))
+    was_active = alarm in state.alarms
+    if command.is_active:
+        state.alarms.add(alarm)
+        state.alarm_activations += 1
+    else:
+        state.alarms.discard(alarm)
+    if command.is_active != was_active:
+        change = "activated" if command.is_active else "deactivated"
+        log.warning("alarm %s of member %x is %s", alarm.kind.name, alarm.member_id, change)
+    return command.is_active or was_active
+
+
+def _set_clock(state: V3State, command: commands.SetClock, now: int, user: str) -> None:
+    state.revision_times.set_clock(now, command.clock, command.since, state.store.revision)
+
+
+def _revert(state: V3State, command: Any, now: int, user: str) -> object:
+    reversion = Reversion(state.store, command, state.auth.writable(user))
+    for _ in reversion.steps():
+        pass
+    reversion.apply()
+    return reversion.response()
+
+
+def _auth(method: Callable[..., None]) -> Callable[[V3State, Any, int, str], None]:
+    """Return a handler that passes the fields of a command to a method of `V3Auth`."""
+    return lambda state, command, now, user: method(state.auth, *command)
+
+
+def _add_token(state: V3State, command: commands.AddToken, now: int, user: str) -> None:
+    state.auth.add_token(command.digest, command.user, command.ttl, now)
+
+
+def _renew_token(state: V3State, command: commands.RenewToken, now: int, user: str) -> None:
+    state.auth.renew_token(command.digest, now)
+
+
+def _valid(condition: Callable[[Any], bool]) -> Callable[[Any], None]:
+    """Return a check that rejects a command unless it meets a condition."""
+
+    def check(command: Any) -> None:
+        if not condition(command):
+            raise V3Error(INVALID_ARGUMENT, f"etcdserver: invalid {type(command).__name__} request")
+
+    return check
+
+
+# fmt: off
+_COMMANDS: Final = declare(
+    # Number, class, command version, handler, check, space, blocking alarms
+    CommandRow(40, PutRequest, 1, _put, check_put, put_bytes, ANY_ALARM),
+    CommandRow(41, DeleteRangeRequest, 1, _delete, check_delete_range, None, CORRUPT),
+    # The member that proposes a transaction checks its own limit on operations.
+    CommandRow(42, TxnRequest, 1, _txn,
+        lambda it: check_txn(it, sys.maxsize), txn_bytes, ANY_ALARM),
+    CommandRow(43, commands.Compact, 1, _compact, None, None, CORRUPT),
+    CommandRow(44, commands.GrantLease, 1, _grant_lease,
+        _valid(lambda it: it.lease_id != 0 and 1 <= it.ttl <= MAX_TTL),
+        lambda it: LEASE_BYTES, ANY_ALARM),
+    CommandRow(45, commands.RevokeLease, 1, _revoke_lease, None, None, CORRUPT),
+    CommandRow(46, commands.RenewLeases, 1, _renew_leases, None, None, NO_ALARM),
+    CommandRow(47, commands.SetAlarm, 1, _set_alarm,
+        _valid(lambda it: it.kind in (AlarmType.NOSPACE, AlarmType.CORRUPT)), None, NO_ALARM),
+    CommandRow(48, commands.SetClock, 2, _set_clock, None, None, NO_ALARM),
+    # What these two add depends on the history, so `HistoryService.revert` measures it first.
+    CommandRow(49, commands.Revert, 2, _revert, None, lambda it: 1, ANY_ALARM),
+    CommandRow(63, commands.Undo, 3, _revert,
+        _valid(lambda it: min(it.revisions, default=0) >= 2), lambda it: 1, ANY_ALARM),
+
+    CommandRow(50, commands.AddUser, 1, _auth(V3Auth.add_user),
+        None, lambda it: name_size(it.name), NO_ALARM),
+    CommandRow(51, commands.DeleteUser, 1, _auth(V3Auth.delete_user), None, None, NO_ALARM),
+    CommandRow(52, commands.ChangePassword, 1, _auth(V3Auth.set_password), None, None, NO_ALARM),
+    CommandRow(53, commands.GrantRole, 1, _auth(V3Auth.grant_role),
+        None, lambda it: name_size(it.role), NO_ALARM),
+    CommandRow(54, commands.RevokeRole, 1, _auth(V3Auth.revoke_role), None, None, NO_ALARM),
+    CommandRow(55, commands.AddRole, 1, _auth(V3Auth.add_role),
+        None, lambda it: name_size(it.name), NO_ALARM),
+    CommandRow(56, commands.DeleteRole, 1, _auth(V3Auth.delete_role), None, None, NO_ALARM),
+    CommandRow(57, commands.GrantPermission, 1, _auth(V3Auth.grant),
+        None, lambda it: permission_size(it.key, it.range_end), NO_ALARM),
+    CommandRow(58, commands.RevokePermission, 1, _auth(V3Auth.revoke), None, None, NO_ALARM),
+    CommandRow(59, commands.EnableAuth, 1, _auth(V3Auth.enable), None, None, NO_ALARM),
+    CommandRow(60, commands.DisableAuth, 1, _auth(V3Auth.disable), None, None, NO_ALARM),
+    # Tokens have a limit of their own, and do not count towards the quota.
+    CommandRow(61, commands.AddToken, 1, _add_token,
+        _valid(lambda it: 1 <= it.ttl <= MAX_TTL), None, NO_ALARM),
+    CommandRow(62, commands.RenewToken, 1, _renew_token, None, None, NO_ALARM),
+)
+# fmt: on

@@ -1,6 +1,6 @@
 """Users, roles and tokens of the v3 API, with the rules and errors of etcd 3.6.
 
-`V3Auth.execute` applies the commands of the log. They contain hashes of passwords and tokens; only
+The commands of the log call the methods that change them, with hashes of passwords and tokens. Only
 the services hash and verify passwords.
 """
 
@@ -8,7 +8,7 @@ from bisect import bisect_left
 from collections.abc import Iterable, Iterator
 from itertools import starmap
 from operator import attrgetter
-from typing import Final, NamedTuple, assert_never
+from typing import Final, NamedTuple
 
 from pyetcd.server.sizes import text_size
 from pyetcd.server.tables import Table, expand, pack_in_steps
@@ -26,7 +26,6 @@ from pyetcd.v3.errors import (
     USER_NOT_FOUND,
     V3Error,
 )
-from pyetcd.v3.machine import commands
 from pyetcd.v3.machine.permissions import ALL_KEYS, Access, KeyRanges
 from pyetcd.v3.messages.auth import Type
 from pyetcd.v3.store.leases import NANOSECONDS
@@ -159,96 +158,107 @@ class V3Auth:
 
     # -------------------------------------------------------------------------------- changes
 
-    def execute(self, command: commands.AuthCommand, now: int) -> None:
-        """Execute a command at this cluster time. Raises V3Error."""
-        match command:
-            case commands.AddToken(digest, user, ttl):
-                self._user(user)
-                if len(self.tokens) >= MAX_TOKENS:
-                    self._drop_first_token()
-                self._set_token(digest, user, ttl, now)
-            case commands.RenewToken(digest):
-                token = self.tokens.pop(digest, None)
-                if token is not None:
-                    self._set_token(digest, token.user, token.ttl, now)
-            case _:
-                if self._change(command):
-                    self.revision += 1
-                    self._forget_accesses()
-                self.revision_in_force = self.revision if self.enabled else 0
+    def add_user(self, name: str, password_hash: str | None) -> None:
+        _check_new(name, self.users, USER_NAME_EMPTY, USER_EXISTS)
+        self.users[name] = User(password_hash)
+        self.size += name_size(name)
+        # An earlier user can have had the same name.
+        self._valid_from[name] = self.revision + 1
+        self._advance()
 
-    def _change(self, command: commands.AuthCommand) -> bool:
-        """Change users or roles; return whether anything has changed."""
-        match command:
-            case commands.AddUser(name, password_hash):
-                _check_new(name, self.users, USER_NAME_EMPTY, USER_EXISTS)
-                self.users[name] = User(password_hash)
-                self.size += growth(command)
-                # An earlier user can have had the same name.
-                self._valid_from[name] = self.revision + 1
-            case commands.DeleteUser(name):
-                self._protect_root(name == ROOT)
-                self.size -= _user_size(name, self._user(name))
-                del self.users[name]
-                self._valid_from.pop(name, None)
-                self._drop_tokens(name)
-            case commands.ChangePassword(name, password_hash):
-                user = self._user(name)
-                if user.password_hash is not None:
-                    self.users[name] = user._replace(password_hash=password_hash)
-                self._valid_from[name] = self.revision + 1
-                self._drop_tokens(name)
-            case commands.GrantRole(name, role):
-                user = self._user(name)
-                if role != ROOT:
-                    self._role(role)
-                if role in user.roles:
-                    return False
-                self.users[name] = user._replace(roles=tuple(sorted((*user.roles, role))))
-                self.size += growth(command)
-            case commands.RevokeRole(name, role):
-                self._protect_root(name == ROOT and role == ROOT)
-                if role not in self._user(name).roles:
-                    raise V3Error(*ROLE_NOT_GRANTED)
-                self._take_role(name, role)
-            case commands.AddRole(name):
-                _check_new(name, self.roles, ROLE_NAME_EMPTY, ROLE_EXISTS)
-                self.roles[name] = ()
-                self.size += growth(command)
-            case commands.DeleteRole(name):
-                self._protect_root(name == ROOT)
-                self.size -= _role_size(name, self._role(name))
-                del self.roles[name]
-                for user_name, user in self.users.items():
-                    if name in user.roles:
-                        self._take_role(user_name, name)
-            case commands.GrantPermission(role, key, range_end, kind):
-                self._grant(role, Permission(key, range_end, kind))
-            case commands.RevokePermission(role, key, range_end):
-                permissions = self._role(role)
-                start, end = _positions(permissions, key)
-                # All of them, because etcd can grant one twice, and its data is imported.
-                kept = [it for it in permissions[start:end] if it.range_end != range_end]
-                if len(kept) == end - start:
-                    raise V3Error(*PERMISSION_NOT_GRANTED)
-                self.roles[role] = (*permissions[:start], *kept, *permissions[end:])
-                self.size -= (end - start - len(kept)) * _permission_size(key, range_end)
-            case commands.EnableAuth():
-                if not self.enabled:
-                    self._enable()
-                return False
-            case commands.DisableAuth():
-                was_enabled, self.enabled = self.enabled, False
-                self.tokens.clear()
-                if was_enabled:
-                    self._all_valid_from = self.revision + 1
-                    self._valid_from.clear()
-                return was_enabled
-            case commands.AddToken() | commands.RenewToken():
-                raise AssertionError("a token is not a change to a user")
-            case unreachable:
-                assert_never(unreachable)
-        return True
+    def delete_user(self, name: str) -> None:
+        self._protect_root(name == ROOT)
+        self.size -= _user_size(name, self._user(name))
+        del self.users[name]
+        self._valid_from.pop(name, None)
+        self._drop_tokens(name)
+        self._advance()
+
+    def set_password(self, name: str, password_hash: str) -> None:
+        user = self._user(name)
+        if user.password_hash is not None:
+            self.users[name] = user._replace(password_hash=password_hash)
+        self._valid_from[name] = self.revision + 1
+        self._drop_tokens(name)
+        self._advance()
+
+    def grant_role(self, name: str, role: str) -> None:
+        user = self._user(name)
+        if role != ROOT:
+            self._role(role)
+        if role not in user.roles:
+            self.users[name] = user._replace(roles=tuple(sorted((*user.roles, role))))
+            self.size += name_size(role)
+            self._advance()
+
+    def revoke_role(self, name: str, role: str) -> None:
+        self._protect_root(name == ROOT and role == ROOT)
+        if role not in self._user(name).roles:
+            raise V3Error(*ROLE_NOT_GRANTED)
+        self._take_role(name, role)
+        self._advance()
+
+    def add_role(self, name: str) -> None:
+        _check_new(name, self.roles, ROLE_NAME_EMPTY, ROLE_EXISTS)
+        self.roles[name] = ()
+        self.size += name_size(name)
+        self._advance()
+
+    def delete_role(self, name: str) -> None:
+        self._protect_root(name == ROOT)
+        self.size -= _role_size(name, self._role(name))
+        del self.roles[name]
+        for user_name, user in self.users.items():
+            if name in user.roles:
+                self._take_role(user_name, name)
+        self._advance()
+
+    def grant(self, role: str, key: bytes, range_end: bytes, kind: int) -> None:
+        if not key or (range_end not in (b"", b"\0") and range_end <= key):
+            raise V3Error(*INVALID_AUTH_CHANGE)
+        permissions = self._role(role)
+        at, end = _positions(permissions, key)
+        while at < end and permissions[at].range_end != range_end:
+            at += 1
+        rest = permissions[at + 1 if at < end else at :]
+        self.roles[role] = (*permissions[:at], Permission(key, range_end, kind), *rest)
+        if at == end:
+            self.size += permission_size(key, range_end)
+        self._advance()
+
+    def revoke(self, role: str, key: bytes, range_end: bytes) -> None:
+        permissions = self._role(role)
+        start, end = _positions(permissions, key)
+        # All of them, because etcd can grant one twice, and its data is imported.
+        kept = [it for it in permissions[start:end] if it.range_end != range_end]
+        if len(kept) == end - start:
+            raise V3Error(*PERMISSION_NOT_GRANTED)
+        self.roles[role] = (*permissions[:start], *kept, *permissions[end:])
+        self.size -= (end - start - len(kept)) * permission_size(key, range_end)
+        self._advance()
+
+    def enable(self) -> None:
+        if self.enabled:
+            return
+        if ROOT not in self.users:
+            raise V3Error(*NO_ROOT_USER)
+        if ROOT not in self.users[ROOT].roles:
+            raise V3Error(*NO_ROOT_ROLE)
+        self.enabled, self.revision_in_force = True, self.revision
+
+    def disable(self) -> None:
+        self.tokens.clear()
+        if self.enabled:
+            self.enabled = False
+            self._all_valid_from = self.revision + 1
+            self._valid_from.clear()
+            self._advance()
+
+    def _advance(self) -> None:
+        """Start a new revision. Every change of users or roles ends with this."""
+        self.revision += 1
+        self.revision_in_force = self.revision if self.enabled else 0
+        self._forget_accesses()
 
     def _user(self, name: str) -> User:
         if name not in self.users:
@@ -263,27 +273,7 @@ class V3Auth:
     def _take_role(self, name: str, role: str) -> None:
         user = self.users[name]
         self.users[name] = User(user.password_hash, tuple([it for it in user.roles if it != role]))
-        self.size -= user.roles.count(role) * _name_size(role)
-
-    def _grant(self, role: str, permission: Permission) -> None:
-        key, range_end = permission[:2]
-        if not key or (range_end not in (b"", b"\0") and range_end <= key):
-            raise V3Error(*INVALID_AUTH_CHANGE)
-        permissions = self._role(role)
-        at, end = _positions(permissions, key)
-        while at < end and permissions[at].range_end != range_end:
-            at += 1
-        rest = permissions[at + 1 if at < end else at :]
-        self.roles[role] = (*permissions[:at], permission, *rest)
-        if at == end:
-            self.size += _permission_size(key, range_end)
-
-    def _enable(self) -> None:
-        if ROOT not in self.users:
-            raise V3Error(*NO_ROOT_USER)
-        if ROOT not in self.users[ROOT].roles:
-            raise V3Error(*NO_ROOT_ROLE)
-        self.enabled = True
+        self.size -= user.roles.count(role) * name_size(role)
 
     def _protect_root(self, is_about_root: bool) -> None:
         """Refuse a change that would leave nobody to change users."""
@@ -291,6 +281,16 @@ class V3Auth:
             raise V3Error(*INVALID_AUTH_CHANGE)
 
     # --------------------------------------------------------------------------------- tokens
+
+    def add_token(self, digest: bytes, user: str, ttl: int, now: int) -> None:
+        self._user(user)
+        if len(self.tokens) >= MAX_TOKENS:
+            self._drop_first_token()
+        self.tokens[digest] = Token(user, ttl, now + ttl * NANOSECONDS)
+
+    def renew_token(self, digest: bytes, now: int) -> None:
+        if (token := self.tokens.pop(digest, None)) is not None:
+            self.tokens[digest] = token._replace(expiration=now + token.ttl * NANOSECONDS)
 
     def next_expiration(self) -> int | None:
         """Return the cluster time at which the first token expires; None if there is no token."""
@@ -305,9 +305,6 @@ class V3Auth:
 
     def _drop_first_token(self) -> None:
         del self.tokens[next(iter(self.tokens))]
-
-    def _set_token(self, digest: bytes, user: str, ttl: int, now: int) -> None:
-        self.tokens[digest] = Token(user, ttl, now + ttl * NANOSECONDS)
 
     def _drop_tokens(self, user: str) -> None:
         self.tokens = {digest: it for digest, it in self.tokens.items() if it.user != user}
@@ -375,31 +372,20 @@ class V3Auth:
         assert self.size == self._measure(), "the size is wrong"
 
 
-def growth(command: commands.AuthCommand) -> int:
-    """Return how many bytes a command can add to the size of the users and roles."""
-    match command:
-        case commands.AddUser(name) | commands.AddRole(name) | commands.GrantRole(_, name):
-            return _name_size(name)
-        case commands.GrantPermission(_, key, range_end):
-            return _permission_size(key, range_end)
-        case _:
-            return 0
-
-
-def _name_size(name: str) -> int:
+def name_size(name: str) -> int:
     return _ITEM_BYTES + text_size(name)
 
 
-def _permission_size(key: bytes, range_end: bytes) -> int:
+def permission_size(key: bytes, range_end: bytes) -> int:
     return _ITEM_BYTES + len(key) + len(range_end)
 
 
 def _user_size(name: str, user: User) -> int:
-    return sum(map(_name_size, (name, *user.roles)))
+    return sum(map(name_size, (name, *user.roles)))
 
 
 def _role_size(name: str, permissions: tuple[Permission, ...]) -> int:
-    return _name_size(name) + sum(_permission_size(it.key, it.range_end) for it in permissions)
+    return name_size(name) + sum(permission_size(it.key, it.range_end) for it in permissions)
 
 
 def _positions(permissions: tuple[Permission, ...], key: bytes) -> tuple[int, int]:

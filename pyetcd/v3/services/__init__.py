@@ -14,7 +14,7 @@
     waiting.py          what coroutine methods wait for, with the permission re-check and the retry
     coroutines.py       runs those methods
     guard.py            checks permissions; `tokens.py` and `signatures.py` identify the user
-    quota.py            rejects writes that exceed the quota
+    quota.py            activates and deactivates the alarm NOSPACE
     pagination.py       splits large responses
     contention.py       waits for a lock or an election
     candidate_queue.py  the order of those who wait
@@ -54,7 +54,6 @@ from pyetcd.v3.services.lease import LeaseService
 from pyetcd.v3.services.lock import LockService
 from pyetcd.v3.services.lock_listing import CandidatesService
 from pyetcd.v3.services.maintenance import MaintenanceService
-from pyetcd.v3.services.quota import Quota
 from pyetcd.v3.services.slow_requests import SlowRequestsService
 from pyetcd.v3.services.snapshot import SnapshotService
 from pyetcd.v3.services.tokens import JsonWebTokens, SimpleTokens, Tokens
@@ -68,7 +67,6 @@ __all__ = ["methods"]
 def methods(
     server: MemberServer,
     state: V3State,
-    quota: Quota,
     config: Config,
     passwords: Passwords,
     v2_access: Callable[[], str] = str,
@@ -79,9 +77,9 @@ def methods(
     tokens = _tokens(server, state, config)
     guard = Guard(server, state, tokens, config.token_seconds)
     shared = (server, state.store, config, guard)
-    kv = KVService(*shared, quota)
+    kv = KVService(*shared)
     keep_alive = KeepAliveService(*shared, leader_check)
-    lease = LeaseService(*shared, quota, keep_alive)
+    lease = LeaseService(*shared, keep_alive)
     watch = WatchService(*shared, leader_check)
     # By the names that the method table uses
     services = {
@@ -98,7 +96,7 @@ def methods(
         "health": HealthService(server),
         "browse": BrowseService(*shared),
         "key_file": KeyFileService(*shared),
-        "history": HistoryService(*shared, quota),
+        "history": HistoryService(*shared),
         "slow_requests": SlowRequestsService(*shared),
         "top": TopService(*shared, load or Load(), watch, keep_alive),
         "candidates": CandidatesService(*shared, keep_alive),

@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from pyetcd.authentication.passwords import VISIBLE_BYTES, Passwords, hash_and_requester
 from pyetcd.config import Config
+from pyetcd.server.commands import Command
 from pyetcd.server.permission_changes import PermissionChanges
 from pyetcd.server.server import MemberServer
 from pyetcd.server.waiters import Done
@@ -19,7 +20,6 @@ from pyetcd.v3.errors import (
     AUTH_NOT_ENABLED,
     PERMISSION_NOT_GIVEN,
     REQUEST_TOO_LARGE,
-    RESOURCE_EXHAUSTED,
     ROLE_NOT_FOUND,
     UNKNOWN,
     USER_NOT_FOUND,
@@ -29,7 +29,6 @@ from pyetcd.v3.errors import (
 from pyetcd.v3.machine.commands import (
     AddRole,
     AddUser,
-    AuthCommand,
     ChangePassword,
     DeleteRole,
     DeleteUser,
@@ -40,7 +39,7 @@ from pyetcd.v3.machine.commands import (
     RevokePermission,
     RevokeRole,
 )
-from pyetcd.v3.machine.users import MAX_NAME_BYTES, ROOT, growth
+from pyetcd.v3.machine.users import MAX_NAME_BYTES, ROOT
 from pyetcd.v3.messages import Message
 from pyetcd.v3.messages import auth_service as api
 from pyetcd.v3.messages.auth import Permission, Type
@@ -65,7 +64,7 @@ def _grant_permission(request: api.AuthRoleGrantPermissionRequest) -> GrantPermi
 
 
 # Of all changes except passwords
-COMMANDS: Final[Mapping[type[Message], Callable[[Any], AuthCommand]]] = {
+COMMANDS: Final[Mapping[type[Message], Callable[[Any], Command]]] = {
     api.AuthEnableRequest: lambda _: EnableAuth(),
     api.AuthDisableRequest: lambda _: DisableAuth(),
     api.AuthUserDeleteRequest: lambda it: DeleteUser(it.name),
@@ -77,7 +76,7 @@ COMMANDS: Final[Mapping[type[Message], Callable[[Any], AuthCommand]]] = {
     api.AuthRoleRevokePermissionRequest: lambda it: RevokePermission(it.role, it.key, it.range_end),
 }
 # Log lines about the first fields of commands; without keys, which can be secret
-_NOTICES: Final[Mapping[type[AuthCommand], str]] = {
+_NOTICES: Final[Mapping[type[Command], str]] = {
     EnableAuth: "auth: enabled auth",
     DisableAuth: "auth: disabled auth",
     AddUser: "auth: added user %r",
@@ -180,16 +179,12 @@ class AuthService(WaitingService):
             raise V3Error(UNKNOWN, f"bcrypt: password length exceeds {VISIBLE_BYTES} bytes")
         return str(await self.wait(request, call, until(partial(self._passwords.hash, password))))
 
-    async def _apply_change(self, request: Message, call: Call, command: AuthCommand) -> Message:
-        budget, size = self.server.budget, growth(command)
-        # Changes that add nothing, such as a revocation, are always possible.
-        if size > max(budget.room, 0) and (cause := budget.refusal(size, call)):
-            raise V3Error(RESOURCE_EXHAUSTED, cause)
+    async def _apply_change(self, request: Message, call: Call, command: Any) -> Message:
         propose = partial(self._changes.propose, command, client=call)
         await self.retrying(request, call, propose, self._changes.retry)
         return self._changed(command, request)
 
-    def _changed(self, command: AuthCommand, request: Message) -> Message:
+    def _changed(self, command: tuple[Any, ...], request: Message) -> Message:
         notice = _NOTICES[type(command)]
         log.log(NOTICE, notice, *command[: notice.count("%r")])
         if isinstance(command, EnableAuth):

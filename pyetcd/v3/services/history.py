@@ -16,6 +16,7 @@ from pyetcd.v3.errors import (
     FAILED_PRECONDITION,
     INVALID_ARGUMENT,
     KEY_NOT_PROVIDED,
+    RESOURCE_EXHAUSTED,
     RESTORING,
     V3Error,
     unavailable,
@@ -39,7 +40,6 @@ from pyetcd.v3.messages.history import (
 )
 from pyetcd.v3.services.coroutines import until
 from pyetcd.v3.services.guard import Guard
-from pyetcd.v3.services.quota import Quota
 from pyetcd.v3.services.waiting import WaitingService
 from pyetcd.v3.store import Store
 from pyetcd.v3.transport.call import Call, charge_work
@@ -59,16 +59,8 @@ _ATTEMPTS: Final = 5
 class HistoryService(WaitingService):
     """The methods of the service."""
 
-    def __init__(
-        self,
-        server: MemberServer,
-        store: Store,
-        config: Config,
-        guard: Guard,
-        quota: Quota,
-    ) -> None:
+    def __init__(self, server: MemberServer, store: Store, config: Config, guard: Guard) -> None:
         super().__init__(server, store, config, guard)
-        self._quota = quota
         self._times = guard.state.revision_times
 
     async def moment(self, request: MomentRequest, call: Call) -> MomentResponse:
@@ -128,7 +120,7 @@ class HistoryService(WaitingService):
         await self._read_past(request, call, comparison.steps())
         return CompareResponse(self.header(), comparison.found, comparison.count)
 
-    async def revert(self, request: RevertRequest, call: Call) -> RevertResponse | None:
+    async def revert(self, request: RevertRequest, call: Call) -> RevertResponse:
         """Give the keys of a range the content of a revision, or tell what that would change."""
         _check_key(request.key)
         command = _command_for(request)
@@ -139,8 +131,9 @@ class HistoryService(WaitingService):
                 response = plan.response()
             elif plan.size > MAX_REVERTED:
                 raise _too_many(f"{plan.size} keys would change")
-            elif not self._quota.admit(max(plan.growth, 0), call):
-                return None  # The quota rejects the call.
+            elif plan.growth > self.server.budget.room:
+                refused = await until(partial(self.server.budget.refuse, plan.growth, call))
+                raise V3Error(RESOURCE_EXHAUSTED, refused.cause)
             elif not _needs_transaction(plan, command):
                 response = await self.apply(request, call, command)
             elif (await self.apply(request, call, plan.transaction())).succeeded:

@@ -4,9 +4,7 @@ from collections.abc import Iterator
 from functools import partial
 from typing import Final, cast
 
-from pyetcd.config import Config
 from pyetcd.scheduler import Work
-from pyetcd.server.server import MemberServer
 from pyetcd.v3.errors import REQUEST_TOO_LARGE, TOO_MANY_OPERATIONS, V3Error
 from pyetcd.v3.machine.requests import (
     TxnContent,
@@ -15,7 +13,9 @@ from pyetcd.v3.machine.requests import (
     check_range,
     check_txn,
     count_operations,
+    put_bytes,
     ranges_read,
+    txn_bytes,
 )
 from pyetcd.v3.messages import Message, Outer, Parts
 from pyetcd.v3.messages.kv import KeyValue
@@ -33,7 +33,6 @@ from pyetcd.v3.messages.rpc import (
     TxnRequest,
     TxnResponse,
 )
-from pyetcd.v3.services.guard import Guard
 from pyetcd.v3.services.pagination import (
     divided,
     range_in_parts,
@@ -41,9 +40,7 @@ from pyetcd.v3.services.pagination import (
     txn_result,
     txn_with,
 )
-from pyetcd.v3.services.quota import Quota
 from pyetcd.v3.services.service import Service
-from pyetcd.v3.store import Store
 from pyetcd.v3.store.branch import Branch
 from pyetcd.v3.store.ranges import PAGE_BYTES
 from pyetcd.v3.transport.call import REFERENCE_BYTES, Call, charge
@@ -54,12 +51,6 @@ _COPY_BYTES: Final = 120
 
 class KVService(Service):
     """The methods of the service."""
-
-    def __init__(
-        self, server: MemberServer, store: Store, config: Config, guard: Guard, quota: Quota
-    ) -> None:
-        super().__init__(server, store, config, guard)
-        self.quota = quota
 
     def range(self, request: RangeRequest, call: Call) -> None:
         """Read a key or a range."""
@@ -108,8 +99,8 @@ class KVService(Service):
     def put(self, request: PutRequest, call: Call) -> None:
         """Set a key."""
         check_put(request)
-        if self._has_space(len(request.key) + len(request.value), call):
-            self.write(request, call, request, self._written)
+        self._check_size(put_bytes(request), call)
+        self.write(request, call, request, self._written)
 
     def delete_range(self, request: DeleteRangeRequest, call: Call) -> None:
         """Delete a key or a range."""
@@ -159,9 +150,8 @@ class KVService(Service):
 
     def _execute(self, content: TxnContent, request: TxnRequest, call: Call) -> None:
         if content.can_write:
-            size = content.put_bytes
-            if size == 0 or self._has_space(size, call):
-                self.write(request, call, request, self._written)
+            self._check_size(txn_bytes(request), call)
+            self.write(request, call, request, self._written)
         elif _is_serializable(request):
             self.answer(call, self._read_txn(request))
         else:
@@ -186,11 +176,8 @@ class KVService(Service):
         response.header = self.header()
         return response
 
-    def _has_space(self, size: int, call: Call) -> bool:
-        """Return whether there is space for a write of `size` bytes; otherwise refuse the call.
-
-        Raises V3Error if the write is too large.
-        """
+    def _check_size(self, size: int, call: Call) -> None:
+        """Raise V3Error if a write of `size` bytes is too large."""
         if size > self.config.max_request_bytes:
             self.server.budget.refusals.warning(
                 "refused a write of %d bytes from %s, because --max-request-bytes is %d",
@@ -199,7 +186,6 @@ class KVService(Service):
                 self.config.max_request_bytes,
             )
             raise V3Error(*REQUEST_TOO_LARGE)
-        return self.quota.admit(size, call)
 
 
 def _streamed(response: Parts) -> Iterator[Message | None]:

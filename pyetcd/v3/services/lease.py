@@ -26,11 +26,10 @@ from pyetcd.v3.messages.rpc import (
 from pyetcd.v3.services.guard import Guard
 from pyetcd.v3.services.keep_alive import KeepAliveService
 from pyetcd.v3.services.pagination import paged_listing
-from pyetcd.v3.services.quota import Quota
 from pyetcd.v3.services.waiting import WaitingService
 from pyetcd.v3.store import Store
 from pyetcd.v3.store.keys import PAGE_KEYS
-from pyetcd.v3.store.leases import LEASE_BYTES, MAX_TTL, NANOSECONDS
+from pyetcd.v3.store.leases import MAX_TTL, NANOSECONDS
 from pyetcd.v3.store.ranges import PAGE_BYTES, Recorded, sort_in_steps
 from pyetcd.v3.transport.call import REFERENCE_BYTES, Call, charge_work
 
@@ -47,23 +46,21 @@ class LeaseService(WaitingService):
         store: Store,
         config: Config,
         guard: Guard,
-        quota: Quota,
         keep_alive: KeepAliveService,
     ) -> None:
         super().__init__(server, store, config, guard)
-        self.quota = quota
         # As in etcd: one and a half election timeouts
         self._min_ttl = math.ceil(1.5 * config.election_milliseconds / 1000)
         self._keep_alive = keep_alive
         # The time makes it unlikely that an id is in use; otherwise the next one is tried.
         self._ids = RequestIds(server.member_id, server.wall_clock() // 1000)
 
-    async def grant(self, request: LeaseGrantRequest, call: Call) -> LeaseGrantResponse | None:
+    async def grant(self, request: LeaseGrantRequest, call: Call) -> LeaseGrantResponse:
         """Add a lease. Without an ID in the request, the member chooses one."""
         if request.TTL > MAX_TTL:
             raise V3Error(*LEASE_TTL_TOO_LARGE)
         ttl = max(request.TTL, self._min_ttl)
-        while self.quota.admit(LEASE_BYTES, call):
+        while True:
             lease_id = request.ID or self._ids.next() & MAX_EXACT_ID
             try:
                 await self.apply(request, call, GrantLease(lease_id, ttl))
@@ -74,7 +71,6 @@ class LeaseService(WaitingService):
                 user = self.guard.sender_of(call)
                 self._keep_alive.note_holder(lease_id, user, call.remote_address)
                 return LeaseGrantResponse(self.header(), lease_id, ttl)
-        return None  # The quota rejects the call.
 
     async def revoke(self, request: LeaseRevokeRequest, call: Call) -> LeaseRevokeResponse:
         """Remove a lease and its keys."""

@@ -1,4 +1,4 @@
-"""Refuses writes of the v3 API that exceed a budget, and manages the alarm NOSPACE.
+"""Activates and deactivates the alarm NOSPACE.
 
 The first write that exceeds the quota activates the alarm. Then all members refuse writes that need
 space, until keys were deleted or a user has deactivated the alarm. A member whose memory limit is
@@ -9,14 +9,11 @@ import logging
 from typing import Final
 
 from pyetcd.config import Config
-from pyetcd.server.budget import NO_SPACE
 from pyetcd.server.server import MemberServer
 from pyetcd.server.waiters import Result
-from pyetcd.v3.errors import RESOURCE_EXHAUSTED, V3Error
 from pyetcd.v3.machine.commands import SetAlarm
 from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.messages.maintenance import AlarmType
-from pyetcd.v3.transport.call import Call
 
 log = logging.getLogger(__name__)
 
@@ -26,7 +23,7 @@ _RENEWAL_SECONDS: Final = 4.0
 
 
 class Quota:
-    """Activates and deactivates the alarm NOSPACE."""
+    """Manages the alarm on behalf of one member."""
 
     def __init__(self, server: MemberServer, state: V3State, config: Config) -> None:
         self._server = server
@@ -37,8 +34,6 @@ class Quota:
         self._had_space = False
         # `V3State.alarm_activations` at the last check
         self._activations = 0
-        # The refused calls that wait for this member's alarm; None unless it is being proposed
-        self._waiting: list[Call] | None = None
         self._is_renewing = False
         self._has_started = False
         self._budget.on_full = self._on_full
@@ -48,37 +43,20 @@ class Quota:
         """Check every few seconds whether the alarm can be cleared."""
         self._server.call_later(CHECK_SECONDS, self._check)
 
-    def admit(self, size: int, call: Call) -> bool:
-        """Return whether there is space for a write of `size` bytes; otherwise refuse the call."""
-        budget = self._budget
-        if size <= budget.room:
-            if budget.has_alarm and size:
-                # Only for the log and the metric. The write is refused when it is applied, unless
-                # another member has already deactivated the alarm.
-                budget.refusal(size, call)
-            return True
-        budget.refusal(size, call)
-        if self._waiting is not None:
-            # So that the client finds the alarm when it looks for the reason
-            self._waiting.append(call)
-        else:
-            call.fail(V3Error(RESOURCE_EXHAUSTED, NO_SPACE))
-        return False
-
     def _on_full(self) -> None:
         if not self._budget.has_alarm:
             self._activate()
 
     def _activate(self) -> None:
-        if self._waiting is None:
-            self._waiting = []
+        if self._budget.after_alarm is None:
+            self._budget.after_alarm = []
             alarm = SetAlarm(self._server.member_id, AlarmType.NOSPACE, True)
             self._server.propose(alarm, self._on_activated)
 
     def _on_activated(self, result: Result) -> None:
-        calls, self._waiting = self._waiting or [], None
-        for call in calls:
-            call.fail(V3Error(RESOURCE_EXHAUSTED, NO_SPACE))
+        responses, self._budget.after_alarm = self._budget.after_alarm or [], None
+        for respond in responses:
+            respond()
 
     def _on_update(self) -> None:
         budget, alarms = self._budget, self._state.alarms

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Iterable
 from typing import Any, Final
 
 from pyetcd.scheduler import Work
-from pyetcd.server.commands import Command
+from pyetcd.server.commands import DECLARED, Command
 from pyetcd.server.waiters import Done, PermissionsChanged, Result
 from pyetcd.v3.errors import PERMISSION_REFUSED, V3Error, unavailable
 from pyetcd.v3.machine.permissions import any_user
@@ -81,7 +81,12 @@ class WaitingService(Service):
             raise V3Error(*PERMISSION_REFUSED)
 
     async def apply(self, request: Message, call: Call, command: Command) -> Result:
-        """Propose a command, and return its result once this member has applied it."""
+        """Propose a command, and return its result once this member has applied it.
+
+        The command's declared check, the quota and the alarms can reject it.
+        """
+        if (check := DECLARED[type(command)].check) is not None:
+            check(command)
 
         def propose(done: Done, last_sweep: int) -> None:
             self.server.propose(command, done, last_sweep, call, self.guard.user_of(call))

@@ -1,11 +1,16 @@
 """An applier that gets its entries from the test."""
 
+from typing import Any
+
 from pyetcd.server.apply import Applier
 from pyetcd.server.commands import AddMember, Command, RemoveMember, Sync, config_change, encode
 from pyetcd.server.membership import Member, Membership
 from pyetcd.server.waiters import Done, Proposal, Result
 from pyetcd.v2.state import V2State
 from pyetcd.v2.store import Event, Store
+from pyetcd.v2.users import V2Auth
+from pyetcd.v3.machine.state import V3State
+from pyetcd.v3.machine.users import V3Auth
 from raft import CONFIG, NORMAL, Configuration, Entry, Rejected, SnapshotMeta, encode_change
 
 # 2016-01-26, in nanoseconds since the epoch.
@@ -25,6 +30,13 @@ def waiter(done: Done) -> Proposal:
         raise bug
 
     return Proposal(done, on_bug, 1, Sync(0), 0, NORMAL)
+
+
+def change_auth(auth: V2Auth | V3Auth, command: Command, now: int = 0) -> Result:
+    """Apply a command to users and roles without a member. Raises its refusal."""
+    state: Any = V2State() if isinstance(auth, V2Auth) else V3State()
+    state.auth = auth
+    return state.commands[type(command)].apply(state, command, now, "")
 
 
 class Notes:

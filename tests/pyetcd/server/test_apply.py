@@ -13,13 +13,13 @@ from pyetcd.server import apply
 from pyetcd.server.apply import FEATURE_FORMAT, SNAPSHOT_FORMAT, decode_head, encode_head
 from pyetcd.server.commands import (
     COMMAND_VERSION,
+    DECLARED,
     AddMember,
     BadCommand,
     Command,
     MemberChange,
     Publish,
     RemoveMember,
-    ReportDigest,
     SetVersion,
     Sync,
     UpdateMember,
@@ -36,12 +36,10 @@ from pyetcd.server.membership import (
 )
 from pyetcd.server.waiters import PermissionsChanged
 from pyetcd.v2.commands import (
-    AuthCommand,
     CompareAndSwap,
     CreateUser,
     Delete,
     EnableAuth,
-    KeyCommand,
     Set,
     Ttl,
 )
@@ -222,10 +220,8 @@ def values(wanted: Any) -> st.SearchStrategy[Any]:
 COMMANDS = st.one_of(
     [
         st.builds(kind, *map(values, get_type_hints(kind).values()))
-        for kind in (
-            *(Sync, Publish, UpdateMember, SetVersion, ReportDigest),
-            *get_args(MemberChange | KeyCommand | AuthCommand),
-        )
+        for kind in DECLARED
+        if kind.__module__ in (Sync.__module__, Set.__module__)
     ]
 )
 

@@ -5,6 +5,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+import pyetcd.member  # noqa: F401 - declares all commands
 from pyetcd.server.commands import (
     AddMember,
     BadCommand,
@@ -39,7 +40,7 @@ from pyetcd.v2.commands import (
     UpdateUser,
     ttl_expiration,
 )
-from pyetcd.v3.machine.commands import PutRequest  # registered there
+from pyetcd.v3.messages.rpc import PutRequest
 
 NOW = 1_700_000_000_000_000_000
 ONE_OF_EACH: list[Command] = [

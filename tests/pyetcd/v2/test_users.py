@@ -5,8 +5,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from pyetcd.server.commands import Command
 from pyetcd.v2.commands import (
-    AuthCommand,
     CreateRole,
     CreateUser,
     DeleteRole,
@@ -18,12 +18,13 @@ from pyetcd.v2.commands import (
     UpdateUser,
 )
 from pyetcd.v2.users import AuthError, BadAuth, User, V2Auth, Written
+from tests.pyetcd.server.applied import change_auth
 
 
 class World:
     """Users and roles, and the number of keys that etcd would have written for the last command."""
 
-    def __init__(self, *commands: AuthCommand) -> None:
+    def __init__(self, *commands: Command) -> None:
         self.taken = 0
         self.auth = V2Auth(self._take)
         for command in commands:
@@ -32,14 +33,14 @@ class World:
     def _take(self) -> None:
         self.taken += 1
 
-    def run(self, command: AuthCommand) -> Written | None:
+    def run(self, command: Command) -> Written | None:
         self.taken = 0
         try:
-            return self.auth.execute(command)
+            return change_auth(self.auth, command)
         finally:
             self.auth.check()
 
-    def refusal(self, command: AuthCommand) -> tuple[int, str]:
+    def refusal(self, command: Command) -> tuple[int, str]:
         """Execute a command that must be refused; return status and message."""
         revision = self.auth.revision
         with pytest.raises(AuthError) as refused:
@@ -76,7 +77,7 @@ def test_first_change_counts_four_more_keys():
 
 
 @pytest.mark.parametrize("command", [DeleteUser("a"), DeleteRole("a")])
-def test_first_refused_deletion_counts_four_keys(command: AuthCommand):
+def test_first_refused_deletion_counts_four_keys(command: Command):
     world = World()
     assert world.refusal(command)[0] == 404
     assert world.taken == 4
@@ -95,7 +96,7 @@ def test_first_refused_deletion_counts_four_keys(command: AuthCommand):
         DisableAuth(),
     ],
 )
-def test_other_refused_changes_count_no_keys(command: AuthCommand):
+def test_other_refused_changes_count_no_keys(command: Command):
     world = World()
     world.refusal(command)
     assert world.taken == 0
@@ -366,7 +367,7 @@ def test_restored_users_behave_like_the_original(before, after):
     assert first.auth.revision_in_force == second.auth.revision_in_force
 
 
-def outcome(world: World, command: AuthCommand) -> object:
+def outcome(world: World, command: Command) -> object:
     try:
         return world.run(command)
     except AuthError as refused:

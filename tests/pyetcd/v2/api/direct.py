@@ -9,7 +9,6 @@ from pyetcd.authentication.passwords import Bcrypt
 from pyetcd.http import Route, Router
 from pyetcd.scheduler import Scheduler
 from pyetcd.server.apply import Applier
-from pyetcd.server.budget import StateBudget
 from pyetcd.server.commands import Command, encode
 from pyetcd.server.membership import Membership
 from pyetcd.server.proposals import ReadDone
@@ -50,7 +49,6 @@ class DirectServer:
         self.timers: list[tuple[float, Callable[[], object]]] = []
         # Requests take no time, unless a test says otherwise.
         self.scheduler = Scheduler(self.call_later, float)
-        self.budget = StateBudget(-1, [], float)
 
     @property
     def raft_index(self) -> int:

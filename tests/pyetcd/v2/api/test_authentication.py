@@ -5,6 +5,7 @@ import pytest
 from pyetcd.v2.api.sessions import read_credential
 from pyetcd.v2.commands import CreateUser, DeleteUser, EnableAuth, UpdateRole, UpdateUser
 from pyetcd.v3.machine import commands as v3
+from tests.pyetcd.server.applied import change_auth
 from tests.pyetcd.v2.api.auth_world import EVERYTHING, AuthWorld, hash_of
 
 
@@ -279,7 +280,7 @@ def test_root_of_v3_api_decides_about_members_and_users(has_v2_users):
         v3.AddUser("ann", hash_of(b"v3")),
         v3.EnableAuth(),
     ):
-        world.administrators.execute(command, 0)
+        change_auth(world.administrators, command)
     for who, expected in ((None, 401), ("root", 401), ("ann:v3", 401), ("root:v3", 201)):
         assert world.ask("POST", "/v2/members", who=who).status == expected
     assert world.ask("PUT", "/v2/auth/enable").status == 401

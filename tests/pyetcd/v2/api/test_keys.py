@@ -27,6 +27,7 @@ from pyetcd.v2.commands import (
     Update,
 )
 from pyetcd.v2.stats import KeyRequests
+from tests.pyetcd.server.applied import change_auth
 from tests.pyetcd.v2.api.direct import FORM, NOW, Client
 
 SECOND = 1_000_000_000
@@ -383,9 +384,9 @@ def test_quorum_read_is_checked_again_if_permissions_changed():
     client.server.readers.pop()(None)
     assert (wire.response().status, client.server.readers) == (200, [])
     wire = client.begin("GET", "/k?quorum=true")
-    auth.execute(CreateUser("root", "hash", (), may_exist=False))
-    auth.execute(EnableAuth())
-    auth.execute(DeleteRole("guest"))
+    change_auth(auth, CreateUser("root", "hash", (), may_exist=False))
+    change_auth(auth, EnableAuth())
+    change_auth(auth, DeleteRole("guest"))
     client.server.readers.pop()(None)
     assert (wire.response().status, client.server.readers) == (401, [])
 

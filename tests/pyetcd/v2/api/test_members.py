@@ -45,7 +45,7 @@ class Client:
 
     def answer(self, result):
         """Finish the pending change with this result; return the answer."""
-        self.server.waiters.pop()(result)
+        self.server.waiting.pop()(result)
         return self.response
 
     @property

@@ -27,6 +27,7 @@ from pyetcd.v3.messages.storage import StoredLease
 from pyetcd.v3.store import Store
 from pyetcd.v3.store.leases import MAX_TTL
 from pyetcd.v3.store.version import Version
+from tests.pyetcd.server.applied import change_auth
 
 NOW = 10**18
 CLUSTER = Membership(1, {0xA: Member(0xA, "a", ("http://a:1",))}, {0xB})
@@ -121,9 +122,9 @@ def test_users_are_read_as_they_were_saved() -> None:
         GrantRole("nobody", "ü"),
     ]
     for command in commands:
-        auth.execute(command, NOW)
+        change_auth(auth, command, NOW)
     assert read_auth(saved(Store(), auth)).encode() == auth.encode()
-    auth.execute(EnableAuth(), NOW)
+    change_auth(auth, EnableAuth(), NOW)
     restored = read_auth(saved(Store(), auth))
     restored.check()
     assert restored.encode() == auth.encode()
@@ -153,8 +154,8 @@ def test_saved_state_does_not_change_with_the_store() -> None:
 def test_saved_users_and_roles_do_not_change_with_later_commands() -> None:
     auth = V3Auth()
     file = DatabaseFile(Store().freeze(), auth, CLUSTER, 1, 1)
-    auth.execute(AddUser("later", None), NOW)
-    auth.execute(AddRole("later"), NOW)
+    change_auth(auth, AddUser("later", None), NOW)
+    change_auth(auth, AddRole("later"), NOW)
     list(file.prepare())
     restored = read_auth(opened(file.chunks()))
     assert (restored.users, restored.roles) == ({}, {})
@@ -209,8 +210,8 @@ def test_row_that_etcd_cannot_have_written_is_refused(key: bytes, kv: KeyValue, 
 
 def small_file() -> bytes:
     store, auth = Store(), V3Auth()
-    auth.execute(AddRole("reader"), NOW)
-    auth.execute(AddUser("anna", "$2a$"), NOW)
+    change_auth(auth, AddRole("reader"), NOW)
+    change_auth(auth, AddUser("anna", "$2a$"), NOW)
     store.grant_lease(7, 60, now=0)
     for number in range(9):
         store.put(PutRequest(b"%d" % (number % 5), b"v", lease=7))

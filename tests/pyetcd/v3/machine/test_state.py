@@ -4,7 +4,7 @@ import msgpack
 import pytest
 
 from pyetcd.scheduler import finish
-from pyetcd.server.commands import BadCommand
+from pyetcd.server.commands import BadCommand, Command, check_command
 from pyetcd.v3.errors import LEASE_NOT_FOUND, V3Error
 from pyetcd.v3.machine.commands import (
     AddToken,
@@ -32,10 +32,10 @@ from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest, RequestOp, Tx
         SetAlarm(1, 0, True),
     ],
 )
-def test_command_without_valid_request_is_refused(command: object) -> None:
+def test_command_without_valid_request_is_refused(command: Command) -> None:
     """Otherwise, another member could stop the whole cluster."""
     with pytest.raises(BadCommand):
-        V3State().check_command(command)
+        check_command(command)
 
 
 def test_refusal_is_a_result() -> None:

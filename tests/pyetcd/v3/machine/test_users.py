@@ -3,13 +3,13 @@
 import msgpack
 import pytest
 
+from pyetcd.server.commands import Command
 from pyetcd.v3 import errors
 from pyetcd.v3.errors import V3Error
 from pyetcd.v3.machine.commands import (
     AddRole,
     AddToken,
     AddUser,
-    AuthCommand,
     ChangePassword,
     DeleteRole,
     DeleteUser,
@@ -24,21 +24,22 @@ from pyetcd.v3.machine.commands import (
 from pyetcd.v3.machine.users import MAX_TOKENS, BadAuth, Permission, User, V3Auth
 from pyetcd.v3.messages.auth import Type
 from pyetcd.v3.store.leases import NANOSECONDS
+from tests.pyetcd.server.applied import change_auth
 
 ROOT = (AddUser("root", "hash-root"), GrantRole("root", "root"))
 ALICE = (AddUser("alice", "hash-alice"), AddRole("r"), GrantRole("alice", "r"))
 
 
-def auth_after(*commands: AuthCommand) -> V3Auth:
+def auth_after(*commands: Command) -> V3Auth:
     auth = V3Auth()
     for command in commands:
         run(auth, command)
     return auth
 
 
-def run(auth: V3Auth, command: AuthCommand, now: int = 0) -> None:
+def run(auth: V3Auth, command: Command, now: int = 0) -> None:
     try:
-        auth.execute(command, now * NANOSECONDS)
+        change_auth(auth, command, now * NANOSECONDS)
     finally:
         auth.check()
 
@@ -69,7 +70,7 @@ def run(auth: V3Auth, command: AuthCommand, now: int = 0) -> None:
     ],
 )
 def test_refused_change_has_error_of_etcd_and_no_effect(
-    command: AuthCommand, error: tuple[int, str]
+    command: Command, error: tuple[int, str]
 ) -> None:
     auth = auth_after(*ALICE, GrantPermission("r", b"a", b"c", Type.READ))
     before = auth.encode()
@@ -92,7 +93,7 @@ def test_auth_needs_user_root_with_role_root() -> None:
 @pytest.mark.parametrize(
     "command", [DeleteUser("root"), RevokeRole("root", "root"), DeleteRole("root")]
 )
-def test_root_cannot_be_removed_while_auth_is_enabled(command: AuthCommand) -> None:
+def test_root_cannot_be_removed_while_auth_is_enabled(command: Command) -> None:
     auth = auth_after(*ROOT, AddRole("root"), EnableAuth())
     with pytest.raises(V3Error) as refused:
         run(auth, command)
@@ -167,9 +168,9 @@ def test_change_of_a_permission_does_not_look_at_all_others() -> None:
     keys = [CountedKey(b"%04d" % (7 * number % 1000)) for number in range(1000)]
     auth = auth_after(AddRole("r"))
     for key in keys:
-        auth.execute(GrantPermission("r", key, b"", Type.READ), now=0)
+        change_auth(auth, GrantPermission("r", key, b"", Type.READ), now=0)
     for key in keys:
-        auth.execute(RevokePermission("r", key, b""), now=0)
+        change_auth(auth, RevokePermission("r", key, b""), now=0)
     # Of a thousand permissions, ten comparisons find one.
     assert CountedKey.comparisons < 2 * 15 * len(keys)
     assert auth.roles["r"] == ()
@@ -207,7 +208,7 @@ def test_restored_state_refuses_signed_tokens_of_earlier_revisions() -> None:
     """It does not know which passwords have changed since."""
     auth = V3Auth()
     for name in ("a", "b"):
-        auth.execute(AddUser(name, "hash"), 0)
+        change_auth(auth, AddUser(name, "hash"), 0)
     assert auth.accepts_token_of("a", 2)
     restored = V3Auth.decode(auth.encode())
     assert not restored.accepts_token_of("a", 2)
@@ -232,7 +233,7 @@ def test_renewed_token_expires_later() -> None:
 def test_number_of_tokens_is_limited() -> None:
     auth = auth_after(*ROOT, EnableAuth())
     for number in range(MAX_TOKENS + 1):
-        auth.execute(AddToken(b"%d" % number, "root", 9), 0)
+        change_auth(auth, AddToken(b"%d" % number, "root", 9), 0)
     assert len(auth.tokens) == MAX_TOKENS
     assert b"0" not in auth.tokens
 

@@ -15,7 +15,7 @@ from google.protobuf.message_factory import GetMessageClass
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-import pyetcd.v3.machine.commands  # noqa: F401 - registers the requests that are commands
+import pyetcd.v3.machine.state  # noqa: F401 - declares the requests that are commands
 from pyetcd.server.commands import decode, encode
 from pyetcd.v3.messages import DecodeError, Encoded, Message
 from pyetcd.v3.messages.auth import Permission

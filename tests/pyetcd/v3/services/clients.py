@@ -143,11 +143,10 @@ class Client:
         config = replace(parse([], {}), **limits)
         if "quota_bytes" in limits:
             set_quota(member, config.quota_bytes)
-        quota = Quota(member.server, member.v3_state, config)
-        quota.start()
+        Quota(member.server, member.v3_state, config).start()
         passwords = SlowPasswords(member.process)
         state = member.v3_state
-        self.methods = methods(member.server, state, quota, config, passwords)
+        self.methods = methods(member.server, state, config, passwords)
 
     def begin(
         self, name: str, request: Message, common_name: str = "", **metadata: str

@@ -59,6 +59,7 @@ from pyetcd.v3.messages.rpc import (
     WatchCreateRequest,
     WatchRequest,
 )
+from tests.pyetcd.server.applied import change_auth
 from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.services.clients import Client, RecordedCall, cut_off
 
@@ -358,7 +359,7 @@ def test_permission_is_checked_again_when_a_transaction_has_been_measured():
     token = authenticate(world.client, "alice")
     assert world.client.ask("KV.Txn", txn, token=token).succeeded
     call = world.client.begin("KV.Txn", txn, token=token)
-    world.client.member.v3_state.auth.execute(RevokePermission("r", b"b", b"c"), 0)
+    change_auth(world.client.member.v3_state.auth, RevokePermission("r", b"b", b"c"), 0)
     world.cluster.run(0.1)
     assert call.ended == PERMISSION_REFUSED
 

@@ -5,9 +5,10 @@ from typing import Any
 
 import pytest
 
+from pyetcd.server.commands import Command
 from pyetcd.v3.errors import INVALID_ARGUMENT, INVALID_TOKEN, PERMISSION_REFUSED
 from pyetcd.v3.machine.browse import MAX_SEARCH_BYTES, MAX_SEARCH_WORDS, STEP_BYTES, Search
-from pyetcd.v3.machine.commands import AuthCommand, GrantPermission, RevokePermission
+from pyetcd.v3.machine.commands import GrantPermission, RevokePermission
 from pyetcd.v3.messages import Message, Parts
 from pyetcd.v3.messages.auth import Permission, Type
 from pyetcd.v3.messages.auth_service import (
@@ -28,6 +29,7 @@ from pyetcd.v3.messages.candidates import CandidatesRequest
 from pyetcd.v3.messages.parts import json_pieces
 from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest, RangeRequest
 from pyetcd.v3.store import Store
+from tests.pyetcd.server.applied import change_auth
 from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.services.clients import Client, RecordedCall
 from tests.pyetcd.v3.services.test_auth import secured
@@ -191,12 +193,12 @@ def test_response_with_long_keys_is_encoded_in_steps(name: str, request_: Any, f
     ],
 )
 def test_listing_fails_if_its_user_loses_keys_meanwhile(
-    name: str, request_: Message, change: AuthCommand, ended: object
+    name: str, request_: Message, change: Command, ended: object
 ) -> None:
     world = secured()
     call = JsonCall(ChildrenResponse, {"token": world.alice})
     method: Any = world.client.methods[name]
     method(request_, call)
-    world.client.member.v3_state.auth.execute(change, 0)
+    change_auth(world.client.member.v3_state.auth, change, 0)
     world.cluster.run(0.1)
     assert call.ended == ended

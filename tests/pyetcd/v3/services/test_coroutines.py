@@ -12,6 +12,7 @@ from pyetcd.v3.messages.history import ChangesRequest, RevertRequest
 from pyetcd.v3.messages.rpc import PutRequest, PutResponse
 from pyetcd.v3.services import history
 from pyetcd.v3.services.coroutines import ClientLeft, as_callback, until, until_or_cancel
+from tests.pyetcd.server.applied import change_auth
 from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.services.clients import Client, RecordedCall
 from tests.pyetcd.v3.services.test_auth import REVOCATION, secured
@@ -136,7 +137,7 @@ def test_permission_that_is_revoked_during_long_work_is_noticed(name, request_, 
 
     def steps(_):
         yield
-        state.auth.execute(RevokePermission(REVOCATION.role, REVOCATION.key, b""), 0)
+        change_auth(state.auth, RevokePermission(REVOCATION.role, REVOCATION.key, b""), 0)
 
     monkeypatch.setattr(work, "steps", steps)
     assert world.client.ask(name, request_, token=world.alice) == PERMISSION_REFUSED

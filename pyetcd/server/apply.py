@@ -21,6 +21,7 @@ from pyetcd.server.ancestry import FORCED, Ancestry, capture_ancestry, take_ance
 from pyetcd.server.chunks import join, split
 from pyetcd.server.commands import (
     COMMAND_VERSION,
+    DECLARED,
     USERS_VERSION,
     AddLearner,
     AddMember,
@@ -244,7 +245,7 @@ class Applier:
                     waiter = waiters.pop(request.request_id, None)
                     command, auth_revision = request.command, request.auth_revision
                     user = request.user
-                if version_of(command) > used_version:
+                if DECLARED[type(command)].version > used_version:
                     self._record_use(command)
                 state = self._state_of.get(type(command))
                 if state is None:

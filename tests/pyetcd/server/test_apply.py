@@ -297,7 +297,9 @@ def test_earlier_releases_get_only_snapshots_that_they_know():
 def test_first_use_of_the_newest_version_is_recorded_in_snapshots(monkeypatch) -> None:
     """`Set` and `RemoveMember` stand for the commands of two later releases."""
     versions = {Set: COMMAND_VERSION + 1, RemoveMember: COMMAND_VERSION + 2}
-    monkeypatch.setattr(apply, "version_of", lambda it: versions.get(type(it), COMMAND_VERSION))
+    monkeypatch.setattr("pyetcd.server.commands.COMMAND_VERSION", COMMAND_VERSION + 2)
+    for kind, version in versions.items():
+        monkeypatch.setitem(DECLARED, kind, DECLARED[kind]._replace(version=version))
     world = World()
     assert world.applier.cluster.used_feature is None
     world.run(PUT)

@@ -40,10 +40,6 @@ V3: Final = {
     "mirror": ("v3.mirror", "Continuously replicate keys to another cluster until interrupted."),
     "make-mirror": ("v3.mirror", ""),
     "health": ("v3.health", "Check the cluster's health, and suggest a remedy for each problem."),
-    "rollback-status": (
-        "v3.rollback",
-        "Check whether the cluster can roll back to the previous release.",
-    ),
     "top": ("v3.top", "Print the busiest clients and key prefixes of the last minute."),
     "endpoint": ("v3.endpoint", "Show the state of each endpoint."),
     "defrag": (
@@ -56,7 +52,7 @@ V3: Final = {
     "move-leader": ("v3.cluster", "Transfer leadership to another member."),
     "downgrade": (
         "v3.cluster",
-        "Validate, start or cancel a downgrade of an etcd cluster.",
+        "Check whether a rollback is possible, or manage a downgrade of etcd.",
     ),
     "auth": ("v3.auth", "Enable or disable authentication."),
     "user": ("v3.auth", "Manage users."),

@@ -2,11 +2,14 @@
 
 import importlib
 import re
+from collections import defaultdict
+from collections.abc import Iterable
 from pathlib import Path
 
 import pytest
 
 import raft.sim
+from pyetcd.version import PREVIOUS_RELEASE
 from tests.releases.offers import NEEDS, OFFERS, offers
 
 FIRST = OFFERS / "0.1.0.txt"
@@ -89,6 +92,22 @@ def test_functions_of_a_release_need_no_new_arguments(release: Path, offered: se
     recorded = set(release.read_text().splitlines())
     added = {line for line in offered - recorded if NEEDS in line}
     assert sorted(line for line in added if line.partition(NEEDS)[0] in recorded) == []
+
+
+def abbreviations(facts: Iterable[str]) -> set[tuple[str, str]]:
+    """Return each command with the prefixes that select it."""
+    commands = {it for it in facts if re.fullmatch(r"(\S+=2 )?pyetcdctl( [a-z][a-z-]*)+", it)}
+    meanings = defaultdict(list)
+    for command in commands:
+        for end in range(command.rindex(" ") + 2, len(command)):
+            meanings[command[:end]].append(command)
+    return {(prefix, it[0]) for prefix, it in meanings.items() if len(it) == 1}
+
+
+def test_new_commands_leave_abbreviations_unambiguous(offered: set[str]) -> None:
+    recorded = (OFFERS / f"{PREVIOUS_RELEASE}.0.txt").read_text().splitlines()
+    assert ("pyetcdctl ro", "pyetcdctl role") in abbreviations(recorded)
+    assert sorted(abbreviations(recorded) - abbreviations(offered)) == []
 
 
 def refusal(module: str, name: str) -> str:

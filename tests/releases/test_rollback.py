@@ -58,7 +58,7 @@ def old_python(tmp_path_factory: pytest.TempPathFactory) -> list[str]:
 def status(capsys: pytest.CaptureFixture[str]) -> Status:
     def ask(member: Member) -> tuple[int, dict[str, Any]]:
         capsys.readouterr()
-        code = run(["--endpoints", member.client_url, "rollback-status", "-w", "json"])
+        code = run(["--endpoints", member.client_url, "downgrade", "status", "-w", "json"])
         return code, json.loads(capsys.readouterr().out)
 
     return ask
@@ -137,7 +137,7 @@ def test_upgrade_and_rollback_under_load_lose_nothing(
 
 
 def test_new_feature_rules_out_earlier_releases_and_loses_nothing(
-    tmp_path: Path, old_python: list[str], status: Status
+    tmp_path: Path, old_python: list[str], status: Status, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """The stand-in for the next release has a new command for deleting a v2 key."""
     old, later = [*old_python, "-m", "pyetcd"], [sys.executable, "-c", NEXT_RELEASE]
@@ -170,6 +170,9 @@ def test_new_feature_rules_out_earlier_releases_and_loses_nothing(
         code, verdict = status(member)
         assert (code, verdict["status"]) == (2, "impossible")
         assert re.fullmatch(r"log entry \d+ used Delete \(.*\)", verdict["reason"])
+        assert run(["--endpoints", member.client_url, "downgrade", "status"]) == 2
+        expected = f"cannot roll back to pyetcd {PREVIOUS_RELEASE}: {verdict['reason']}."
+        assert expected in capsys.readouterr().out
         refuses(old, "install the release of pyetcd that the other members run")
 
         write_until_snapshots([member])

@@ -9,6 +9,7 @@ from pyetcd.client.errors import ClientError
 from pyetcd.ctl.grammar import GoCommand, GoGroup, arguments, string, switch
 from pyetcd.ctl.settings import Settings, pass_settings
 from pyetcd.ctl.shell import in_quotes
+from pyetcd.ctl.v3 import rollback
 from pyetcd.ctl.v3.arguments import member_id
 from pyetcd.ctl.v3.command import cluster_command
 from pyetcd.ctl.v3.connection import (
@@ -276,7 +277,7 @@ def move_leader(settings: Settings, args: tuple[str, ...]) -> None:
 
 @click.group("downgrade", cls=GoGroup)
 def downgrade() -> None:
-    """Validate, start or cancel a downgrade of an etcd cluster."""
+    """Check whether a rollback is possible, or manage a downgrade of etcd."""
 
 
 def _add_downgrade_command(action: DowngradeAction, text: str, usage: str = "<version>") -> None:
@@ -298,7 +299,8 @@ def _add_downgrade_command(action: DowngradeAction, text: str, usage: str = "<ve
         with_cluster(settings, act)
 
 
-_add_downgrade_command(DowngradeAction.VALIDATE, "Check whether a downgrade is possible.")
+downgrade.add_command(rollback.status)
+_add_downgrade_command(DowngradeAction.VALIDATE, "Check whether etcd can be downgraded.")
 _add_downgrade_command(DowngradeAction.ENABLE, "Begin a downgrade.")
 _add_downgrade_command(DowngradeAction.CANCEL, "Cancel a downgrade.", usage="")
 

@@ -1,4 +1,4 @@
-"""The command rollback-status, which prints the page of `pyetcd/monitoring/rollback.py`."""
+"""The command `downgrade status`, which prints the page of `pyetcd/monitoring/rollback.py`."""
 
 from collections.abc import Iterator
 from typing import Final
@@ -20,16 +20,16 @@ _NO_RECORD: Final = (
 )
 
 
-@click.command("rollback-status", cls=GoCommand)
+@click.command("status", cls=GoCommand)
 @arguments("")
 @pass_settings
-def rollback_status(settings: Settings, args: tuple[str, ...]) -> None:
-    """Check whether the cluster can roll back to the previous release.
+def status(settings: Settings, args: tuple[str, ...]) -> None:
+    """Check whether a pyetcd cluster can roll back to the previous release.
 
     The exit code is 0 if it can, 2 if it has used a newer feature, and 3 if no member can tell.
     """
     if args:
-        raise bad_arguments("rollback-status command accepts no arguments")
+        raise bad_arguments("downgrade status command accepts no arguments")
     if settings.output not in ("simple", "json"):
         raise failure(f"{settings.output} not supported as output format", Exit.BAD_FEATURE)
     pages, errors = ask_members(settings, "/rollback", "release", _is_certain)
@@ -40,9 +40,6 @@ def rollback_status(settings: Settings, args: tuple[str, ...]) -> None:
         click.echo("\n".join(_lines(page)))
     if code := _EXIT_CODES.get(page["status"], _UNKNOWN):
         raise Failed(code)
-
-
-COMMANDS: Final = (rollback_status,)
 
 
 def _is_certain(page: Page) -> bool:

@@ -1,4 +1,4 @@
-"""What `pyetcdctl rollback-status` says; `tests/releases/test_rollback.py` checks that it holds."""
+"""What `pyetcdctl downgrade status` says; `tests/releases/test_rollback.py` relies on it."""
 
 import json
 
@@ -18,7 +18,7 @@ from tests.real_etcd import ETCD, needs_etcd
 def status(capsys):
     def ask(url, *flags):
         capsys.readouterr()
-        code = run(["--endpoints", url, "--dial-timeout=100ms", "rollback-status", *flags])
+        code = run(["--endpoints", url, "--dial-timeout=100ms", "downgrade", "status", *flags])
         return code, "".join(capsys.readouterr())
 
     return ask

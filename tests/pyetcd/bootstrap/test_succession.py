@@ -1,8 +1,16 @@
 """When a newly bootstrapped cluster yields to an earlier one that counts on its machines."""
 
+import asyncio
+from types import SimpleNamespace
+from typing import Any
+from unittest.mock import Mock
+
 import pytest
 
+from pyetcd.bootstrap.identity import Identity
 from pyetcd.bootstrap.succession import find_rival
+from pyetcd.bootstrap.succession_watch import SuccessionWatch
+from pyetcd.config import parse
 from pyetcd.server.membership import Member, Membership
 from raft.testing import virtual_time
 from raft.transport.handshake import Hello
@@ -18,10 +26,11 @@ def cluster_on(cluster_id: int, hosts: str) -> Membership:
 
 
 @pytest.mark.parametrize(
-    ("hosts", "running", "yields"), [("abcd", "cd", False), ("acd", "cd", True)]
+    ("hosts", "running", "yields"),
+    [("abcd", "cd", False), ("acd", "cd", True), ("abcdef", "def", True), ("abcdxf", "dxf", False)],
 )
 @virtual_time
-async def test_rival_needs_more_than_half_of_its_voters(
+async def test_rival_needs_a_quorum_or_as_many_machines_of_its_own(
     hosts: str, running: str, yields: bool
 ) -> None:
     ours, rival = cluster_on(100, "axy"), cluster_on(200, hosts)
@@ -30,3 +39,23 @@ async def test_rival_needs_more_than_half_of_its_voters(
     network.serve(rival, *urls)
     hello = Hello(rival.id, sender=202, recipient=200, text="", peer_urls=urls[:1])
     assert bool(await find_rival(hello, ours.members[100], ours, network.network())) == yields
+
+
+@virtual_time
+async def test_rival_that_was_too_weak_is_examined_again() -> None:
+    ours, rival = cluster_on(100, "axy"), cluster_on(200, "acd")
+    config = parse(["--name=a", "--data-dir=memory:"], {})
+    failures: list[BaseException] = []
+    server: Any = SimpleNamespace(cluster=ours, config=config, is_ready=True, fail=failures.append)
+    identity = Identity(100, ours.id, "a", "", False, tuple(ours.in_order()))
+    network = FakeNetwork()
+    watch = SuccessionWatch(
+        server, identity, Mock(), network.network(), has_client_data=lambda: True, fail=Mock()
+    )
+    hello = Hello(rival.id, sender=201, recipient=200, text="", peer_urls=("http://c:2380",))
+    for host, is_stopped in (("c", False), ("d", True)):
+        network.serve(rival, f"http://{host}:2380")
+        watch.on_other_cluster(hello)
+        await asyncio.sleep(10)
+        assert bool(failures) == is_stopped
+    assert "expects its member a here" in str(failures[0])

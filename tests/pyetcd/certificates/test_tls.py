@@ -20,10 +20,11 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from pyetcd.certificates.clients import system_context
 from pyetcd.certificates.files import CIPHERS, TlsFiles, TlsProtocol
 from pyetcd.certificates.self_signed import SelfSigned, create_if_needed
-from pyetcd.certificates.tls import Certificates, TlsError
+from pyetcd.certificates.tls import RENEW_SECONDS, Certificates, TlsError
 from pyetcd.client.v2 import tls_context
 from pyetcd.monitoring.certificates import certificate_metrics
 from pyetcd.testing.certificates import Authority
+from tests.virtual_time import virtual
 
 
 @pytest.fixture
@@ -367,36 +368,32 @@ def test_certificate_without_its_new_key_is_not_used(
     cert, key = ca.issue("member")
     certificates = Certificates(TlsFiles(cert, key, trusted_ca_file=ca.path))
     server = server_of(certificates)
-    before = serial(server, certificates.client())
-    new_key = Path(ca.issue("new")[1]).read_bytes()
-    Path(cert).write_bytes(Path(cert).with_name("new.pem").read_bytes())
-    with caplog.at_level(logging.WARNING):
+    for count in (1, 2):
+        before = serial(server, certificates.client())
+        new_cert, new_key = map(Path, ca.issue("new"))
+        Path(cert).write_bytes(new_cert.read_bytes())
+        with caplog.at_level(logging.WARNING):
+            certificates.renew()
+            certificates.renew()
+        assert caplog.text.count("keeping the old ones") == count
+        assert "private key does not match public key" in caplog.text
+        assert serial(server, certificates.client()) == before
+        Path(key).write_bytes(new_key.read_bytes())
         certificates.renew()
-        certificates.renew()
-    assert caplog.text.count("keeping the old ones") == 1
-    assert "private key does not match public key" in caplog.text
-    assert serial(server, certificates.client()) == before
-    Path(key).write_bytes(new_key)
-    certificates.renew()
-    assert serial(server, certificates.client()) != before
+        assert serial(server, certificates.client()) != before
 
 
-def test_timer_loads_changed_files(ca: Authority, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("pyetcd.certificates.tls.RENEW_SECONDS", 0.001)
-    cert, key = ca.issue("member")
-    certificates = Certificates(TlsFiles(cert, key))
-    before = certificates.client()
-
-    async def scenario() -> None:
-        certificates.start()
+@virtual
+async def test_timer_loads_changed_files(ca: Authority) -> None:
+    certificates = Certificates(TlsFiles(*ca.issue("member")))
+    certificates.start()
+    for _ in range(2):
+        before = certificates.client()
         ca.issue("member")
-        async with asyncio.timeout(5):
-            while certificates.client() is before:  # noqa: ASYNC110  (a timer tells nobody)
-                await asyncio.sleep(0.001)
-        certificates.stop()
-        certificates.stop()
-
-    asyncio.run(scenario())
+        await asyncio.sleep(1.1 * RENEW_SECONDS)
+        assert certificates.client() is not before
+    certificates.stop()
+    certificates.stop()
 
 
 def test_weak_certificate_is_accepted_with_a_warning(
@@ -570,21 +567,16 @@ def test_expired_certificate_in_one_file_with_its_key_is_named_once(
     assert caplog.text.count("has expired") == 1
 
 
-def test_warning_of_an_expired_certificate_is_repeated(
+@virtual
+async def test_warning_of_an_expired_certificate_is_repeated_daily(
     expiring, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("pyetcd.certificates.tls.RENEW_SECONDS", 0.001)
-    monkeypatch.setattr("pyetcd.certificates.tls.REMIND_SECONDS", 0.002)
+    monkeypatch.setattr("pyetcd.certificates.tls.RENEW_SECONDS", 3600)
     certificates = Certificates(TlsFiles(*expiring(datetime.timedelta(days=-1))))
-
-    async def scenario() -> None:
-        certificates.start()
-        async with asyncio.timeout(5):
-            while caplog.text.count("has expired") < 3:  # noqa: ASYNC110  (a timer tells nobody)
-                await asyncio.sleep(0.001)
-        certificates.stop()
-
-    asyncio.run(scenario())
+    certificates.start()
+    await asyncio.sleep(2.5 * 86400)
+    certificates.stop()
+    assert caplog.text.count("has expired") == 3
 
 
 def test_end_of_each_file_is_a_metric_even_if_ports_share_it(expiring, ca: Authority) -> None:

@@ -116,6 +116,21 @@ async def test_write_waits_for_a_leader_only_if_no_member_has_one(member: FakeMe
 
 
 @pytest.mark.asyncio
+async def test_read_expects_a_sign_of_life_again_after_a_member_has_failed(
+    member: FakeMember,
+) -> None:
+    async with FakeMember() as other, AsyncClient(Ranked([member.url, other.url])) as client:
+        for _ in range(2):
+            member.tell(HEADER)
+            await client.get("a")
+        for failing, working in ((member, other), (other, member)):
+            failing.fail("close")
+            working.tell(HEADER)
+            await client.get("a")
+        assert ["Expect" in it.headers for it in member.asked] == [True, False, False, True]
+
+
+@pytest.mark.asyncio
 async def test_reason_is_raised_if_all_members_refuse(member: FakeMember) -> None:
     async with FakeMember() as other, AsyncClient(Ranked([member.url, other.url])) as client:
         for each in (member, other, member):

@@ -143,6 +143,20 @@ def test_stuck_connection_is_closed_before_a_larger_one_that_reads(limit: int) -
     assert (stuck.is_aborted, reading.is_aborted) == (True, False)
 
 
+def test_connection_counts_as_stuck_only_since_it_last_read() -> None:
+    budget = ConnectionBudget(10 * MB)
+    client = Client(budget)
+    client.account.count_socket(2 * MB)
+    for _ in range(STALLED_SECONDS):
+        budget.tick()
+    client.account.count_socket(MB)
+    for second in range(STALLED_SECONDS + 1):
+        assert not client.is_aborted, second
+        budget.is_wanted = True
+        budget.tick()
+    assert client.is_aborted
+
+
 def test_reservations_take_turns_whatever_their_size() -> None:
     budget = ConnectionBudget(10 * MB)
     streams = [stream_with(budget, 0) for _ in range(4)]

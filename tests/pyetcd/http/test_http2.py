@@ -12,6 +12,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from pyetcd.http import Limits
 from pyetcd.http import frames as f
 from pyetcd.http.budget import CONNECTION_BYTES
 from pyetcd.http.flushes import FLUSHED_PER_ITERATION
@@ -287,11 +288,30 @@ def test_ping_is_answered_together_with_the_request_after_it() -> None:
 
 def test_ping_with_a_request_that_waits_is_answered_within_milliseconds() -> None:
     server = connected()
-    server.receive(f.frame(f.PING, 0, f.CONNECTION, b"12345678") + head(1, LATER))
-    ((seconds, call_back),) = server.timers
-    call_back()
-    server.turn()
-    assert (seconds < 0.05, server.frames()[0].payload) == (True, b"12345678")
+    for stream in (1, 3):
+        server.receive(f.frame(f.PING, 0, f.CONNECTION, b"12345678") + head(stream, LATER))
+        seconds, call_back = server.timers.pop()
+        call_back()
+        server.turn()
+        assert (seconds < 0.05, server.frames()[0].payload) == (True, b"12345678")
+
+
+def test_each_incomplete_header_block_has_the_whole_timeout() -> None:
+    server = connected()
+
+    def pass_seconds(seconds: float) -> None:
+        for _ in range(int(seconds)):
+            server.connection.check_timeout()
+
+    for stream in (1, 3):
+        server.receive(f.frame(f.HEADERS, f.END_STREAM, f.number(stream), LATER))
+        pass_seconds(Limits().head_seconds)
+        server.receive(f.frame(f.CONTINUATION, f.END_HEADERS, f.number(stream), b""))
+        pass_seconds(1)
+    assert (len(server.app.started), server.transport.closing) == (2, False)
+    server.receive(f.frame(f.HEADERS, 0, f.number(5), LATER))
+    pass_seconds(Limits().head_seconds + 1)
+    assert server.transport.closing
 
 
 @pytest.mark.parametrize("size", [10, 3 * f.MAX_PAYLOAD], ids=["direct", "queued"])

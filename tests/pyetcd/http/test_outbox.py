@@ -247,6 +247,8 @@ def test_stream_that_only_waits_its_turn_is_not_stalled(is_window_open: bool) ->
     assert (busy.is_stalled, outbox.is_stalled) == (False, not is_window_open)
     outbox.read(1)
     assert not outbox.is_stalled
+    outbox.pass_seconds(STALLED_SECONDS + 1)
+    assert outbox.is_stalled
 
 
 def test_producer_that_does_not_wait_is_stopped_at_the_limit() -> None:

@@ -109,6 +109,17 @@ def test_client_that_does_not_read_is_dropped() -> None:
     assert wire.lost
 
 
+def test_client_is_dropped_only_after_it_has_stopped_reading() -> None:
+    wire = Wire(answer_with(200, bytes(100_000)))
+    wire.transport.blocked = True
+    wire.send(request())
+    for _ in range(2):
+        wire.pass_seconds(UNREAD_SECONDS - 1)
+        assert not wire.lost
+        wire.transport.take(1)
+    assert wire.pass_seconds(UNREAD_SECONDS + 2).lost
+
+
 def test_disconnect_notifies_streams_and_waiting_requests() -> None:
     later, streaming = Later(), Streaming()
     wire = Wire(lambda got: (streaming if got.path == b"/s" else later)(got))

@@ -453,6 +453,15 @@ def test_head_timeout_is_not_extended_by_more_data() -> None:
     assert wire.lost
 
 
+@pytest.mark.parametrize("cut", [9, -2], ids=["head", "body"])
+def test_each_request_of_a_connection_has_the_whole_timeout(cut: int) -> None:
+    wire = Wire(answer_with(200), Limits(head_seconds=5, body_seconds=5))
+    data = request("PUT", "/", b"body")
+    for _ in range(3):
+        wire.send(data[:cut]).pass_seconds(5).send(data[cut:])
+    assert [response.status for response in wire.responses()] == [200] * 3
+
+
 def test_waiting_request_has_no_timeout() -> None:
     kept: list[Request] = []
     wire = Wire(kept.append).send(request()).pass_seconds(1000)

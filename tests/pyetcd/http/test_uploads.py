@@ -236,6 +236,17 @@ def test_answer_to_an_earlier_request_does_not_let_a_waiting_one_in() -> None:
     assert not wire.transport.reading
 
 
+def test_requests_get_their_whole_time_after_turns_have_expired() -> None:
+    server = Server()
+    for _ in range(2):
+        waiting = [server.connect("length") for _ in range(10)][-1]
+        server.read()
+        for _ in range(STALLED_SECONDS):
+            assert not waiting.transport.reading
+            server.listener.tick()
+        assert waiting.transport.reading
+
+
 def test_turns_do_not_expire_while_the_queue_moves() -> None:
     server = Server()
     last = [server.connect("length") for _ in range(20)][-1]

@@ -128,6 +128,13 @@ def test_one_current_member_notices_that_members_of_release_1_2_commit_nothing()
     assert verdict([leader, *others]).writable
 
 
+def test_stalled_half_of_the_voters_explains_why_writes_have_stopped():
+    observed = members(4)
+    observed[0].report.stalled = [3, 4]
+    assert not verdict(observed).writable
+    assert "no_progress" not in checks(observed)
+
+
 def test_verdict_tells_a_paused_member_from_a_partitioned_and_a_dead_one():
     *others, last = members(down=[3])
     assert verdict([*others, last]).issues[0].text == "m3 is down or unreachable."

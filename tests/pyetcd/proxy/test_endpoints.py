@@ -98,11 +98,11 @@ async def test_failed_endpoint_is_unavailable_for_a_while(
     stage.endpoints.failed(endpoint, "refused")
     stage.endpoints.succeeded(endpoint)
     stage.endpoints.succeeded(endpoint)
-    assert caplog.messages == [
-        f"failed to direct request to {A}: refused",
-        f"marked endpoint {A} unavailable",
-        f"marked endpoint {A} available",
-    ]
+    assert stage.urls() == [A, B, C]
+    stage.endpoints.failed(endpoint, "refused")
+    assert stage.urls() == [B, C]
+    failure = [f"failed to direct request to {A}: refused", f"marked endpoint {A} unavailable"]
+    assert caplog.messages == [*failure, f"marked endpoint {A} available", *failure]
 
 
 async def test_invalid_urls_of_members_are_ignored(

@@ -169,6 +169,24 @@ def test_large_events_of_the_v2_api_are_dropped_early(monkeypatch):
     assert store.get("/a", 0).node.value == LONG
 
 
+def test_events_of_the_v2_api_are_dropped_after_an_attempt_has_failed(monkeypatch):
+    monkeypatch.setattr(budget, "MIN_HISTORY_BYTES", 100_000)
+    cluster = SimulatedCluster(1)
+    member = cluster.leader
+    for _ in range(7):
+        propose(member, put("/a", LONG))
+    cluster.run(0.1)
+    set_quota(member, 100_000)
+    member.process.driver.disk_filled(full=True)
+    member.server.budget.update()
+    cluster.run(0.1)
+    assert member.server.pending.failed > 0
+    member.process.driver.disk_filled(full=False)
+    propose(member, put("/b"))
+    cluster.run(1)
+    assert member.state.store.events.size <= 50_000
+
+
 def test_chunks_above_the_limit_are_split_and_joined():
     chunks = [b"\x91small", b"\x92" + bytes(95), b"\x93" + bytes(9)]
     parts = list(split(chunks, limit=10))
@@ -240,6 +258,30 @@ def test_readers_get_their_time_again_after_the_slack_was_used_up():
         limits.restart_pacing()
         assert (limits.can_start(limits.slack - 1), limits.pressure_seconds()) == (False, 0)
         assert (limits.can_start(limits.slack), limits.pressure_seconds()) == (False, math.inf)
+
+
+def test_pacing_ends_with_the_excess_and_starts_afresh_with_the_next():
+    now = 0.0
+    state = SimpleNamespace(size=0, history_size=0)
+    limits = budget.StateBudget(1 << 30, [state], clock=lambda: now)
+    limits.waiting = 1
+    for _ in range(2):
+        state.history_size = limits.history_allowance + 1
+        limits.update()
+        assert not limits.can_start(1000)
+        now += 1
+        assert (limits.can_start(1000), limits.pressure_seconds()) == (True, 1)
+        limits.paced_bytes += limits.slack
+        assert not limits.can_start(1000)
+        state.history_size = limits.history_allowance
+        limits.update()
+        assert (limits.can_start(1000), limits.pressure_seconds()) == (True, -1)
+
+
+def test_write_that_fills_the_quota_exactly_is_accepted():
+    limits = budget.StateBudget(1000, [SimpleNamespace(size=400, history_size=0)], clock=float)
+    call = RecordedCall(PutRequest, {})
+    assert [limits.refusal(size, call) for size in (600, 601)] == ["", budget.NO_SPACE]
 
 
 def test_concurrent_overwrites_wait_for_each_other_in_order():

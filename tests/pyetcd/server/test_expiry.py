@@ -2,7 +2,7 @@
 
 import itertools
 
-from pyetcd.server.expiry import CHECK_SECONDS, IDLE_SECONDS, SYNC_LIMIT
+from pyetcd.server.expiry import CHECK_SECONDS, FIRST_LIMIT, IDLE_SECONDS, SYNC_LIMIT
 from pyetcd.sim.member import SimulatedMember
 from pyetcd.v2.commands import Set, Ttl
 from tests.pyetcd.server.cluster import SimulatedCluster, propose, put
@@ -54,6 +54,20 @@ def test_removal_that_takes_long_is_divided_further(monkeypatch):
     assert steps[:3] == [32, 16, 8]
     assert max(steps[3:]) <= 8
     assert keys(member) == 0
+
+
+def test_each_wave_of_expirations_starts_with_a_small_step(monkeypatch):
+    """The keys of this wave may have far more watchers than those of the last."""
+    cluster = SimulatedCluster(1)
+    member = cluster.leader
+    counts = []
+    monkeypatch.setattr(member.applier, "clock", lambda: counts.append(keys(member)) or 0.0)
+    for _ in range(2):
+        for number in range(3 * FIRST_LIMIT):
+            put_ttl(cluster, 1, f"/{number}")
+        cluster.run(1 + 2 * CHECK_SECONDS)
+    steps = [before - after for before, after in itertools.pairwise(counts) if before > after]
+    assert steps == [FIRST_LIMIT, 2 * FIRST_LIMIT] * 2
 
 
 def test_restarted_cluster_continues_the_ttl_of_its_keys():

@@ -12,13 +12,13 @@ from raft import Leadership
 pytestmark = pytest.mark.asyncio
 
 
-def campaigns(member_id: int, *connected: int, checks: int = 1) -> list[int]:
-    """Return at which checks a member of five campaigns if it is connected to these peers."""
+def campaigns(member_id: int, *connected: int, checks: int = 1, voters: int = 5) -> list[int]:
+    """Return at which checks a member campaigns if it is connected to these peers."""
     calls: list[int] = []
     node = SimpleNamespace(
         check=0,
         leadership=Leadership(term=1, leader=0, role="follower"),
-        core=SimpleNamespace(configuration=SimpleNamespace(voters=(1, 2, 3, 4, 5))),
+        core=SimpleNamespace(configuration=SimpleNamespace(voters=range(1, voters + 1))),
         campaign=lambda: calls.append(node.check),
     )
     peers = SimpleNamespace(is_connected=lambda peer: peer in connected)
@@ -41,6 +41,7 @@ async def test_other_members_campaign_one_after_the_other() -> None:
 
 async def test_member_without_a_quorum_does_not_campaign() -> None:
     assert campaigns(1, 2, checks=10 * CHECKS_APART) == []
+    assert campaigns(1, 2, checks=10 * CHECKS_APART, voters=4) == []
 
 
 @pytest.mark.parametrize("later", range(-12 * CHECKS_APART, 12 * CHECKS_APART, CHECKS_APART // 2))

@@ -14,6 +14,8 @@ def test_each_new_leader_has_its_reason_and_the_time_without_one():
         (4.5, 3, 3),
         (5.0, 3, 0),
         (6.0, 3, 3),  # the same leader again
+        (7.0, 4, 0),
+        (7.25, 4, 1),
     ):
         if now == 4.0:
             reachable.remove(2)
@@ -22,6 +24,7 @@ def test_each_new_leader_has_its_reason_and_the_time_without_one():
         (1, 1, 0.0, FIRST),
         (2, 2, 0.0, REPLACED),
         (3, 3, 0.5, UNREACHABLE),
+        (4, 1, 0.25, REPLACED),
     ]
 
 

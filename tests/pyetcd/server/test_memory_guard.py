@@ -266,6 +266,10 @@ def test_full_follower_stops_writes_until_keys_are_deleted_or_its_limit_is_raise
     client.ask("KV.DeleteRange", DeleteRangeRequest(b"0", b"1"))
     cluster.run(3 * CHECK_SECONDS)
     assert 60_000 < fill(client) < 90_000
+    container.limit = tiny // 4
+    caplog.clear()
+    cluster.run(3 * CHECK_SECONDS)
+    assert "is deactivated" not in caplog.text
     container.limit = 2 * tiny
     cluster.run(3 * CHECK_SECONDS)
     assert 140_000 < fill(client, b"more") < 170_000

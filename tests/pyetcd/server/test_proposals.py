@@ -302,6 +302,22 @@ def test_member_without_a_majority_refuses_requests_that_had_no_effect():
     assert (pending.count, pending.failed, pending.failed_reads) == (0, 1, 1)
 
 
+def test_requests_wait_for_a_majority_again_after_a_long_outage():
+    cluster = SimulatedCluster()
+    member = cluster.followers[0]
+    for _ in range(2):
+        cluster.isolate(member)
+        while member.server.leader:
+            cluster.run(0.1)
+        results = propose(member, put("/a"))
+        cluster.run(proposals.PATIENCE_SECONDS / 2)
+        assert results == []
+        cluster.run(proposals.PATIENCE_SECONDS)
+        assert isinstance(results[0], NotSent)
+        cluster.heal()
+        cluster.run(2)
+
+
 def test_timeout_after_the_loss_of_a_leader_names_it():
     cluster = SimulatedCluster()
     member = cluster.followers[0]

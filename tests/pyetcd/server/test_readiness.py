@@ -145,6 +145,17 @@ def test_log_names_the_missing_members_while_there_is_no_majority(
     assert "cannot accept writes" not in caplog.text
 
 
+def test_each_loss_of_the_quorum_is_logged_soon(caplog: pytest.LogCaptureFixture):
+    cluster = SimulatedCluster(2)
+    other = cluster.running()[1].process.server_id
+    for count in (1, 2):
+        cluster.kill(cluster.member(other))
+        cluster.run(2 * PATIENCE_SECONDS)
+        assert caplog.text.count("cannot accept writes") == count
+        cluster.restart()
+        cluster.run(2)
+
+
 def test_member_at_a_new_address_learns_how_to_announce_it(monkeypatch: pytest.MonkeyPatch):
     """It reaches the others, and they do not reach it."""
     cluster = SimulatedCluster()
@@ -192,6 +203,20 @@ def test_refusal_of_a_member_that_was_replaced_is_no_reason_to_wait():
     member.server.on_rejected(77, PeerRejected("77 refuses this member: member ID mismatch"))
     cluster.run(PATIENCE_SECONDS + 0.1)
     assert "it is waiting for a quorum" in member.server.start_problem
+
+
+def test_refusal_is_forgotten_once_the_member_accepts_a_connection():
+    cluster = SimulatedCluster()
+    member = restart_behind(cluster)
+    cluster.isolate(member)
+    peer = cluster.leader.process.server_id
+    for _ in range(2):
+        member.server.on_rejected(peer, PeerRejected("member ID mismatch"))
+        cluster.run(PATIENCE_SECONDS + 0.1)
+        assert "member ID mismatch" in member.server.start_problem
+        member.server._readiness.on_reachable(peer)
+        cluster.run(PATIENCE_SECONDS + 0.1)
+        assert "it is waiting for a quorum" in member.server.start_problem
 
 
 def test_health_service_tells_whether_a_member_has_caught_up():

@@ -89,15 +89,21 @@ def test_member_with_another_token_replaces_nobody():
     assert ask(leader, lost, token="ours") == ACCEPTED
 
 
-def test_replacement_that_failed_is_tried_again_after_two_seconds():
+def test_replacement_that_failed_is_tried_again_after_two_seconds(monkeypatch: pytest.MonkeyPatch):
     cluster = auto_cluster()
     leader, lost = cluster.leader, cluster.followers[0]
     cluster.kill(lost)
-    leader.server.replacements._on_changed(RaftInternal("the disk is full"))
-    cluster.run(1.9)
-    assert ask(leader, lost).startswith("later: ")
-    cluster.run(0.2)
+    error = RaftInternal("the disk is full")
+    monkeypatch.setattr(leader.server, "replace_member", lambda _, done: done(error))
+    for _ in range(2):
+        assert ask(leader, lost) == ACCEPTED
+        cluster.run(1.9)
+        assert ask(leader, lost).startswith("later: ")
+        cluster.run(0.2)
+    monkeypatch.undo()
     assert ask(leader, lost) == ACCEPTED
+    cluster.run(0.2)
+    assert NEW_ID in leader.server.cluster.members
 
 
 def test_repeated_request_is_proposed_once():

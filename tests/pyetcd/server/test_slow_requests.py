@@ -120,6 +120,13 @@ def test_one_moment_does_not_replace_all_earlier_requests():
     cluster.run(2)
     assert client.member.server.pending.slow.count == 100
     assert len(latest(client.member)) <= 2 * MAX_PER_SECOND
+    client = Client(cluster, cluster.leader)
+    cluster.isolate(client.member)
+    client.begin("KV.Put", PutRequest(b"later"))
+    cluster.run(0.5)
+    cluster.heal()
+    cluster.run(2)
+    assert b"later" in [it.key for it in latest(client.member)]
 
 
 def test_slow_change_of_a_path_that_is_not_utf8_ends_no_member(monkeypatch: pytest.MonkeyPatch):

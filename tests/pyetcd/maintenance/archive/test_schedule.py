@@ -95,12 +95,13 @@ def test_cut_off_member_never_reports_a_stale_backup() -> None:
 def test_short_outage_of_the_storage_loses_nothing(caplog: pytest.LogCaptureFixture) -> None:
     with BackedUpCluster(1) as cluster:
         cluster.write(2)
-        cluster.storage.is_down, down_at = True, cluster.now
-        cluster.write(5)
-        assert cluster.metric(cluster.leader, COVERED) <= down_at
-        assert caplog.text.count("could not ship changes to memory: the storage is down") == 1
-        cluster.storage.is_down = False
-        assert_all_restorable(cluster)
+        for count in (1, 2):
+            cluster.storage.is_down, down_at = True, cluster.now
+            cluster.write(3)
+            assert cluster.metric(cluster.leader, COVERED) <= down_at
+            assert caplog.text.count("ship changes to memory: the storage is down") == count
+            cluster.storage.is_down = False
+            assert_all_restorable(cluster)
         assert len(cluster.storage.backups) == 1
 
 
@@ -260,6 +261,21 @@ def test_failed_full_backups_are_retried_less_often_while_changes_continue() -> 
         cluster.run(6)
         assert_all_restorable(cluster)
         assert cluster.metric(cluster.leader, "failures_total") == 3  # after 0, 2 and 6 seconds
+
+
+def test_each_outage_of_full_backups_is_logged_and_retried_soon(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    with BackedUpCluster(1, interval=10, changes=0) as cluster:
+        for count in (1, 2):
+            cluster.storage.is_down = True
+            while cluster.metric(cluster.leader, "failures_total") == 2 * (count - 1):
+                cluster.run(0.5)
+            cluster.run(3)
+            assert cluster.metric(cluster.leader, "failures_total") == 2 * count
+            assert caplog.text.count("save a backup in memory: the storage is down") == count
+            cluster.storage.is_down = False
+            cluster.run(4)
 
 
 def test_full_backup_announces_its_size_and_then_releases_the_history() -> None:

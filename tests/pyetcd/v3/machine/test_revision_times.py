@@ -314,6 +314,20 @@ def test_leader_that_was_paused_sets_its_clock_again():
     assert known.time_of(2) == pytest.approx(now, abs=1)
 
 
+def test_new_leader_sets_its_clock_after_an_attempt_has_failed():
+    cluster = SimulatedCluster(1)
+    server, driver = cluster.leader.server, cluster.leader.process.driver
+    for _ in range(2):
+        before = server.raft_index
+        driver.disk_filled(full=True)
+        server.on_leading()
+        cluster.run(1)
+        assert server.raft_index == before
+        driver.disk_filled(full=False)
+        cluster.run(1)
+        assert server.raft_index == before + 1
+
+
 def test_clock_that_is_wrong_for_a_moment_changes_no_dates(monkeypatch: pytest.MonkeyPatch):
     cluster = SimulatedCluster(1)
     Client(cluster, cluster.leader).ask("KV.Put", PutRequest(b"a"))

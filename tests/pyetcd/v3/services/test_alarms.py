@@ -59,6 +59,21 @@ def test_write_above_the_quota_blocks_writes_until_keys_are_deleted():
     assert client.ask("KV.Put", PutRequest(b"b")).header
 
 
+def test_alarm_stays_until_there_has_been_space_for_a_whole_period():
+    cluster = SimulatedCluster(1)
+    client = Client(cluster, cluster.leader, quota_bytes=2000)
+    cluster.run(CHECK_SECONDS / 2)
+    for _ in range(2):
+        client.ask("KV.Put", PutRequest(b"a", bytes(1000)))
+        assert client.ask("KV.Put", PutRequest(b"b", bytes(1000))) == NO_SPACE
+        cluster.run(CHECK_SECONDS)
+        client.ask("KV.DeleteRange", DeleteRangeRequest(b"a"))
+        cluster.run(CHECK_SECONDS)
+        assert alarms(client) == [(1, AlarmType.NOSPACE)]
+        cluster.run(CHECK_SECONDS)
+        assert alarms(client) == []
+
+
 def test_negative_quota_refuses_nothing():
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader, quota_bytes=-1)

@@ -215,6 +215,18 @@ def test_token_is_valid_while_it_is_used():
     assert error == INVALID_TOKEN
 
 
+def test_token_is_renewed_after_a_renewal_has_failed():
+    world = secured(token_seconds=10)
+    member = world.client.member
+    for is_full in (True, False):
+        world.cluster.run(4)
+        member.process.driver.disk_filled(full=is_full)
+        assert world.client.ask("KV.Range", RangeRequest(b"a"), token=world.alice).header
+        assert member.server.pending.failed > 0
+    world.cluster.run(4)
+    assert world.client.ask("KV.Range", RangeRequest(b"a"), token=world.alice).header
+
+
 def test_frequent_requests_renew_a_token_rarely():
     world = secured()
     for seconds, renewals in ((29, 0), (2, 1)):

@@ -6,6 +6,7 @@ import pytest
 
 from pyetcd.http.budget import CONNECTION_BYTES, WINDOW_BYTES, ConnectionBudget
 from pyetcd.scheduler import finish
+from pyetcd.server.server import MemberServer
 from pyetcd.v3.errors import NO_LEADER, UNAVAILABLE
 from pyetcd.v3.messages.election import LeaderRequest
 from pyetcd.v3.messages.lock import LockRequest
@@ -20,6 +21,7 @@ from pyetcd.v3.messages.rpc import (
     WatchProgressRequest,
     WatchRequest,
 )
+from pyetcd.v3.services.leader_check import MAX_MISSES
 from pyetcd.v3.services.watch import (
     STOPPED_PER_STEP,
     STREAM_BYTES,
@@ -451,6 +453,26 @@ def test_stream_that_needs_leader_ends_without_one():
     call.take()
     put(cluster)
     assert not call.messages
+
+
+def test_only_consecutive_seconds_without_a_leader_end_a_stream(monkeypatch):
+    cluster = SimulatedCluster(1)
+    client = Client(cluster, cluster.leader)
+
+    def lose_leader(seconds: float) -> None:
+        with monkeypatch.context() as patch:
+            patch.setattr(MemberServer, "leader", 0)
+            cluster.run(seconds)
+
+    for _ in range(2):
+        call, _ = client.open("Watch.Watch", hasleader="true")
+        cluster.run(0.5)
+        for _ in range(2):
+            lose_leader(MAX_MISSES - 1)
+            cluster.run(1)
+        assert call.ended is None
+        lose_leader(MAX_MISSES)
+        assert call.ended == NO_LEADER
 
 
 @pytest.mark.parametrize("buffered_bytes", [0, WINDOW_BYTES + 1])

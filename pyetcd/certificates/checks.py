@@ -129,8 +129,7 @@ class _Connection(ssl.SSLObject):
                 self._refusal = error
                 raise ssl.SSLWantReadError(ssl.SSL_ERROR_WANT_READ, "refused") from error
             raise
-        certificate = self.getpeercert()
-        if certificate and any(context.checks):
+        if any(context.checks) and (certificate := self.getpeercert()):
             refusal = context.checks.refusal(certificate, _serials(self))
             if refusal:
                 # etcd also says this about the certificate of a server.

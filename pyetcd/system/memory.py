@@ -69,8 +69,9 @@ def keep_large_buffers(limit: int | None = None) -> None:
     them, glibc instead returns each large buffer to the kernel as soon as it is freed.
     """
     has_room = limit is None or limit >= _ROOMY_LIMIT_BYTES
-    _call_glibc("mallopt", _M_MMAP_THRESHOLD, 8 << 20 if has_room else 512 << 10)
-    _call_glibc("mallopt", _M_TRIM_THRESHOLD, 64 << 20 if has_room else 4 << 20)
+    # Above the largest request. A higher value would leave a hole whenever a dictionary grows.
+    _call_glibc("mallopt", _M_MMAP_THRESHOLD, 2 << 20 if has_room else 512 << 10)
+    _call_glibc("mallopt", _M_TRIM_THRESHOLD, 16 << 20 if has_room else 4 << 20)
 
 
 def release_free_memory() -> None:

@@ -10,7 +10,7 @@ from pyetcd.system import memory
 
 def page_faults():
     before = resource.getrusage(resource.RUSAGE_SELF).ru_minflt
-    buffers = [b"x" * 1_000_000 for _ in range(30)]
+    buffers = [b"x" * 1_000_000 for _ in range(10)]
     return resource.getrusage(resource.RUSAGE_SELF).ru_minflt - before
 
 memory.keep_large_buffers()
@@ -26,7 +26,7 @@ def test_large_buffers_are_reused_until_they_are_released():
     output = subprocess.check_output([sys.executable, "-c", PROGRAM], timeout=60)
     first, second, released = map(int, output.split())
     assert second < first / 4
-    assert released > 20_000_000
+    assert released > 8_000_000
 
 
 HOLES = """
@@ -34,7 +34,7 @@ import sys
 from pyetcd.system import memory
 
 memory.keep_large_buffers(int(sys.argv[1]))
-buffers = [b"x" * 1_000_000 for _ in range(60)]
+buffers = [b"x" * int(sys.argv[2]) for _ in range(60)]
 before = memory.anonymous_memory()
 del buffers[::2]
 print(before - memory.anonymous_memory())
@@ -42,7 +42,11 @@ print(before - memory.anonymous_memory())
 
 
 @pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="needs glibc")
-@pytest.mark.parametrize(("limit", "is_returned"), [(511 << 20, True), (512 << 20, False)])
-def test_freed_buffers_leave_no_holes_under_a_small_memory_limit(limit, is_returned):
-    output = subprocess.check_output([sys.executable, "-c", HOLES, str(limit)], timeout=60)
+@pytest.mark.parametrize(
+    ("limit", "size", "is_returned"),
+    [(511 << 20, 1_000_000, True), (512 << 20, 1_500_000, False), (512 << 20, 2_500_000, True)],
+)
+def test_only_buffers_of_requests_leave_holes_and_only_under_a_high_limit(limit, size, is_returned):
+    command = [sys.executable, "-c", HOLES, str(limit), str(size)]
+    output = subprocess.check_output(command, timeout=60)
     assert (int(output) > 20_000_000) == is_returned

@@ -159,12 +159,13 @@ def test_new_feature_rules_out_earlier_releases_and_loses_nothing(
         member.put("kept", "v")
         write_until_snapshots([member])
         assert status(member)[0] == 0
+        # So that at first, only the log has the new command
+        member.flags.append("--snapshot-count=1000")
         for command in (old, later):
             restart(member, command)
             member.wait_serving()
+        member.flags.pop()
 
-        # The next snapshot is twenty entries away, so only the log has the new command.
-        write_until_snapshots([member])
         member.put("deleted", "v")
         assert member.request("DELETE", key_path("deleted")).status == 200
         code, verdict = status(member)

@@ -1,4 +1,4 @@
-"""Chooses the operations of a transaction that run."""
+"""Selects the operations that a transaction will execute."""
 
 from pyetcd.v3.messages.rpc import RequestOp, TxnRequest
 from pyetcd.v3.store.compare import holds
@@ -6,18 +6,18 @@ from pyetcd.v3.store.keys import Keys
 
 
 class Branch:
-    """The branch of a transaction that runs, with the branches of nested transactions."""
+    """The selected branch of a transaction, including those of its nested transactions."""
 
     __slots__ = ("operations", "succeeded")
 
     def __init__(self, request: TxnRequest, keys: Keys) -> None:
-        """Choose the branches of all levels, before any operation writes."""
+        """Evaluate the comparisons at every nesting level before any operation writes."""
         self.succeeded = True
         for compare in request.compare:
             if not holds(compare, keys):
                 self.succeeded = False
                 break
-        # Each with the branch that runs if it is a transaction
+        # Each operation is paired with its selected branch if it is a nested transaction.
         self.operations: list[tuple[RequestOp, Branch | None]] = []
         for operation in request.success if self.succeeded else request.failure:
             nested = operation.request_txn

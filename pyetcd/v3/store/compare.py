@@ -6,7 +6,7 @@ from pyetcd.v3.messages.kv import KeyValue
 from pyetcd.v3.messages.rpc import Compare, CompareResult, CompareTarget
 from pyetcd.v3.store.keys import Keys
 
-# Plain numbers, because looking up the member of an enum takes longer than the comparison
+# Plain integers, because looking up an enum member takes longer than the comparison itself.
 _VERSION: Final = int(CompareTarget.VERSION)
 _CREATE: Final = int(CompareTarget.CREATE)
 _MOD: Final = int(CompareTarget.MOD)
@@ -19,7 +19,7 @@ _LESS: Final = int(CompareResult.LESS)
 
 
 def holds(compare: Compare, keys: Keys) -> bool:
-    """Tell whether a comparison is true for the key, or for all keys of the range."""
+    """Return whether a comparison holds for its key, or for every key in its range."""
     target, result = compare.target, compare.result
     kvs: list[KeyValue] = []
     if compare.range_end:
@@ -31,9 +31,9 @@ def holds(compare: Compare, keys: Keys) -> bool:
     if not kvs:
         if target == _VALUE:
             return False
-        # Other targets count as 0 if there is no key.
+        # For a missing key, all other targets compare as 0.
         kvs.append(KeyValue())
-    if target == _MOD:  # the most frequent one first
+    if target == _MOD:  # the most common target
         return _hold([it.mod_revision for it in kvs], result, compare.mod_revision or 0)
     if target == _VERSION:
         return _hold([it.version for it in kvs], result, compare.version or 0)
@@ -43,11 +43,11 @@ def holds(compare: Compare, keys: Keys) -> bool:
         return _hold([it.lease for it in kvs], result, compare.lease or 0)
     if target == _VALUE:
         return _hold([it.value for it in kvs], result, compare.value or b"")
-    return _hold([0], result, 0)  # as in etcd, for a target that it does not know
+    return _hold([0], result, 0)  # unknown target: behave like etcd
 
 
 def _hold(values: list[Any], result: int, operand: Any) -> bool:
-    """Tell whether all values compare to the operand like this. There can be a hundred thousand."""
+    """Return whether every value satisfies the comparison. There may be 100,000 values."""
     if result == _EQUAL:
         return values.count(operand) == len(values)
     if result == _NOT_EQUAL:
@@ -56,4 +56,4 @@ def _hold(values: list[Any], result: int, operand: Any) -> bool:
         return bool(min(values) > operand)
     if result == _LESS:
         return bool(max(values) < operand)
-    return True  # as in etcd, for an operator that it does not know
+    return True  # unknown operator: behave like etcd

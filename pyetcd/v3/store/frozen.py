@@ -1,4 +1,4 @@
-"""The state of a store at one moment, while the store goes on."""
+"""A point-in-time view of a store that stays valid while the store is modified."""
 
 from collections.abc import Iterator
 
@@ -11,7 +11,7 @@ from pyetcd.v3.store.version import Version
 
 
 class FrozenStore:
-    """The keys, their history and the leases at one moment."""
+    """The keys, their history and the leases as of one revision."""
 
     def __init__(
         self,
@@ -22,12 +22,13 @@ class FrozenStore:
         history: History,
         readers: Readers,
     ) -> None:
-        """The store keeps old versions as long as it has readers."""
+        """Register as a reader, so that the store retains the old versions."""
         self.revision = revision
         self.compact_revision = compact_revision
-        # Cluster times, by the ID of the lease
+        # Expiration in cluster time, by lease ID
         self.expirations = leases.expirations()
-        # Their expirations can change, but not their TTLs.
+        # These objects are shared with the store. Their expirations may change, but their TTLs
+        # don't.
         self._leases = leases.by_id()
         self._keys = keys
         self._history = history
@@ -38,20 +39,20 @@ class FrozenStore:
         return self._leases[lease].ttl
 
     def contents(self) -> Iterator[list[Version]]:
-        """Yield the content at the compacted revision of the keys that it did not change.
+        """Yield the versions that predate the compacted revision and are still current at it.
 
-        They are in the order of the keys. A page can be empty.
+        Pages are in key order and may be empty.
         """
         revision = self.compact_revision
         for page in self.at(revision):
             yield [version for version in page if version.mod_revision < revision]
 
     def at(self, revision: int) -> Iterator[list[Version]]:
-        """Yield the content at a revision, in the order of the keys. A page can be empty."""
+        """Yield the key-value pairs at a revision in key order. Pages may be empty."""
         return self._keys.pages(b"", b"\0", revision)
 
     def history(self) -> Iterator[Version]:
-        """Return all changes since the compacted revision in their order."""
+        """Return all changes since the compacted revision, oldest first."""
         return self._history.between(self.compact_revision, self.revision)
 
     def on_interrupt(self, callback: Interrupt) -> None:
@@ -59,5 +60,5 @@ class FrozenStore:
         self._reader.on_interrupt(callback)
 
     def release(self) -> None:
-        """Let the store discard old versions again, also before nobody refers to this object."""
+        """Let the store discard old versions without waiting for this object to be freed."""
         self._reader.release()

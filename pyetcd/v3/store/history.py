@@ -1,4 +1,4 @@
-"""The changes of all keys in their order."""
+"""The changes to all keys, in revision order."""
 
 from bisect import bisect_left
 from collections.abc import Iterator
@@ -11,30 +11,30 @@ from pyetcd.v3.store.version import Version
 from pyetcd.v3.store.watch import RangeWatcher
 
 _mod_revision: Final = attrgetter("mod_revision")
-# The past changes of which a watcher is notified at a time, with the content before them.
-# A response of this size can always be sent at once.
+# The size limit for one batch of past changes sent to a watcher, including the previous values. A
+# response of this size can always be sent in one piece.
 _NOTIFIED_BYTES: Final[StepSize] = 64 << 10
-# The changes that an iterator copies from the list at a time
+# The number of changes that an iterator copies from the list at a time
 _COPIED_CHANGES: Final[StepSize] = 100
-# Takes the place of discarded versions, so that the list need not move each time
+# A placeholder for discarded versions, which avoids shifting the list on every discard
 _DISCARDED: Final = Version()
 
 
 class History:
-    """All changes since the compacted revision. Older ones come before them until they are taken.
+    """All changes since the compacted revision, preceded by older ones not yet discarded.
 
     Invariants:
-      1. The revisions never decrease.
+    1. The revisions never decrease.
     """
 
     def __init__(self, versions: list[Version], discarded_revision: int = 0) -> None:
-        """Take over the list, which has all changes after a revision."""
+        """Take ownership of `versions`, which holds all changes after `discarded_revision`."""
         self._versions = versions
-        # The newest revision of which changes are missing
+        # The newest revision from which changes have been discarded
         self.discarded_revision = discarded_revision
-        # The number of discarded versions at its beginning
+        # The number of placeholders at the start of the list
         self._discarded = 0
-        # The number of discarded versions that have left the list altogether
+        # The number of discarded versions whose placeholders have been removed as well
         self._removed = 0
 
     @property
@@ -49,44 +49,44 @@ class History:
     # ---------------------------------------------------------------------------------- reads
 
     def count_since(self, revision: int) -> int:
-        """Return the number of changes from a revision on."""
+        """Return the number of changes at or after a revision."""
         return len(self._versions) - self._position(revision)
 
     def positions_since(self, revision: int) -> tuple[int, int]:
-        """Return where the changes from a revision on now begin and end; see `at_positions`."""
+        """Return the start and end positions of the changes at or after a revision."""
         return self._removed + self._position(revision), self._removed + len(self._versions)
 
     def at_positions(self, start: int, end: int) -> Iterator[Version]:
-        """Return the changes between two positions, which do not move when others are taken."""
+        """Return the changes between two positions. Positions are stable across discards."""
         return chain.from_iterable(self._slices(start, end))
 
     def between(self, first: int, last: int) -> Iterator[Version]:
-        """Return the changes of these revisions and those between them.
+        """Return the changes from revision `first` to `last`, inclusive.
 
-        Later changes do not matter, as long as none of the returned ones is taken.
+        The iterator stays valid across writes, provided that none of its changes is discarded.
         """
         start, end = self._position(first), self._position(last + 1)
         return self.at_positions(self._removed + start, self._removed + end)
 
     def _slices(self, start: int, end: int) -> Iterator[list[Version]]:
-        """Yield the changes between two positions, which count the removed versions too."""
+        """Yield the changes between two absolute positions, which include removed versions."""
         for at in range(start, end, _COPIED_CHANGES):
             removed = self._removed
             assert at >= removed + self._discarded, "a change was discarded while it was being read"
             yield self._versions[at - removed : min(at + _COPIED_CHANGES, end) - removed]
 
     def read(self, watcher: RangeWatcher, limit: int) -> tuple[list[Version], bool]:
-        """Return the next changes that a watcher receives, and whether these are all of them.
+        """Return the next changes for a watcher, and whether it has now caught up.
 
-        Examines at most `limit` changes, and returns those of whole revisions. A revision with more
-        changes takes several calls, and `watcher.examined` is not 0 between them.
+        Examines at most `limit` changes and stops at a revision boundary. A revision with more
+        changes than that takes several calls, between which `watcher.examined` is nonzero.
         """
         versions = self._versions
         start = self._position(watcher.next_revision) + watcher.examined
         rest = self._position(watcher.next_revision + 1) if watcher.examined else len(versions)
         end = min(start + limit, rest)
         if end < len(versions):
-            # Without the revision that does not fit, unless it is the first one
+            # Leave out the revision that only partly fits, unless it is the first one.
             begin = self._position(versions[end].mod_revision)
             end = begin if begin > start else end
         matching = [it for it in versions[start:end] if watcher.matches(it.key)]
@@ -102,20 +102,20 @@ class History:
         return matching, end == len(versions)
 
     def _position(self, revision: int) -> int:
-        """Return the position of the first change from a revision on."""
+        """Return the index of the first change at or after a revision."""
         return bisect_left(self._versions, revision, key=_mod_revision)
 
     # ------------------------------------------------------------------------------- discards
 
     def has_before(self, revision: int) -> bool:
-        """Tell whether there are changes before a revision."""
+        """Return whether any changes older than a revision remain."""
         versions = self._versions
         if self._discarded == len(versions):
             return False
         return versions[self._discarded].mod_revision < revision
 
     def take_before(self, revision: int, limit: int) -> list[Version]:
-        """Remove and return at most `limit` changes before a revision, the oldest first."""
+        """Remove and return up to `limit` changes older than a revision, oldest first."""
         versions = self._versions
         taken: list[Version] = []
         while len(taken) < limit and self.has_before(revision):
@@ -124,7 +124,7 @@ class History:
             versions[self._discarded] = _DISCARDED
             self._discarded += 1
         if 2 * self._discarded > len(versions):
-            # In place, because a copy would touch every version and stall all requests.
+            # Delete in place, because a copy would touch every version and stall all requests.
             del versions[: self._discarded]
             self._removed += self._discarded
             self._discarded = 0
@@ -137,7 +137,7 @@ class History:
 
 
 def _count_sendable(versions: list[Version]) -> int:
-    """Return how many changes fit into one response: whole revisions, and at least one."""
+    """Return how many changes fit in one response: whole revisions only, and at least one."""
     size = count = 0
     for at, version in enumerate(versions):
         if at and version.mod_revision != versions[at - 1].mod_revision:

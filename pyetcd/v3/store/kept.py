@@ -12,7 +12,7 @@ Replaced: TypeAlias = tuple[bytes, int, Version]
 
 
 class Kept:
-    """These versions are no longer part of the store's state, so members differ in them."""
+    """Pinned versions. They are not part of the replicated state and differ between members."""
 
     def __init__(self) -> None:
         self._sorted = SortedList()
@@ -29,12 +29,12 @@ class Kept:
         self.size -= replaced[2].size
 
     def names(self, key: bytes, range_end: bytes) -> Iterator[bytes]:
-        """Return the keys of a range in order, each as often as it has versions."""
+        """Return the keys of a range in order, repeating a key for each of its versions."""
         end = None if range_end == b"\0" else (range_end,)
         return (replaced[0] for replaced in self._sorted.irange((key,), end))
 
     def get_at(self, key: bytes, revision: int) -> Version | None:
-        """Return the content of a key at a revision, if it is kept."""
+        """Return the version of a key that was current at a revision, if it is kept."""
         for name, _, version in self._sorted.irange((key, revision + 1)):
             return version if name == key and version.mod_revision <= revision else None
         return None

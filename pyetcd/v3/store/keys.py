@@ -1,7 +1,7 @@
 """All keys with their versions since the compacted revision.
 
-Each version refers to the one that it replaced. So a read at a past revision begins at the newest
-version of a key and goes back, and a write copies nothing.
+Each version links to the one that it replaced. A read at a past revision starts at the newest
+version of a key and follows these links, and a write never copies anything.
 """
 
 from bisect import bisect_right
@@ -18,35 +18,34 @@ from pyetcd.v3.store.version import Version
 
 # About a tenth of a millisecond of work
 PAGE_KEYS: Final[StepSize] = 250
-# The later versions that a page goes past: about a millisecond of work
+# The number of newer versions that one page may skip: about a millisecond of work
 PAGE_VERSIONS: Final[StepSize] = 20_000
-# How many keys a new store takes over in one step
+# The number of keys that a new store indexes per step
 _TAKEN_KEYS: Final[StepSize] = 2000
-# The size of the groups that it sorts
+# The approximate size of the buckets in which those keys are sorted
 _GROUP: Final[StepSize] = 500
-# It is faster to go through all keys than to find one of so many after the other.
+# To order more than one key in this many, scanning the index is faster than sorting.
 _REBUILT: Final = 8
 
 
 class Keys:
-    """The keys by name and in order.
+    """The keys, indexed by name and in sorted order.
 
     Invariants:
-      1. Each key is in `_present` or `_deleted`, as its newest version says.
-      2. `size` is the size of the newest versions in `_present`.
+    1. Each key is in either `_present` or `_deleted`, depending on its newest version.
+    2. `size` is the total size of the newest versions in `_present`.
     """
 
     def __init__(self) -> None:
-        # By key
         self._newest: dict[bytes, Version] = {}
-        # In order. Deleted keys are kept until the deletion is compacted.
+        # A deleted key stays in `_deleted` until its deletion is compacted.
         self._present = SortedKeys()
         self._deleted = SortedKeys()
         self.size = 0
 
     @staticmethod
     def create_in_steps(newest: dict[bytes, Version]) -> "Steps[Keys]":
-        """Take over the newest version of each key."""
+        """Build the indexes from the newest version of each key, taking ownership of the dict."""
         keys = Keys()
         keys._newest = newest
         present: list[bytes] = []
@@ -75,12 +74,12 @@ class Keys:
     # ---------------------------------------------------------------------------------- reads
 
     def get(self, key: bytes) -> Version | None:
-        """Return the newest content of a key, or None if it does not exist."""
+        """Return the current version of a key, or None if the key does not exist."""
         version = self._newest.get(key)
         return None if version is None or version.is_deletion else version
 
     def get_at(self, key: bytes, revision: int) -> Version | None:
-        """Return the content of a key at a revision, or None if it did not exist."""
+        """Return the version of a key at a revision, or None if the key did not exist."""
         version = self.newest(key)
         return None if version is None else version.at(revision)
 
@@ -91,37 +90,37 @@ class Keys:
         return max(0, end - int(present.bisect_left(key)))
 
     def select(self, key: bytes, range_end: bytes, limit: int | None = None) -> list[Version]:
-        """Return the newest content of the first `limit` keys of a range, in order."""
+        """Return the current versions of the first `limit` keys in a range, in key order."""
         keys = _irange(self._present, key, range_end)
         return [*map(self._newest.__getitem__, islice(keys, limit))]
 
     def pages(
         self, key: bytes, range_end: bytes, revision: int, kept: Kept | None = None
     ) -> Iterator[list[Version]]:
-        """Yield the content of a range at a revision, in order. A page can be empty.
+        """Yield the versions in a range at a revision, in key order. Pages may be empty.
 
-        Changes between two pages do not matter, as long as `kept` receives those of its versions
-        that are discarded.
+        The store may change between pages, provided that any version of the range that it discards
+        is added to `kept`.
         """
         while names := self._first_names(key, range_end, kept):
             yield from self._contents_at(names, revision, kept)
-            # The first key that can follow
+            # The smallest possible successor of the last key
             key = names[-1] + b"\0"
 
     def _first_names(self, key: bytes, range_end: bytes, kept: Kept | None) -> list[bytes]:
-        """Return the first keys of a range, those that are deleted included."""
+        """Return the first page of keys in a range, including deleted keys."""
         both = [_irange(keys, key, range_end) for keys in (self._present, self._deleted)]
         names = [name for keys in both for name in islice(keys, PAGE_KEYS)]
         if kept is None or not kept.size:
             return sorted(names)[:PAGE_KEYS]
         names += islice(kept.names(key, range_end), PAGE_KEYS)
-        # Repetitions go last, or the page could reach beyond the kept names that it has seen.
+        # Truncate before deduplicating, or the page could extend past the kept names fetched above.
         return sorted(set(sorted(names)[:PAGE_KEYS]))
 
     def _contents_at(
         self, names: list[bytes], revision: int, kept: Kept | None
     ) -> Iterator[list[Version]]:
-        """Yield the content of some keys at a revision: one page, or more if that takes long."""
+        """Yield the versions of these keys at a revision, in several pages if that is slow."""
         found: list[Version] = []
         passed = 0
         for name in names:
@@ -139,12 +138,12 @@ class Keys:
         yield found
 
     def contents(self, keys: list[bytes]) -> list[KeyValue]:
-        """Return the newest content of existing keys."""
+        """Return the current versions of keys that are known to exist."""
         newest = self._newest
         return [newest[key] for key in keys]
 
     def names(self, key: bytes, range_end: bytes, *, deleted: bool = False) -> Iterator[bytes]:
-        """Return the keys of a range in order, or its deleted keys. A write ends the iterator."""
+        """Iterate over the live or deleted keys of a range. A write invalidates the iterator."""
         return _irange(self._deleted if deleted else self._present, key, range_end)
 
     def versions(self) -> Iterable[Version]:
@@ -154,7 +153,7 @@ class Keys:
     # --------------------------------------------------------------------------------- writes
 
     def add(self, version: Version) -> None:
-        """Add new content, whose `previous` is the newest version so far."""
+        """Add a version. Its `previous` must be the key's newest version so far."""
         key, previous = version.key, version.previous
         self._newest[key] = version
         if previous is not None and not previous.is_deletion:
@@ -166,10 +165,10 @@ class Keys:
                 self._deleted.remove(key)
 
     def delete(self, keys: list[bytes], revision: int) -> list[Version]:
-        """Delete existing keys, and return the deletions.
+        """Delete existing keys and return their tombstones.
 
-        One loop does most of the work, because it takes longer to fetch a hundred thousand versions
-        from memory than to use them.
+        A single loop does most of the work, because fetching 100,000 versions from memory takes
+        longer than processing them.
         """
         newest = self._newest
         deletions: list[Version] = []
@@ -186,7 +185,7 @@ class Keys:
     def in_order(self, keys: set[bytes]) -> list[bytes]:
         """Sort existing keys."""
         if _REBUILT * len(keys) > len(self._present):
-            # They are in order already, and it takes long to compare a hundred thousand.
+            # Filtering the sorted index is faster than comparing this many keys.
             return [key for key in self._present if key in keys]
         return sorted(keys)
 
@@ -195,7 +194,7 @@ class Keys:
         return self._newest.get(key)
 
     def forget(self, deletion: Version) -> bool:
-        """Forget a deleted key; return False if it was put again."""
+        """Drop a key's tombstone. Return False if the key has been written since."""
         if self._newest.get(deletion.key) is not deletion:
             return False
         del self._newest[deletion.key]
@@ -214,7 +213,7 @@ class Keys:
 
 
 def is_between(key: bytes, first: bytes, range_end: bytes) -> bool:
-    """Tell whether a key is in a range; a `range_end` of one zero byte is the end."""
+    """Return whether a key is in a range. A `range_end` of one zero byte means unbounded."""
     return first <= key and (range_end == b"\0" or key < range_end)
 
 
@@ -225,7 +224,7 @@ def end_of_prefix(prefix: bytes) -> bytes:
 
 
 def common_prefix(first: bytes, last: bytes) -> bytes:
-    """Return the bytes with which both texts begin."""
+    """Return the longest common prefix of two byte strings."""
     length = 0
     for left, right in zip(first, last, strict=False):
         if left != right:
@@ -235,7 +234,7 @@ def common_prefix(first: bytes, last: bytes) -> bytes:
 
 
 def _sort(keys: list[bytes], result: SortedKeys) -> Steps[None]:
-    """Add keys in any order to an empty result: split them into groups, then sort each group."""
+    """Bucket-sort `keys` into `result`, which must be empty."""
     bounds = sorted(keys[::_GROUP])
     groups: list[list[bytes]] = [[] for _ in range(len(bounds) + 1)]
     for start in range(0, len(keys), _TAKEN_KEYS):
@@ -250,7 +249,7 @@ def _sort(keys: list[bytes], result: SortedKeys) -> Steps[None]:
 
 
 def _irange(keys: SortedKeys, key: bytes, range_end: bytes) -> Iterator[bytes]:
-    """Return the keys of a range as etcd defines it: a `range_end` of one zero byte is the end."""
+    """Return the keys in a range. As in etcd, a `range_end` of one zero byte is unbounded."""
     if range_end == b"\0":
         return iter(keys.irange(key))
     return iter(keys.irange(key, range_end, (True, False)))

@@ -1,4 +1,4 @@
-"""Reads a large range in steps, at a fixed revision and as often as needed."""
+"""Reads a large range incrementally at a fixed revision, in one or more passes."""
 
 from collections.abc import Iterable, Iterator
 from typing import Final
@@ -18,17 +18,17 @@ from pyetcd.v3.store.ranges import (
 )
 from pyetcd.v3.store.version import Version
 
-# The changes that are examined at once to count the keys of the past: at most a millisecond of work
+# The number of changes examined per step when counting keys at a past revision: at most 1 ms
 _COUNTED_CHANGES: Final[StepSize] = 2000
-# What sorting needs for each key: references in the matches, in the sorted runs and in the result
+# The memory that sorting needs per key, for references in the matches, the runs and the result
 _COLLECTED_BYTES: Final = 32
 
 
 class LargeRange:
     """The result of a range request. The store keeps its versions while this object exists.
 
-    A range in the order of the keys is read from the store in each pass, so it takes no memory.
-    Others collect references to their versions in the first pass.
+    A range in key order is read from the store on every pass and needs no extra memory. A sorted or
+    filtered range collects references to its versions during the first pass.
     """
 
     def __init__(
@@ -39,18 +39,20 @@ class LargeRange:
         history: History,
         pin: Pin,
     ) -> None:
-        """`pin` keeps the content of the range at `revision`."""
+        """`pin` must cover the requested range at `revision`."""
         self._request = request
         self._keys = keys
         self._range_end = request.range_end or request.key + b"\0"
         self._revision = revision
         self._history = history
-        # The positions of the changes since the revision that `_count` still includes
+        # The history positions of the later changes, which have yet to be subtracted from `_count`
         self._start, self._end = history.positions_since(revision + 1)
         self.pin = pin
-        # Whether the next pass is the last, which unpins keys as it goes, and whether it has begun
+        # Whether the next pass is the last one, which unpins keys as it goes, and whether it has
+        # started
         self._is_last_pass = self._is_used_up = False
-        # The number of keys, and of those that pass the filters; final after `_examine`
+        # The number of keys, and how many of them pass the filters. Both are final after
+        # `_examine`.
         self._count = keys.count(request.key, self._range_end)
         self._found = -1
         self._collected: Iterable[list[Version] | None] | None = None
@@ -61,9 +63,9 @@ class LargeRange:
         self._is_last_pass = True
 
     def responses(self) -> Iterator[RangeResponse | None]:
-        """Yield a response with all fields except header and keys, then some with keys.
+        """Yield a response with every field except the header and keys, then pages of keys.
 
-        None stands for a step without a result.
+        Yields None for a step that produces no output.
         """
         assert not self._is_used_up, "a range is read after its last pass"
         self._is_used_up = self._is_last_pass
@@ -93,7 +95,7 @@ class LargeRange:
             self._start = end
             yield None
         if self._start < self._end:
-            # A compaction has freed the changes, which leaves the slower way.
+            # A compaction has discarded the changes, so fall back to counting the keys.
             self._count = 0
             for page in self._pages():
                 self._count += len(page)
@@ -113,7 +115,7 @@ class LargeRange:
         for page in self._pages():
             yield page
             if page and self._is_used_up:
-                # The last key can still be waiting in a part that is held back.
+                # Keep the last key pinned, because it may still be buffered in an unsent part.
                 self.pin.begin_at(page[-1].key)
 
     def _pages(self) -> Iterator[list[Version]]:

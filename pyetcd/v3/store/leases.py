@@ -8,21 +8,21 @@ from pyetcd.server.expiration_queue import ExpirationQueue
 NANOSECONDS: Final = 1_000_000_000
 # In seconds, as in etcd. Later expirations would not fit into the 64 bits of a snapshot.
 MAX_TTL: Final = 9_000_000_000
-# The memory that a lease needs without its keys
+# The memory used by a lease, excluding its keys
 LEASE_BYTES: Final = 600
 
-# A lease remembers so many results of checks. More users rarely share one.
+# The number of permission checks cached per lease. Leases are rarely shared by more users.
 MAX_CHECKED: Final = 16
 
 
 class KeySet(Protocol):
-    """Some keys, such as those that a user may write."""
+    """A set of keys, such as those that a user may write."""
 
     def contain(self, key: bytes) -> bool:
-        """Tell whether a key is in the set."""
+        """Return whether a key is in the set."""
 
     def first_outside(self, keys: set[bytes]) -> bytes | None:
-        """Return one of these keys that is not in the set; None if all are."""
+        """Return any one of `keys` that is not in the set, or None if all of them are."""
 
 
 class Lease:
@@ -37,16 +37,17 @@ class Lease:
         # Cluster time in nanoseconds
         self.expiration = expiration
         self.keys: set[bytes] = set()
-        # Sets that were compared with the keys of the lease, each with a key that it lacks, if any.
-        # Otherwise, each write of a key with the lease would examine all others.
+        # Caches the sets that `is_within` has checked, each with one key of the lease that it
+        # lacks, if any. Without this, every put with the lease would have to examine all of its
+        # keys.
         self._checked: list[tuple[KeySet, bytes | None]] = []
 
     def is_within(self, keys: KeySet) -> bool:
-        """Tell whether all keys of the lease are in a set."""
+        """Return whether all of the lease's keys are in a set."""
         if not self.keys:
             return True
         for checked, outside in self._checked:
-            # By identity, because a set never changes.
+            # Key sets are immutable, so comparing by identity is enough.
             if checked is keys and (outside is None or outside in self.keys):
                 return outside is None
         outside = keys.first_outside(self.keys)
@@ -55,7 +56,7 @@ class Lease:
         return outside is None
 
     def attach(self, key: bytes) -> None:
-        """Let a key be deleted with the lease."""
+        """Attach a key, so that it is deleted with the lease."""
         self.keys.add(key)
         if self._checked:
             self._checked = [
@@ -79,15 +80,15 @@ class Leases:
         return len(self._leases)
 
     def __iter__(self) -> Iterator[Lease]:
-        """Return the leases, the one that expires first at the beginning."""
+        """Iterate over the leases in order of expiration."""
         return (self._leases[id] for id in self._order)
 
     def are_within(self, keys: KeySet) -> bool:
-        """Tell whether all keys of all leases are in a set."""
+        """Return whether the keys of every lease are all in a set."""
         return all(lease.is_within(keys) for lease in self._leases.values())
 
     def by_id(self) -> dict[int, Lease]:
-        """Return the leases by their IDs."""
+        """Return a copy of the mapping from ID to lease."""
         return self._leases.copy()
 
     def expirations(self) -> dict[int, int]:
@@ -111,29 +112,29 @@ class Leases:
         self._order.put(lease.id, None)
 
     def renew(self, lease: Lease, now: int) -> None:
-        """Let the lease expire when its TTL has passed from now on."""
+        """Reset the lease to expire one TTL after `now`."""
         lease.expiration = now + lease.ttl * NANOSECONDS
         self._order.put(lease.id, lease.expiration)
 
     def attach(self, key: bytes, id: int) -> None:
-        """Attach a key to a lease; 0 is no lease."""
+        """Attach a key to a lease. ID 0 means no lease."""
         if id:
             self._leases[id].attach(key)
 
     def detach(self, key: bytes, id: int) -> None:
-        """Detach a key from a lease; 0 is no lease."""
+        """Detach a key from a lease. ID 0 means no lease."""
         if id:
             self._leases[id].keys.discard(key)
 
     def detach_all(self, keys: list[bytes]) -> None:
-        """Detach many keys, without a look at the lease of each."""
+        """Detach many keys without looking up each key's lease."""
         leases = [lease for lease in self._leases.values() if lease.keys]
         detached = set(keys) if leases else set()
         for lease in leases:
             if len(lease.keys) > len(detached):
                 lease.keys -= detached
             elif not lease.keys.isdisjoint(detached):
-                # Faster than to remove nearly all
+                # Building a new set is faster than removing nearly all elements.
                 lease.keys = lease.keys - detached
 
     def check(self) -> None:

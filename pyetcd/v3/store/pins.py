@@ -1,8 +1,8 @@
-"""Keeps the versions that large responses show, while compactions free all others.
+"""Retains the versions that large responses need, while compaction frees all others.
 
-A response pins the content of a range at one revision. Each pinned version that the store discards
-is kept once, and charged to the oldest pin that needs it. When that pin ends, its versions pass to
-other pins or are freed.
+A response pins a range at one revision. Each pinned version that the store discards is kept once
+and charged to the oldest pin that needs it. When that pin is released, its versions are transferred
+to other pins or freed.
 
 Do not compile this module, for the reason given in `readers.py`.
 """
@@ -18,7 +18,7 @@ from pyetcd.v3.store.readers import Readers, RevisionPin
 
 
 class _Claim:
-    """What the store knows of a `Pin`. It must not refer to the pin, which ends when dropped."""
+    """The store's record of a `Pin`. It must not reference the pin, or `__del__` won't run."""
 
     __slots__ = ("interrupt", "key", "range_end", "reader", "revision", "size", "versions")
 
@@ -27,10 +27,10 @@ class _Claim:
         self.range_end = range_end
         self.revision = revision
         self.interrupt: Interrupt | None = None
-        # The kept versions that are charged to it, as a heap by key, and their size
+        # The kept versions charged to this claim, as a heap ordered by key, and their total size
         self.versions: list[Replaced] = []
         self.size = 0
-        # Takes its place after `Pins.retire`
+        # Replaces the claim after `Pins.retire`
         self.reader: RevisionPin | None = None
 
     def add(self, replaced: Replaced) -> None:
@@ -53,7 +53,7 @@ class Pins:
     def __init__(self) -> None:
         self.kept = Kept()
         self.active: dict[_Claim, None] = {}
-        # Those whose versions `collect` has not passed on yet
+        # Released claims whose versions `collect` has yet to transfer or free
         self.ended: dict[_Claim, None] = {}
 
     def collect(self, discarded: list[Replaced], limit: int) -> None:
@@ -74,16 +74,17 @@ class Pins:
                 self.kept.remove(replaced)
 
     def _charge(self, versions: list[Replaced]) -> list[Replaced]:
-        """Charge each version to the oldest pin that needs it, and return those that have one.
+        """Charge each version to the oldest pin that needs it, and return the charged ones.
 
-        One sweep through the revisions visits each pin and each version once, not each pair.
+        A single sweep in revision order visits each pin and each version once, rather than every
+        pair.
         """
         # A version that was replaced within its own revision was never current.
         later = [it for it in versions if it[2].mod_revision < it[1]]
         if not later:
             return []
         later.sort(key=lambda it: it[2].mod_revision, reverse=True)
-        # The versions that were written up to the revision of the claim, by key
+        # The versions written at or before the current claim's revision, sorted by key
         written: list[Replaced] = []
         charged: list[Replaced] = []
         for claim in sorted(self.active, key=attrgetter("revision")):
@@ -95,7 +96,8 @@ class Pins:
             if claim.range_end != b"\0":
                 end = bisect_left(written, (claim.range_end,))
             if start < end:
-                # The others were replaced too early for the remaining claims as well.
+                # The rest were replaced before this claim's revision, so no later claim needs them
+                # either.
                 needed = [it for it in written[start:end] if it[1] > claim.revision]
                 del written[start:end]
                 charged += needed
@@ -106,23 +108,24 @@ class Pins:
         return charged
 
     def end(self, claim: _Claim) -> None:
-        """Let `collect` pass on or free the versions of a pin."""
+        """Deactivate a claim, so that `collect` transfers or frees its versions."""
         self.active.pop(claim, None)
         claim.interrupt = claim.reader = None
         if claim.versions:
             self.ended[claim] = None
 
     def interrupt_largest(self, allowed: int, seconds: float) -> None:
-        """Ask the pins that keep the most to end, so that the rest fits; see `Interrupt`.
+        """Interrupt the largest pins until the rest fit in `allowed` bytes; see `Interrupt`.
 
-        The others that keep anything are asked as if writes had only begun to wait.
+        Other pins that retain versions are interrupted with a waiting time of zero.
         """
         claims = list(self.active)
         owners = sorted([it for it in claims if it.size], key=attrgetter("size"), reverse=True)
         excess = sum([it.size for it in owners]) - allowed
         if not owners or excess <= 0:
             return
-        # Without those that share the versions of the largest, these would only be passed on.
+        # Also interrupt pins that share the largest pin's versions, or they would just inherit
+        # them.
         versions = owners[0].versions
         sample = sorted(versions[:: 1 + len(versions) // PAGE_KEYS], key=itemgetter(1))
         asked = {claim: seconds for claim in claims if claim.needs(sample[len(sample) // 2])}
@@ -134,9 +137,10 @@ class Pins:
                 claim.interrupt(KEEPS_HISTORY, delay)
 
     def retire(self, readers: Readers) -> None:
-        """Turn the pins into readers of the whole history, because their keys are replaced.
+        """Convert the pins into readers of the whole history, because the keys were replaced.
 
-        Nothing counts the old keys, so this is what makes a slow client give them up in the end.
+        The old keys are no longer accounted for, so only this forces a slow client to release them
+        eventually.
         """
         for claim in list(self.active):
             claim.reader = RevisionPin(readers, claim.revision)
@@ -151,7 +155,7 @@ class Pins:
 
 
 class Pin:
-    """Keeps the content of a range at a revision, until `release` or until it is dropped."""
+    """Retains a range at a revision until it is released or garbage-collected."""
 
     def __init__(self, pins: Pins, key: bytes, range_end: bytes, revision: int) -> None:
         self.kept = pins.kept
@@ -170,11 +174,11 @@ class Pin:
         self._pins.end(sent)
 
     def end_at(self, last_key: bytes) -> None:
-        """Keep no further versions of the keys after this one."""
+        """Stop retaining versions of the keys after `last_key`."""
         self._claim.range_end = last_key + b"\0"
 
     def on_interrupt(self, callback: Interrupt) -> None:
-        """Let `callback` be called if memory is short; it decides whether to `release`."""
+        """Register a callback for memory pressure, which decides whether to `release`."""
         self._claim.interrupt = callback
 
     def release(self) -> None:

@@ -1,4 +1,4 @@
-"""A set of prefixes that quickly finds those of a key, however many and long they are."""
+"""A set of prefixes with fast lookup by key, regardless of their number and length."""
 
 from bisect import bisect_left, bisect_right
 from operator import itemgetter
@@ -7,9 +7,9 @@ from pyetcd.v3.store.keys import common_prefix
 
 
 class _Node:
-    """A place in the tree where the set has a prefix, or where several prefixes part.
+    """A tree node at which a prefix ends or several prefixes diverge.
 
-    It does not refer to its parent, because that would leave the tree to the garbage collector.
+    Nodes have no parent reference, because the cycles could only be freed by the garbage collector.
     """
 
     __slots__ = ("children", "label", "prefix")
@@ -17,30 +17,30 @@ class _Node:
     def __init__(self, label: bytes) -> None:
         # The bytes between the parent and this node
         self.label = label
-        # By the first byte of their labels
+        # Keyed by the first byte of the child's label
         self.children: dict[int, _Node] = {}
-        # None if the set does not have it
+        # The prefix that ends at this node, or None if the node only branches
         self.prefix: bytes | None = None
 
     def split(self, length: int) -> None:
-        """Keep the beginning of the label, and leave the rest to a new child."""
+        """Keep the first `length` bytes of the label and move the rest to a new child."""
         child = _Node(self.label[length:])
         child.children, child.prefix = self.children, self.prefix
         self.label = self.label[:length]
         self.children, self.prefix = {child.label[0]: child}, None
 
     def join(self) -> None:
-        """Take the place of the only child."""
+        """Merge this node with its only child."""
         (child,) = self.children.values()
         self.label += child.label
         self.children, self.prefix = child.children, child.prefix
 
 
 class Prefixes:
-    """The set, as a radix tree.
+    """A set of prefixes, stored as a radix tree.
 
     Invariants:
-      1. Each node except the root has a prefix or several children.
+    1. Each node except the root has a prefix or several children.
     """
 
     def __init__(self) -> None:
@@ -78,7 +78,7 @@ class Prefixes:
             node.join()
 
     def find(self, key: bytes) -> list[bytes]:
-        """Return the prefixes of a key, the shortest first."""
+        """Return the prefixes that match a key, shortest first."""
         found: list[bytes] = []
         node, at = self._root, 0
         while True:
@@ -91,9 +91,9 @@ class Prefixes:
             at += len(node.label)
 
     def find_all(self, keys: list[bytes]) -> list[tuple[bytes, int, int]]:
-        """Return the prefixes of some sorted keys, each with the part of the list that has it."""
+        """Return each prefix that matches any of the sorted keys, with the matching slice."""
         found: list[tuple[bytes, int, int]] = []
-        # Nodes with the length of their prefix, and the keys that begin with it
+        # Each entry holds a node, the length of its prefix, and the slice of keys with that prefix.
         nodes = [(self._root, 0, 0, len(keys))]
         while nodes:
             node, at, start, end = nodes.pop()
@@ -128,9 +128,9 @@ class Prefixes:
 
 
 def _part(keys: list[bytes], start: int, end: int, at: int, label: bytes) -> tuple[int, int]:
-    """Return the part of some sorted keys that has these bytes at a position.
+    """Return the slice of `keys[start:end]` whose keys contain `label` at offset `at`.
 
-    The keys do not differ before this position.
+    The keys must be sorted and identical before that offset.
     """
     if keys[start].startswith(label, at) and keys[end - 1].startswith(label, at):
         return start, end

@@ -1,4 +1,4 @@
-"""Answers range requests: selection, order, filters and limit."""
+"""Evaluates range requests: selection, sorting, filters and limit."""
 
 from collections.abc import Callable, Iterable, Iterator
 from heapq import merge, nlargest, nsmallest
@@ -21,21 +21,21 @@ _SORT_KEYS: Final = {
     int(SortTarget.VALUE): attrgetter("value"),
 }
 
-# Plain numbers, because looking up the member of an enum takes longer than the comparison
+# Plain integers, because looking up an enum member takes longer than the comparison itself.
 _DESCEND: Final = int(SortOrder.DESCEND)
 _BY_KEY: Final = int(SortTarget.KEY)
 
-# The keys of a response. None stands for a step without a result.
+# The keys of a response, page by page. None marks a step that produces no output.
 Pages: TypeAlias = Iterator[list[Version] | None]
 
-# Items that are sorted in one step
+# The number of items sorted per step
 _RUN: Final[StepSize] = 1_000
-# The keys and values in one page: about a tenth of a millisecond of work
+# The size of the keys and values in one page: about a tenth of a millisecond of work
 PAGE_BYTES: Final[StepSize] = 1 << 18
 
 
 def read_key(keys: Keys, request: RangeRequest, revision: int | None) -> RangeResponse:
-    """Read a key at a past revision, or its newest content if that is None."""
+    """Read a key at a past revision, or its current version if `revision` is None."""
     version = keys.get(request.key) if revision is None else keys.get_at(request.key, revision)
     if version is None:
         return RangeResponse()
@@ -47,11 +47,11 @@ def read_key(keys: Keys, request: RangeRequest, revision: int | None) -> RangeRe
 def read_range(
     keys: Keys, request: RangeRequest, revision: int | None, count: int
 ) -> RangeResponse:
-    """Read a range, in which there are `count` keys at this revision."""
+    """Read a range that contains `count` keys at the given revision."""
     if request.count_only:
         return RangeResponse(count=count)
     plain = is_plain(request)
-    # The usual case needs no more than the keys in the response, however large the range is.
+    # The common case reads only the keys that it returns, however large the range is.
     limit = request.limit if plain and request.limit > 0 else count
     if revision is None:
         versions = keys.select(request.key, request.range_end, limit)
@@ -67,7 +67,7 @@ def read_range(
 
 
 def visible(request: RangeRequest, versions: list[Version]) -> list[KeyValue]:
-    """Return what a response shows of some versions."""
+    """Return the key-value pairs for a response, omitting the values if `keys_only` is set."""
     if not request.keys_only:
         return [*versions]
     return [
@@ -77,7 +77,7 @@ def visible(request: RangeRequest, versions: list[Version]) -> list[KeyValue]:
 
 
 def is_plain(request: RangeRequest) -> bool:
-    """Tell whether the response has the first keys of the range, in their order."""
+    """Return whether the request has neither filters nor a custom sort order."""
     return not _is_filtered(request) and not _is_sorted(request)
 
 
@@ -91,7 +91,7 @@ def _is_filtered(request: RangeRequest) -> bool:
 
 
 def _passes(request: RangeRequest, version: Version) -> bool:
-    """Tell whether a version passes the filters; a limit of 0 is none."""
+    """Return whether a version passes the revision filters. A bound of 0 is ignored."""
     created, modified = version.create_revision, version.mod_revision
     return (
         request.min_mod_revision <= modified
@@ -102,49 +102,49 @@ def _passes(request: RangeRequest, version: Version) -> bool:
 
 
 def _is_sorted(request: RangeRequest) -> bool:
-    """Tell whether the response has another order than that of the keys."""
+    """Return whether the request asks for anything other than ascending key order."""
     return request.sort_order == _DESCEND or request.sort_target != _BY_KEY
 
 
 def _sort(request: RangeRequest, versions: list[Version]) -> list[Version]:
-    """Return the first versions in the order of the request; equal ones keep their order."""
+    """Sort the versions as requested and apply the limit. The sort is stable."""
     if not _is_sorted(request):
         return versions[: request.limit] if request.limit > 0 else versions
     target, is_descending = _SORT_KEYS[request.sort_target], request.sort_order == SortOrder.DESCEND
     if 0 < request.limit < len(versions):
-        # Much faster than to sort all of them
+        # A partial sort is much faster than a full one.
         first = nlargest if is_descending else nsmallest
         return first(request.limit, versions, key=target)
     return sorted(versions, key=target, reverse=is_descending)
 
 
 def count_created(request: RangeRequest, changes: Iterable[Version]) -> int:
-    """Return how many more keys of a range there are after some changes than before.
+    """Return the net number of keys that these changes added to the requested range.
 
-    Most requests are for a recent revision. So this is much faster than to count the keys.
+    Most requests are for a recent revision, for which this is much faster than counting the keys.
     """
     count = 0
     for version in changes:
-        # Only the first version of a key and its deletion change the number.
+        # Only a key's creation and deletion affect the count.
         if version.version <= 1 and is_between(version.key, request.key, request.range_end):
             count += -1 if version.is_deletion else 1
     return count
 
 
 def _keeps_few(request: RangeRequest) -> bool:
-    """Return whether only the first few keys matter, so that the others need not be sorted."""
+    """Return whether the limit is small enough to make a full sort unnecessary."""
     return 0 < request.limit <= PAGE_KEYS
 
 
 def count_collected(request: RangeRequest, count: int) -> int:
-    """Return how many of the `count` keys in a range `find_in_steps` keeps, if they are many."""
+    """Return how many of a range's `count` keys `find_in_steps` holds, or 0 if only a few."""
     return 0 if is_plain(request) or request.count_only or _keeps_few(request) else count
 
 
 def find_in_steps(request: RangeRequest, pages: Pages) -> Steps[tuple[int, int, Pages]]:
-    """Find the result of a request that needs all keys of a range to know the first one.
+    """Evaluate a sorted or filtered request, which must scan the whole range first.
 
-    Returns the number of keys, the number of those that pass the filters, and these in order.
+    Returns the number of keys, the number that pass the filters, and the matches in order.
     """
     found: list[Version] = []
     count = found_count = 0
@@ -167,7 +167,7 @@ def find_in_steps(request: RangeRequest, pages: Pages) -> Steps[tuple[int, int, 
 def show_in_steps(
     request: RangeRequest, count: int, found: int, pages: Pages
 ) -> Iterator[RangeResponse | None]:
-    """Answer a request whose range has `count` keys, and `found` ones that pass the filters."""
+    """Yield the response in parts, for a range of `count` keys with `found` matches."""
     limit = request.limit if request.limit > 0 else found
     yield RangeResponse(None, [], limit < found and not request.count_only, count)
     if request.count_only:
@@ -191,7 +191,7 @@ def size_of(kv: KeyValue) -> int:
 
 
 class Recorded(Generic[T]):
-    """The items of an iterator, which later iterations receive again."""
+    """Caches the items of an iterator, so that they can be iterated again."""
 
     def __init__(self, source: Iterator[T]) -> None:
         self._source = source
@@ -227,9 +227,9 @@ def sort_in_steps(
     *,
     reverse: bool = False,
 ) -> Iterator[list[T] | None]:
-    """Yield the sorted items in pages, after some steps without a result.
+    """Yield None for each sorting step, and then the sorted items in pages.
 
-    The order is that of `sorted`.
+    The resulting order is the same as that of `sorted`.
     """
     runs = []
     for run in in_pages(items, size_of, _RUN):

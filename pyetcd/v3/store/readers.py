@@ -1,7 +1,7 @@
-"""Counts the readers of old versions, because the store cannot discard these versions.
+"""Tracks the readers of old versions, which prevent the store from discarding them.
 
-Do not compile this module. A reader can end because its iterator is dropped, and then a compiled
-generator does not run `finally`.
+Do not compile this module. A reader may be released by dropping its iterator, and a compiled
+generator does not run its `finally` block in that case.
 """
 
 import math
@@ -16,7 +16,8 @@ class Readers:
         self.count = 0
         # The number of readers, by the oldest revision that they need
         self._counts: dict[int, int] = {}
-        # By the ID of a reader that can be interrupted: that revision, and how to interrupt it
+        # The oldest needed revision and the callback of each interruptible reader, keyed by
+        # `id(reader)`
         self.interruptible: dict[int, tuple[int, Interrupt]] = {}
 
     def oldest_needed(self, compact_revision: int) -> int:
@@ -24,14 +25,14 @@ class Readers:
         return min([compact_revision, *self._counts])
 
     def interrupt_oldest(self, compact_revision: int, seconds: float) -> None:
-        """Ask the readers that keep the oldest compacted versions to end; see `Interrupt`."""
+        """Interrupt the readers that retain the oldest compacted versions; see `Interrupt`."""
         oldest = self.oldest_needed(compact_revision)
         for revision, interrupt in list(self.interruptible.values()):
             if revision == oldest < compact_revision:
                 interrupt(KEEPS_HISTORY, seconds)
 
     def interrupt_all(self) -> None:
-        """Ask all readers to end, because a snapshot replaces the keys."""
+        """Interrupt all readers, because a snapshot is replacing the keys."""
         for _, interrupt in list(self.interruptible.values()):
             interrupt(KEEPS_REPLACED_KEYS, math.inf)
 
@@ -43,10 +44,10 @@ class Readers:
 
 
 class RevisionPin:
-    """Somebody who reads old versions, until `release` or until nobody refers to this object.
+    """Retains old versions until it is released or garbage-collected.
 
-    Only revisions that were not yet compacted at its start are kept for it. Otherwise, readers that
-    overlap would prevent every compaction from freeing memory.
+    It only retains revisions that were not yet compacted when it was created. Otherwise,
+    overlapping readers could prevent compaction from ever freeing memory.
     """
 
     def __init__(self, readers: Readers, oldest_revision: int) -> None:
@@ -55,7 +56,7 @@ class RevisionPin:
         readers.add(oldest_revision, 1)
 
     def on_interrupt(self, callback: Interrupt) -> None:
-        """Let `callback` be called if memory is short; it decides whether to `release`."""
+        """Register a callback for memory pressure, which decides whether to `release`."""
         if self._readers is not None:
             self._readers.interruptible[id(self)] = self._revision, callback
 

@@ -16,12 +16,12 @@ from pyetcd.v3.store.ranges import count_created, is_plain, read_key, read_range
 from pyetcd.v3.store.readers import Readers, RevisionPin
 from pyetcd.v3.store.version import OVERHEAD_BYTES, Version
 
-# What a transaction may read in addition to all keys: at most a tenth of a second of work
+# How much a transaction may read beyond one full scan: at most a tenth of a second of work
 _READ_AGAIN_BYTES: Final = 32 << 20
 
 
 class ReadableStore:
-    """What `Store` needs to answer range requests."""
+    """The part of `Store` that serves range requests."""
 
     def __init__(self) -> None:
         self.revision = 1
@@ -29,21 +29,21 @@ class ReadableStore:
         self.compact_revision = -1
         # The size of all versions that were replaced or are deletions
         self.history_size = 0
-        # The part of it that consists of deletions and the versions that they replaced
+        # The part of `history_size` taken up by deletions and the versions that they replaced
         self.deleted_size = 0
         self._keys = Keys()
         self._history = History([])
-        # The changes of the running request, which the history does not have yet
+        # The changes of the current request, which have not been added to the history yet
         self._changes: list[Version] = []
         # Snapshots and scans that are being read
         self._readers = Readers()
         # Large responses that are being sent
         self._pins = Pins()
-        # Whether keys and history were freed to make room for a snapshot
+        # Whether the keys and history were dropped to free memory for an incoming snapshot
         self.is_dropped = False
-        # The number of keys at that time
+        # The number of keys when they were dropped
         self._dropped_count = 0
-        # How many snapshots have replaced them
+        # The number of snapshots installed so far
         self.installs = 0
 
     def check_not_dropped(self) -> None:
@@ -58,13 +58,13 @@ class ReadableStore:
 
     @property
     def keys(self) -> Keys:
-        """All keys, for readers. A snapshot can replace the object."""
+        """The key index, for reading only. Installing a snapshot replaces this object."""
         self.check_not_dropped()
         return self._keys
 
     @property
     def history(self) -> History:
-        """All changes, for readers. A snapshot can replace the object."""
+        """The change history, for reading only. Installing a snapshot replaces this object."""
         self.check_not_dropped()
         return self._history
 
@@ -84,11 +84,11 @@ class ReadableStore:
         return self._pins.kept.size
 
     def pin(self, key: bytes, range_end: bytes, revision: int) -> Pin:
-        """Keep the content of a key or a range at a revision until the result is released."""
+        """Retain a key or range at a revision until the returned pin is released."""
         return Pin(self._pins, key, range_end, revision)
 
     def pin_result(self, kvs: list[KeyValue], since: int) -> list[Pin]:
-        """Pin what one operation has just returned from a revision that is not before `since`."""
+        """Pin the result of an operation that just read at revision `since` or later."""
         first = last = kvs[0].key
         revision = since
         for kv in kvs:
@@ -104,29 +104,29 @@ class ReadableStore:
         return pins
 
     def interrupt_pins(self, allowed: int, seconds: float) -> None:
-        """Ask responses to end if they keep more than `allowed` bytes; see `Interrupt`."""
+        """Interrupt responses if they retain more than `allowed` bytes; see `Interrupt`."""
         self._pins.interrupt_largest(allowed, seconds)
 
     def keep_history(self, first: int = -1) -> RevisionPin:
-        """Keep the readable revisions from `first` on until the result is released."""
+        """Retain the readable revisions from `first` onward until the pin is released."""
         return RevisionPin(self._readers, max(first, self.compact_revision))
 
     def add_reader(self, interrupt: Interrupt) -> RevisionPin:
-        """Like `keep_history`, for a client that is interrupted if memory is short."""
+        """Like `keep_history`, but call `interrupt` under memory pressure."""
         reader = self.keep_history()
         reader.on_interrupt(interrupt)
         return reader
 
     def interrupt_readers(self, seconds: float) -> None:
-        """Ask the readers that keep the oldest compacted versions to end; see `Interrupt`."""
+        """Interrupt the readers that retain the oldest compacted versions; see `Interrupt`."""
         self._readers.interrupt_oldest(self.compact_revision, seconds)
 
     def header(self) -> ResponseHeader:
-        """Return a header with the revision."""
+        """Return a response header with the current revision."""
         return ResponseHeader(0, 0, self.revision)
 
     def check_revision(self, revision: int) -> None:
-        """Raise V3Error if the store has no such revision, or has compacted it."""
+        """Raise V3Error if a revision is in the future or has been compacted."""
         if self.is_dropped:
             raise V3Error(*RESTORING)
         if revision > self.revision:
@@ -135,7 +135,7 @@ class ReadableStore:
             raise V3Error(*COMPACTED)
 
     def changes_since(self, revision: int, limit: int) -> list[Version] | None:
-        """Return the changes after a revision; None if they are too many, or compacted."""
+        """Return the changes after a revision, or None if compacted or more than `limit`."""
         first = revision + 1
         if first < self.compact_revision or self.history.count_since(first) > limit:
             return None
@@ -151,7 +151,7 @@ class ReadableStore:
         return self._range(request)
 
     def range_in_steps(self, request: RangeRequest) -> LargeRange | None:
-        """Begin to read a large range. Returns None for others, which `range` reads at once.
+        """Start reading a large range, or return None if it is small enough for `range`.
 
         Raises V3Error.
         """
@@ -161,16 +161,16 @@ class ReadableStore:
         return self._range_in_steps(request)
 
     def check_ranges(self, requests: list[RangeRequest], *, at_once: bool) -> Iterator[None]:
-        """Raise V3Error if a transaction with these ranges would delay all other requests.
+        """Raise V3Error if a transaction with these ranges would stall other requests.
 
-        It may read all keys once, and `_READ_AGAIN_BYTES` more. If it reads `at_once`, this
-        includes what it only examines. Yields between the steps of a long check; most transactions
-        need none.
+        A transaction may read every key once, plus `_READ_AGAIN_BYTES`. With `at_once`, keys that
+        it examines but does not return count as well. Yields between the steps of a long check,
+        which most transactions don't need.
         """
         if len(requests) <= 1:
             return
         self.check_not_dropped()
-        # The others will be refused if their branch runs.
+        # Skip compacted revisions, which will be rejected anyway if their branch runs.
         requests = [it for it in requests if not 0 < it.revision < self.compact_revision]
         allowed = self.size + _READ_AGAIN_BYTES
         if at_once:
@@ -180,7 +180,7 @@ class ReadableStore:
                 if allowed < 0:
                     raise V3Error(*TOO_LARGE_RANGES)
         if sum([self._largest_size(request) for request in requests]) <= allowed:
-            return  # There is no need to read them.
+            return  # Even the upper bound fits.
         overhead = 0 if at_once else OVERHEAD_BYTES
         for request in requests:
             if 0 < request.revision < self.compact_revision:
@@ -195,7 +195,7 @@ class ReadableStore:
                     yield
 
     def _largest_size(self, request: RangeRequest) -> int:
-        """Return a size that the result of a read cannot exceed."""
+        """Return an upper bound on the size of a read's result."""
         if request.revision:
             return self.size + self.history_size
         if request.range_end:
@@ -204,7 +204,7 @@ class ReadableStore:
         return 0 if version is None else version.size
 
     def _count_examined(self, request: RangeRequest, limit: int) -> int:
-        """Return about how many versions a read examines; for a single key, up to the limit."""
+        """Estimate how many versions a read examines. For a single key, stop at `limit`."""
         is_past = 0 < request.revision < self.revision
         if not request.range_end:
             newest = self._keys.newest(request.key) if is_past else None
@@ -235,7 +235,7 @@ class ReadableStore:
         return response
 
     def _count(self, request: RangeRequest, revision: int | None) -> int:
-        """Return the number of keys in a range at a past revision, or now if that is None."""
+        """Return the number of keys in a range at a revision. None means the current one."""
         count = self._keys.count(request.key, request.range_end)
         if revision is None:
             return count

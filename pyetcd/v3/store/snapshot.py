@@ -7,9 +7,9 @@ The format is a stream of msgpack arrays:
     ["history", [...]]                                                                 (the same)
     ["end"]
 
-"keys" has the content of keys before the compacted revision, in the order of the keys. "history"
-has all changes since then in their order. Both records can be repeated, and empty. Members encode
-the same state as the same bytes if they have discarded all compacted versions.
+"keys" holds the versions that predate the compacted revision, in key order. "history" holds all
+changes since then, in revision order. Both records may be repeated or empty. Members with the same
+state produce identical bytes once they have discarded all compacted versions.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -35,7 +35,7 @@ class CorruptSnapshot(ValueError):
 
 
 def encode(store: FrozenStore) -> Iterator[bytes]:
-    """Encode a store in chunks, and release it at the end."""
+    """Encode a store in chunks, and release it when done."""
     yield from _encode_head(store)
     for page in store.contents():
         yield from _encode_versions("keys", page)
@@ -45,7 +45,7 @@ def encode(store: FrozenStore) -> Iterator[bytes]:
 
 
 def _encode_head(store: FrozenStore) -> Iterator[bytes]:
-    """Yield the first record. With many leases, empty chunks divide the work before it."""
+    """Yield the first record. With many leases, yield empty chunks while building it."""
     packer = msgpack.Packer()
     expirations = store.expirations
     parts = [packer.pack_array_header(4)]
@@ -90,7 +90,7 @@ class Decoder:
         self.history: list[Version] = []
 
     def take(self, chunks: Iterator[bytes]) -> Iterator[None]:
-        """Take all chunks of the store in short steps. Raises CorruptSnapshot."""
+        """Consume all chunks of the store in short steps. Raises CorruptSnapshot."""
         match _unpack(next(filter(None, chunks), b"")):
             case ("v3", int(revision), int(compact_revision), tuple(leases)):
                 self.revision = revision
@@ -166,7 +166,7 @@ def _versions(columns: tuple[Any, ...]) -> Iterator[Version]:
     for column, kind in zip(columns, _COLUMN_TYPES, strict=True):
         _require(set(map(type, column)) <= {kind}, f"a value is not of type {kind.__name__}")
     for key, created, modified, version, value, lease in zip(*columns, strict=True):
-        # Versions that were never changed share one number, which saves memory.
+        # For a key that was never modified, share one int object to save memory.
         modified = created if modified == created else modified
         yield Version(key, created, modified, version, value, lease)
 

@@ -1,4 +1,4 @@
-"""A sorted list that removes and adds many neighbours at once.
+"""A sorted list with bulk insertion and removal of adjacent keys.
 
 Do not compile this module, because a compiled class cannot extend `SortedList`.
 """
@@ -8,21 +8,22 @@ from typing import Final
 
 from sortedcontainers import SortedList
 
-# To look for one item takes as long as to go past so many.
+# One binary search costs about as much as scanning this many items.
 _SEARCH: Final = 16
 
 
 class SortedKeys(SortedList):  # type: ignore[misc]
-    """Does what would take `SortedList` one step for each item.
+    """Adds bulk operations that `SortedList` would perform one item at a time.
 
-    `SortedList` keeps its items in the lists `_lists`, and the last item of each in `_maxes`. An
-    empty `_index` is built again when it is needed.
+    `SortedList` stores its items in the sublists `_lists`, and the last item of each in `_maxes`.
+    If `_index` is cleared, it is rebuilt on demand.
     """
 
     def remove_all(self, items: list[bytes]) -> None:
-        """Remove some of the items, which are in order: neighbours, scattered ones, or all."""
+        """Remove the given items, which must be sorted but need not be adjacent."""
         lists, maxes, half = self._lists, self._maxes, self._load // 2
-        # One more at both ends, because a list that has become short joins its neighbour.
+        # Include one extra sublist at each end, because a short sublist is merged with its
+        # neighbour.
         start = at = max(0, bisect_left(maxes, items[0]) - 1)
         kept: list[list[bytes]] = []
         position = 0
@@ -45,7 +46,7 @@ class SortedKeys(SortedList):  # type: ignore[misc]
         del self._index[:]
 
     def add_neighbours(self, items: list[bytes]) -> None:
-        """Add at most a few hundred sorted items. This is fast if no other one is among them."""
+        """Add up to a few hundred sorted items. Fast if no existing item lies between them."""
         lists, maxes = self._lists, self._maxes
         at = bisect_left(maxes, items[0])
         if at < len(lists):
@@ -66,7 +67,6 @@ class SortedKeys(SortedList):  # type: ignore[misc]
 
 
 def _remove(part: list[bytes], items: list[bytes]) -> None:
-    """Remove some items of a sorted list."""
     if len(items) == len(part):
         part.clear()
     elif _SEARCH * len(items) < len(part):

@@ -1,7 +1,7 @@
 """etcd's key-value store with revisions, transactions, leases and watches.
 
-A request that writes creates one revision, whatever the number of its changes. A request that is
-refused changes nothing: all reasons for a refusal are checked before the first change.
+A write request creates one revision, however many keys it changes. A rejected request changes
+nothing, because all validation happens before the first change.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -44,9 +44,9 @@ from pyetcd.v3.store.watch import KeyChange, RangeWatcher
 from pyetcd.v3.store.watchers import Watchers
 from raft import Durations
 
-# The leases, or keys with leases, that a new store takes over in one step
+# The number of leases or keys that a new store processes per step
 _ADDED_AT_ONCE: Final[StepSize] = 1000
-# The overdue watchers that are told to catch up in one step
+# The number of overdue watchers that are told to catch up per step
 _DISMISSED_AT_ONCE: Final[StepSize] = 200
 # From a second to three months, as in etcd's metric
 _TTL_BOUNDS: Final = tuple(float(2**step) for step in range(24))
@@ -55,33 +55,34 @@ _TTL_BOUNDS: Final = tuple(float(2**step) for step in range(24))
 class Store(ReadableStore):
     """The keys, leases and watchers.
 
-    Responses have a header with the revision; the caller adds the other fields. Key-value pairs in
-    responses belong to the store and must not be changed.
+    Response headers contain only the revision; the caller fills in the other fields. Key-value
+    pairs in responses belong to the store and must not be modified.
 
     Invariants:
-      1. `history_size` is the size of all versions that were replaced or are deletions.
-      2. `deleted_size` is the size of all deletions and the versions that they replaced.
+    1. `history_size` is the size of all versions that were replaced or are deletions.
+    2. `deleted_size` is the size of all deletions and the versions that they replaced.
     """
 
     def __init__(self) -> None:
         super().__init__()
         self.leases = Leases()
         self._watchers = Watchers()
-        # Those that have not received all past changes yet. None of them is in `_watchers`.
+        # Watchers that are still catching up on past changes. None of them is in `_watchers`.
         self._behind: set[RangeWatcher] = set()
-        # Those that wait for `install`, because the past changes are dropped
+        # Watchers that are waiting for `install`, because the history was dropped
         self._awaiting_install: dict[RangeWatcher, None] = {}
-        # Runs long work in later steps. The default runs it at once.
+        # Schedules long-running work in steps. By default, the work runs to completion immediately.
         self.run_later: Callable[[Steps[None]], object] = finish
-        # Keeps the changes that overdue watchers have missed, while they are being told
+        # While overdue watchers are being dismissed, `_missed` retains the changes that they
+        # missed.
         self._is_dismissing = False
         self._missed: RevisionPin | None = None
-        # What watchers received last, unless that was large
+        # The most recent notification, cached for reuse unless it was large
         self._notified: list[KeyChange] = []
-        # The following numbers count since the start of this member.
+        # The following counters start at zero whenever the member starts.
         self.change_count = 0
         self.deletion_count = 0
-        # Those that watches have received
+        # Events delivered to watches
         self.event_count = 0
         self.discarded_count = 0
         self.discarded_bytes = 0
@@ -114,9 +115,9 @@ class Store(ReadableStore):
         return TxnResponse(self.header(), branch.succeeded, responses)
 
     def restore_keys(self, versions: list[tuple[Version, int]], deleted: list[bytes]) -> None:
-        """Set keys to past versions with a lease, and delete others, all in one revision.
+        """Restore past versions with the given leases and delete keys, in a single revision.
 
-        The deleted keys exist, and are in order.
+        The keys in `deleted` must exist and be sorted.
         """
         revision = self.revision + 1
         for past, lease in versions:
@@ -129,7 +130,7 @@ class Store(ReadableStore):
         self._commit()
 
     def choose(self, request: TxnRequest) -> Branch:
-        """Return the branch of a transaction that runs. Raises V3Error if it is refused."""
+        """Select and validate the branch that a transaction will run. Raises V3Error."""
         if self.is_dropped:
             raise V3Error(*RESTORING)
         branch = Branch(request, self._keys)
@@ -195,7 +196,7 @@ class Store(ReadableStore):
         return DeleteRangeResponse(self.header(), len(keys), prev_kvs)
 
     def _delete(self, keys: list[bytes], *, have_leases: bool = True) -> None:
-        """Delete existing keys, which are in order. There can be a hundred thousand."""
+        """Delete existing keys, which must be sorted. There may be 100,000 of them."""
         if not keys:
             return
         self.revision = self._next_revision()
@@ -208,7 +209,7 @@ class Store(ReadableStore):
                     self.leases.detach(kv.key, kv.lease)
         size = self.size
         deletions = self._keys.delete(keys, self.revision)
-        # The history has what they replaced, and themselves.
+        # The history grows by the tombstones and by the versions that they replaced.
         names = sum([len(key) for key in keys])
         added = size - self.size + OVERHEAD_BYTES * len(keys) + names
         self.history_size += added
@@ -218,11 +219,11 @@ class Store(ReadableStore):
     # ----------------------------------------------------------------------------------- changes
 
     def _next_revision(self) -> int:
-        """Return the revision of the running request; its first change creates it."""
+        """Return the revision of the current request, which its first change creates."""
         return self.revision if self._changes else self.revision + 1
 
     def _add(self, version: Version) -> None:
-        """Add the new content of a key, and keep the version that it replaces."""
+        """Add a new version of a key, and keep the one that it replaces as history."""
         previous = version.previous
         if previous is not None and not previous.is_deletion:
             self.history_size += previous.size
@@ -235,7 +236,7 @@ class Store(ReadableStore):
         self._changes.append(version)
 
     def _commit(self) -> None:
-        """End a request: notify watchers of its changes."""
+        """Finish a request by recording its changes and notifying watchers."""
         versions = self._changes
         if not versions:
             return
@@ -247,7 +248,7 @@ class Store(ReadableStore):
             if self._watchers.overdue and not self._is_dismissing:
                 dismissing = self._dismiss_overdue()
                 for _ in dismissing:
-                    # There are more than one step can tell.
+                    # There are too many to dismiss in one step.
                     self.run_later(dismissing)
                     return
 
@@ -260,17 +261,17 @@ class Store(ReadableStore):
         self._is_dismissing, self._missed = False, None
 
     def keep_missed_changes(self) -> RevisionPin | None:
-        """Keep what a watcher that has just fallen behind needs, until the result is dropped.
+        """Return a pin on the changes that a watcher needs after falling behind.
 
-        Watchers can share the result. It is None while the store frees the changes before an
-        earlier compaction, which could otherwise wait forever.
+        Watchers may share the pin. Returns None while the store is discarding the changes of an
+        earlier compaction, which could otherwise be delayed forever.
         """
         if self._missed is not None or self.is_discarding:
             return self._missed
         return self.keep_history()
 
     def _changes_of(self, versions: list[Version]) -> list[KeyChange]:
-        """Return what watchers receive. Thousands that catch up at the same time share the list."""
+        """Build the notification for these versions. Watchers catching up together share it."""
         notified = self._notified
         if len(versions) == len(notified) and all(
             version is change.kv for version, change in zip(versions, notified, strict=True)
@@ -282,13 +283,13 @@ class Store(ReadableStore):
         return changes
 
     def last_replaced_value(self) -> bytes:
-        """Return the value that the last change replaced; empty if there was none."""
+        """Return the value that the last change replaced, or empty bytes if there was none."""
         last = self._history.last
         replaced = None if last is None else self._content_before(last)
         return b"" if replaced is None else replaced.value
 
     def _content_before(self, version: Version) -> Version | None:
-        """Return the content of the key before the revision of this version."""
+        """Return the version of the same key that was current one revision earlier."""
         if version.mod_revision <= self.compact_revision:
             return None
         return version.at(version.mod_revision - 1)
@@ -296,9 +297,9 @@ class Store(ReadableStore):
     # -------------------------------------------------------------------------------- compaction
 
     def compact(self, revision: int) -> None:
-        """Refuse reads before a revision from now on. Raises V3Error.
+        """Make all earlier revisions unreadable. Raises V3Error.
 
-        The caller frees the memory by calls of `discard`.
+        The caller frees the memory afterwards by calling `discard` repeatedly.
         """
         if revision <= self.compact_revision:
             raise V3Error(*COMPACTED)
@@ -319,7 +320,7 @@ class Store(ReadableStore):
         return self._history.has_before(self._readers.oldest_needed(self.compact_revision))
 
     def discard(self, limit: int) -> None:
-        """Free at most `limit` compacted versions, and as many that are no longer pinned."""
+        """Free up to `limit` compacted versions, and up to `limit` no longer pinned ones."""
         has_pins = bool(self._pins.active or self._pins.ended)
         discarded: list[Replaced] = []
         needed = self._readers.oldest_needed(self.compact_revision)
@@ -344,7 +345,7 @@ class Store(ReadableStore):
     # ------------------------------------------------------------------------------------ leases
 
     def grant_lease(self, id: int, ttl: int, now: int) -> None:
-        """Add a lease that expires `ttl` seconds after this cluster time. Raises V3Error."""
+        """Add a lease that expires `ttl` seconds after cluster time `now`. Raises V3Error."""
         if self.leases.get(id) is not None:
             raise V3Error(*LEASE_EXISTS)
         self.leases.add(Lease(id, ttl, now + ttl * NANOSECONDS))
@@ -359,7 +360,7 @@ class Store(ReadableStore):
         self._revoke(lease)
 
     def renew_leases(self, ids: Iterable[int], now: int) -> list[int]:
-        """Let leases expire a full TTL from now; return the TTLs, and 0 for unknown leases."""
+        """Renew leases and return their TTLs, with 0 for each unknown lease."""
         ttls = []
         for id in ids:
             lease = self.leases.get(id)
@@ -370,14 +371,14 @@ class Store(ReadableStore):
         return ttls
 
     def next_expiration(self) -> int | None:
-        """Return the cluster time at which the first lease expires; None if there is no lease."""
+        """Return the cluster time of the next lease expiration, or None without leases."""
         lease = self.leases.first()
         return None if lease is None else lease.expiration
 
     def expire(self, now: int, limit: int) -> None:
-        """Revoke leases that have expired, the earliest first, until `limit` keys are deleted.
+        """Revoke expired leases, earliest first, until `limit` keys have been deleted.
 
-        The last lease can have more keys, because they are all deleted in one revision.
+        The last lease may exceed the limit, because all of its keys are deleted in one revision.
         """
         while limit > 0:
             lease = self.leases.first()
@@ -388,7 +389,7 @@ class Store(ReadableStore):
             self._revoke(lease)
 
     def _revoke(self, lease: Lease) -> None:
-        # In order, because sets have another order on each member.
+        # Sort the keys, because set iteration order differs between members.
         keys = self._keys.in_order(lease.keys)
         lease.keys.clear()
         self._delete(keys, have_leases=False)
@@ -409,13 +410,14 @@ class Store(ReadableStore):
         return len(self._behind) + len(self._watchers.overdue)
 
     def watch(self, watcher: RangeWatcher, limit: int) -> bool:
-        """Notify a watcher of past changes, and register it when it has received all of them.
+        """Send past changes to a watcher, and register it once it has caught up.
 
-        One call examines about `limit` changes, and fewer if they are large. Call again if the
-        result is False, because the watcher is not registered yet. Raises V3Error if the watcher
-        needs a compacted revision. But one that has begun can go on as long as no change is
-        discarded that it needs: it may be late only because this member sends it a large change.
-        After `drop_keys`, a watcher that needs past changes waits for `install`.
+        Each call examines about `limit` changes, or fewer if they are large. A result of False
+        means that the watcher is not registered yet and the caller must call again. Raises V3Error
+        if the watcher needs a compacted revision. However, a watcher that has already started may
+        continue until a change that it needs is actually discarded, since it may only be late
+        because this member is sending it a large change. After `drop_keys`, a watcher that needs
+        past changes waits for `install`.
         """
         needed = watcher.next_revision
         if self.is_dropped and needed <= self.revision:
@@ -428,12 +430,12 @@ class Store(ReadableStore):
         watcher.has_begun = True
         matching, is_complete = self._history.read(watcher, limit)
         if is_complete:
-            # Before the notification, because that can end the watch.
+            # Register first, because the notification may cancel the watch.
             self._behind.discard(watcher)
             self._watchers.add(watcher)
         changes = self._changes_of(matching) if matching else []
         if watcher.examined:
-            # The changes of one revision stay together.
+            # The changes of one revision are delivered together.
             watcher.received += changes
             return False
         if watcher.received:
@@ -448,13 +450,13 @@ class Store(ReadableStore):
         return [*self._watchers]
 
     def unwatch(self, watcher: RangeWatcher) -> None:
-        """Stop notifications. `watch` can resume them later where they ended."""
+        """Stop notifying a watcher. A later `watch` resumes where it left off."""
         self._watchers.remove(watcher, self.revision)
         self._behind.discard(watcher)
         self._awaiting_install.pop(watcher, None)
 
     def is_behind(self, watcher: RangeWatcher) -> bool:
-        """Tell whether a watcher has not received all past changes yet."""
+        """Return whether a watcher is still catching up on past changes."""
         return watcher in self._behind or watcher in self._watchers.overdue
 
     def suspend(self, watcher: RangeWatcher) -> None:
@@ -465,16 +467,16 @@ class Store(ReadableStore):
     # --------------------------------------------------------------------------------- snapshots
 
     def capture(self) -> Iterator[bytes]:
-        """Capture the state of this moment; encode it while the chunks are drawn.
+        """Capture the current state, and encode it lazily as the chunks are consumed.
 
-        Old versions are kept until all chunks are drawn, or until the iterator is dropped.
+        Old versions are retained until the iterator is exhausted or dropped.
         """
         return encode(self.freeze())
 
     def freeze(self) -> FrozenStore:
-        """Return the state of this moment, and keep all its versions until `FrozenStore.release`.
+        """Return a view of the current state that stays valid until `FrozenStore.release`.
 
-        This takes no time, because the store can read its own past.
+        This is cheap, because the store can read past revisions without copying them.
         """
         return FrozenStore(
             self.revision,
@@ -492,7 +494,7 @@ class Store(ReadableStore):
 
     @staticmethod
     def restore_in_steps(chunks: Iterator[bytes]) -> "Steps[Store]":
-        """Do the same in short steps."""
+        """Like `restore`, but yield between short steps."""
         it = Decoder()
         yield from it.take(chunks)
         store = yield from Store.create_in_steps(
@@ -510,10 +512,10 @@ class Store(ReadableStore):
         newest: dict[bytes, Version],
         history: list[Version],
     ) -> "Steps[Store]":
-        """Return a store with this content, except `history_size` and `deleted_size`.
+        """Build a store from these parts. The caller sets `history_size` and `deleted_size`.
 
-        `newest` has the newest version of each key. Raises CorruptSnapshot if one has an unknown
-        lease.
+        `newest` maps each key to its newest version. Raises CorruptSnapshot if a version refers to
+        an unknown lease.
         """
         store = Store()
         store.revision = revision
@@ -534,10 +536,9 @@ class Store(ReadableStore):
         return store
 
     def skip_to(self, revision: int) -> None:
-        """Continue from a higher revision, and compact all before it.
+        """Jump to a higher revision and compact everything before it.
 
-        A restored cluster does this, because clients may have seen later revisions than those of
-        the backup.
+        A restored cluster does this because clients may have seen revisions newer than the backup.
         """
         self.revision = self.compact_revision = revision
 
@@ -558,9 +559,9 @@ class Store(ReadableStore):
         self._pins = Pins()
 
     def install(self, store: "Store") -> None:
-        """Continue with the state of another store; the watchers stay.
+        """Replace the state with that of another store.
 
-        They are not registered any more, because they may have missed changes.
+        Watchers are unregistered and told to catch up, because they may have missed changes.
         """
         watchers = [*self._watchers.remove_all(self.revision), *self._awaiting_install]
         self._awaiting_install.clear()
@@ -578,7 +579,7 @@ class Store(ReadableStore):
             watcher.on_outdated()
 
     def _measure_history(self) -> tuple[int, int]:
-        """Return what `history_size` and `deleted_size` must be."""
+        """Recompute the expected values of `history_size` and `deleted_size`."""
         size = deleted = 0
         for newest in self._keys.versions():
             version: Version | None = newest if newest.is_deletion else newest.previous

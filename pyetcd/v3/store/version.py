@@ -5,15 +5,15 @@ from typing import Final
 from pyetcd.v3.messages.kv import KeyValue
 from pyetcd.v3.messages.wire import SHORT, SHORT_LIMIT, add_number, varint, varint_size
 
-# Of a version without its key and value, including its share of the indexes
+# The memory used by a version apart from its key and value, including its share of the indexes
 OVERHEAD_BYTES: Final = 200
 
 
 class Version(KeyValue):
-    """The content of a key since one revision, or the deletion of the key.
+    """The state of a key as of one revision, or a tombstone that marks its deletion.
 
-    A deletion has only `key` and `mod_revision`, as in the events of a watch. Versions never
-    change, except that `previous` is cleared when it is compacted.
+    A tombstone has only `key` and `mod_revision`, as in a watch event. Versions are immutable,
+    except that compaction clears `previous`.
     """
 
     __slots__ = ("previous",)
@@ -33,7 +33,7 @@ class Version(KeyValue):
         self.previous = previous
 
     def write(self, parts: list[bytes]) -> int:
-        """Write the same bytes as `KeyValue` in fewer steps, since lists consist of versions."""
+        """Encode exactly like `KeyValue`, but faster, because range responses depend on it."""
         key, value = self.key, self.value
         key_size, value_size = len(key), len(value)
         if not value or key_size + value_size >= SHORT_LIMIT:
@@ -71,11 +71,11 @@ class Version(KeyValue):
 
     @property
     def deleted_size(self) -> int:
-        """Of a deletion: its size, and that of the version that it replaced."""
+        """The size of this tombstone plus that of the version that it replaced."""
         return self.size + (0 if self.previous is None else self.previous.size)
 
     def count_since(self, revision: int, limit: int) -> int:
-        """Return how many versions the key got after a revision, up to a limit."""
+        """Return the number of versions of this key after a revision, up to `limit`."""
         count = 0
         version: Version | None = self
         while version is not None and version.mod_revision > revision and count < limit:
@@ -84,7 +84,7 @@ class Version(KeyValue):
         return count
 
     def at(self, revision: int) -> "Version | None":
-        """Return the content of the key at a revision, or None if it did not exist."""
+        """Return the version that was current at a revision, or None if the key was absent."""
         version: Version | None = self
         while version is not None and version.mod_revision > revision:
             version = version.previous

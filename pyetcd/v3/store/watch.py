@@ -26,8 +26,8 @@ class KeyChange:
 
     def __init__(self, kv: Version, prev_kv: Version | None) -> None:
         self.kv = kv
-        # The content before the revision of the change; None if the key did not exist, or if that
-        # revision is compacted
+        # The version before this change, or None if the key did not exist or that revision is
+        # compacted
         self.prev_kv = prev_kv
         self._encoded = b""
         self._encoded_with_prev_kv = b""
@@ -38,7 +38,7 @@ class KeyChange:
 
     @property
     def size(self) -> int:
-        """The size of the keys and values in its event with `prev_kv`."""
+        """The total size of the keys and values in the event, including `prev_kv`."""
         size = len(self.kv.key) + len(self.kv.value)
         if self.prev_kv is not None:
             size += len(self.prev_kv.key) + len(self.prev_kv.value)
@@ -50,10 +50,10 @@ class KeyChange:
         return Event(kind, self.kv, self.prev_kv if with_prev_kv else None)
 
     def encode(self, *, with_prev_kv: bool) -> bytes:
-        """Return an encoded `WatchResponse` that has only this event.
+        """Return an encoded `WatchResponse` that contains only this event.
 
-        To encode a response with several events, join these bytes and those of a response without
-        events.
+        To encode a response with several events, concatenate their encodings with that of a
+        response without events.
         """
         if with_prev_kv and self.prev_kv is not None:
             if not self._encoded_with_prev_kv:
@@ -98,8 +98,8 @@ class RangeWatcher:
         self.next_revision = start_revision
         # Whether the store has examined changes for it
         self.has_begun = False
-        # How many changes of `next_revision` the store has examined, and those that matched. The
-        # watcher is notified of all of them together.
+        # How many changes of `next_revision` the store has examined, and the ones that matched.
+        # They are delivered together once the revision is complete.
         self.examined = 0
         self.received: list[KeyChange] = []
         # Called with a revision, and all matching changes since the previous call up to that
@@ -110,17 +110,17 @@ class RangeWatcher:
         self.on_outdated = on_outdated
         # Called before the watcher is notified of a new change
         self.is_ready = is_ready
-        # Receives an exception of the other callbacks during a write, so that a bug in sending
-        # events does not stop the member. The watcher is no longer registered then.
+        # Called with any exception that the other callbacks raise during a write, so that a bug in
+        # event delivery cannot stop the member. The watcher has been unregistered by then.
         self.on_error = on_error
 
     def forget_callbacks(self) -> None:
-        """Free what the callbacks refer to, which can be the owner of this object."""
+        """Clear the callbacks, which may form a reference cycle with the watcher's owner."""
         self.on_changes = self.on_outdated = self.on_error = _do_nothing
         self.is_ready = _always
 
     def matches(self, key: bytes) -> bool:
-        """Tell whether the watcher receives the changes of a key."""
+        """Return whether a key is in the watched range."""
         if not self.range_end:
             return key == self.key
         return is_between(key, self.key, self.range_end)

@@ -1,7 +1,7 @@
 """The registry that notifies watchers of changes.
 
-The store calls watchers during the write, so nothing can change between a look into the history and
-the registration. A callback must not write to the store. It can add and remove watchers.
+The store calls watchers synchronously during a write, so no change can slip in between reading the
+history and registering. A callback may add and remove watchers, but must not write to the store.
 """
 
 from bisect import bisect_left, bisect_right
@@ -15,23 +15,23 @@ from pyetcd.v3.store.prefixes import Prefixes
 from pyetcd.v3.store.version import Version
 from pyetcd.v3.store.watch import KeyChange, RangeWatcher
 
-# Watchers are notified of a revision at once until they have received so many bytes: some
-# milliseconds of work. The others have to catch up.
+# The byte budget for notifying watchers during a write: a few milliseconds of work. The remaining
+# watchers have to catch up later.
 AT_ONCE_BYTES: Final[StepSize] = 2 << 20
-# As how many bytes each of them counts, and each change in its list
+# The cost charged to that budget per watcher, and per change delivered to it
 WATCHER_BYTES: Final = 1536
 CHANGE_BYTES: Final = 20
-# Watchers with the same changes share a list. As how many bytes each change in a new list counts
+# The cost per change of building a list. Watchers with the same changes share one list.
 LISTED_BYTES: Final = 200
 
-# A dictionary, because that keeps the order of registration.
+# A dict rather than a set, to preserve registration order
 Group: TypeAlias = dict[RangeWatcher, None]
-# A watcher with the part of a list that it matches
+# A watcher and the slice of a key list that it matches
 Match: TypeAlias = tuple[RangeWatcher, int, int]
 
 
 def in_order(versions: list[Version]) -> tuple[list[int], list[bytes]]:
-    """Return the positions of some versions in the order of their keys, and these keys."""
+    """Return the indexes of the versions sorted by key, along with the sorted keys."""
     positions = sorted(range(len(versions)), key=lambda it: versions[it].key)
     return positions, [versions[it].key for it in positions]
 
@@ -39,25 +39,25 @@ def in_order(versions: list[Version]) -> tuple[list[int], list[bytes]]:
 class Watchers:
     """The watchers that have received all changes so far.
 
-    A change has to find its watchers among thousands, so they are grouped. All keys between two
-    others begin with what these two have in common. So a change finds the groups of its ranges by
-    the beginnings of its key.
+    A change has to find its watchers among thousands, so they are grouped by prefix. Every key in a
+    range starts with the common prefix of the range's bounds, so the prefixes of a changed key
+    identify all groups that can match.
 
     Invariants:
-      1. No group is empty.
-      2. `_prefixes` has the keys of `_of_prefix` and `_of_range`.
-      3. Overdue watchers receive no changes.
+    1. No group is empty.
+    2. `_prefixes` contains the keys of `_of_prefix` and `_of_range`.
+    3. Overdue watchers receive no changes.
     """
 
     def __init__(self) -> None:
-        # Watchers of one key; of all keys with a prefix; and of other ranges, by the prefix that
-        # all keys of the range have.
+        # Watchers of a single key, of a prefix, and of any other range. The last are grouped by the
+        # common prefix of their bounds.
         self._of_key: dict[bytes, Group] = {}
         self._of_prefix: dict[bytes, Group] = {}
         self._of_range: dict[bytes, Group] = {}
         self._prefixes = Prefixes()
-        # Those that have missed a revision and do not know yet, each with that revision. Telling
-        # thousands of them would hold up the write.
+        # Watchers that missed a revision but have not been told yet, mapped to that revision.
+        # Telling thousands of them immediately would delay the write.
         self.overdue: dict[RangeWatcher, int] = {}
 
     def __len__(self) -> int:
@@ -94,8 +94,8 @@ class Watchers:
             if groups is not self._of_key and not is_used:
                 self._prefixes.remove(key)
         elif size & (size - 1) == 0:
-            # A power of two. A dictionary keeps the places of removed items, and each change would
-            # go through all of them.
+            # Rebuild the dict at each power of two. A dict keeps the slots of removed items, and
+            # every change would have to iterate over them.
             groups[key] = dict(group)
         watcher.next_revision = max(watcher.next_revision, revision + 1)
 
@@ -112,7 +112,7 @@ class Watchers:
         versions: list[Version],
         changes_of: Callable[[list[Version]], list[KeyChange]],
     ) -> None:
-        """Notify watchers of the changes of one revision, which `changes_of` makes."""
+        """Notify watchers of one revision, using `changes_of` to build the notifications."""
         left = AT_ONCE_BYTES
         if len(versions) == 1:
             found = self.find(versions[0].key)
@@ -137,7 +137,7 @@ class Watchers:
     def _notify(
         self, watcher: RangeWatcher, revision: int, changes: list[KeyChange] | None
     ) -> None:
-        """Notify a watcher, or mark it as overdue if there is no time or it is not ready."""
+        """Notify a watcher, or mark it overdue if the budget is spent or it is not ready."""
         if watcher.next_revision > revision or (self.overdue and watcher in self.overdue):
             return
         if changes is None:
@@ -166,13 +166,13 @@ class Watchers:
                     on_error(bug)
 
     def _group_of(self, watcher: RangeWatcher) -> tuple[dict[bytes, Group], bytes]:
-        """Return where the group of a watcher is, and its key there."""
+        """Return the index that holds a watcher's group, and the group's key in it."""
         key, range_end = watcher.key, watcher.range_end
         if not range_end:
             return self._of_key, key
         if range_end == end_of_prefix(key):
             return self._of_prefix, key
-        # Keys without an end have nothing in common.
+        # The keys of an unbounded range have no common prefix.
         return self._of_range, b"" if range_end == b"\0" else common_prefix(key, range_end)
 
     def _groups(self) -> list[Group]:
@@ -188,9 +188,9 @@ class Watchers:
         return found
 
     def find_all(self, keys: list[bytes]) -> list[Match]:
-        """Return the watchers of some sorted keys, each with the part of the list that it matches.
+        """Return the watchers of any of the sorted keys, each with the slice that it matches.
 
-        One search of the tree is enough for all keys.
+        A single traversal of the tree covers all keys.
         """
         found: list[Match] = []
         if self._of_key:
@@ -217,5 +217,5 @@ class Watchers:
 
 
 def _size_of(changes: list[KeyChange]) -> int:
-    """Return as how many bytes each watcher counts that receives these changes."""
+    """Return the cost, in bytes, of delivering these changes to one watcher."""
     return WATCHER_BYTES + sum([CHANGE_BYTES + change.size for change in changes])

@@ -1,10 +1,10 @@
-"""The interface between the services of the v3 API and the servers that transport their messages.
+"""The interface between the v3 services and the transports that carry their messages.
 
     def put(request: PutRequest, call: Call) -> None      # one request, one response
     def watch(call: Call) -> Receiver                     # a stream of requests
 
-A method is a plain function. It answers during its call or later, so there is no task per request.
-It can also raise `V3Error`.
+A method is a plain function that responds either before it returns or later, so no task is needed
+per request. It may also raise `V3Error`.
 """
 
 from collections.abc import Callable
@@ -16,14 +16,14 @@ from pyetcd.v3.messages import Message
 
 
 class Call(Protocol):
-    """One request of a client. After the call has ended, responses and errors are ignored."""
+    """One RPC from a client. Responses and errors are ignored once the call has finished."""
 
-    # How long the client may read nothing of a large response. Set it before the first message.
+    # How long the client may stall while reading a large response. Set it before the first message.
     patience_seconds: int
 
     @property
     def account(self) -> Account:
-        """What the client's connection is charged for."""
+        """The memory account of the client's connection."""
 
     @property
     def remote_address(self) -> str:
@@ -31,89 +31,90 @@ class Call(Protocol):
 
     @property
     def common_name(self) -> str:
-        """The common name of the client's certificate; "" without a verified one."""
+        """The common name of the client's verified certificate, or "" if there is none."""
 
     @property
     def has_left(self) -> bool:
-        """Whether the client no longer waits for the answer."""
+        """Whether the client has stopped waiting for the response."""
 
     def crash(self, error: Exception) -> None:
-        """Report a bug that prevents the answer, and end the call."""
+        """Report a bug that prevents a response, and abort the call."""
 
     @property
     def is_closed(self) -> bool:
-        """Whether the call has ended, or its answer cannot reach the client any more."""
+        """Whether the call has finished or its response can no longer reach the client."""
 
     @property
     def is_backlogged(self) -> bool:
-        """Whether the client should read the messages that it was sent before it gets more."""
+        """Whether the client should drain earlier messages before it is sent more."""
 
     @property
     def has_room(self) -> bool:
-        """Whether the next message of a large response may follow. If not, its timeout runs."""
+        """Whether more of a large response may be sent. If not, the stall timer is running."""
 
     @property
     def is_stalled(self) -> bool:
         """Whether the client has stopped reading the response."""
 
     def give_up(self, reason: str) -> None:
-        """Fail a response that its client reads too slowly, and log that the client `reason`."""
+        """Fail a response that is being read too slowly, and log "the client `reason`"."""
 
     def hold(self, size: int) -> bool:
-        """Charge the client for memory until `release` or the end of the call.
+        """Charge memory to the client until `release` is called or the call finishes.
 
         Returns False if that exceeds its budget. Most methods use `charge` instead.
         """
 
     def release(self, size: int) -> None:
-        """Give back what `hold` has charged."""
+        """Release memory that was charged by `hold`."""
 
     def metadata(self, name: str) -> str:
-        """Return a header of the request, such as "token"; "" if it is missing."""
+        """Return a request header such as "token", or "" if it is missing."""
 
     def remind(self, name: str, seconds: int, callback: Callable[[str], None]) -> None:
-        """Let `callback` be called with a name every so many seconds while the client is connected.
+        """Call `callback(name)` at the given interval while the client is connected.
 
-        A connection has few reminders, and drops the oldest one. Connections of HTTP/1.1 have none,
-        because they end when they are idle.
+        A connection holds a limited number of reminders and evicts the oldest. HTTP/1.1 connections
+        have none, because they are closed when idle.
         """
 
     def send(self, message: Message) -> None:
         """Send one message of a stream."""
 
     def send_large(self, response: Message, done: Callable[[], None]) -> None:
-        """Send a large message of a stream as the client reads it, and call `done`.
+        """Send a large stream message at the client's pace, and then call `done`.
 
-        Messages that are sent meanwhile follow it. `done` is also called if the call ends first.
+        Messages sent in the meantime are queued behind it. `done` is also called if the call is
+        closed first.
         """
 
     def answer(self, message: Message) -> None:
-        """Send the only message, and end the call."""
+        """Send the response of a unary call and finish the call."""
 
     def end(self) -> None:
-        """End a stream without an error."""
+        """Finish a stream successfully."""
 
     def fail(self, error: V3Error) -> None:
-        """End the call with an error."""
+        """Finish the call with an error."""
 
     def on_cancel(self, callback: Callable[[], None]) -> None:
-        """Let `callback` be called if the client leaves before the end of the call.
+        """Register a callback for when the client cancels the call or disconnects.
 
-        A write must not use this, because it is executed all the same.
+        Writes must not use this, because they are executed regardless.
         """
 
 
 class Receiver(Protocol):
-    """Receives the messages of a client that sends a stream of them."""
+    """Receives the messages of a client-streaming call."""
 
     def on_message(self, request: Any) -> None:
         """Handle the next message."""
 
     def on_end(self) -> None:
-        """Handle the end of the client's messages. The answers can go on."""
+        """Handle the end of the request stream. Responses may still be sent."""
 
     def on_cancel(self) -> None:
-        """Handle a client that has left."""
+        """Handle a cancellation or disconnect by the client."""
 
 
 UnaryMethod: TypeAlias = Callable[[Any, Call], None]
@@ -121,7 +122,7 @@ StreamMethod: TypeAlias = Callable[[Call], Receiver]
 # The methods that a server offers, by their names in `METHODS`, such as "KV.Range"
 Methods: TypeAlias = dict[str, UnaryMethod | StreamMethod]
 
-# What a copy of a list counts for each item that exists anyway
+# The charge per item for copying a list whose items are already in memory
 REFERENCE_BYTES: Final = 16
 
 
@@ -132,7 +133,7 @@ def charge(call: Call, size: int) -> None:
 
 
 def charge_work(call: Call, size: int) -> None:
-    """Like `charge`, for a search or similar work, which is refused before the budget is full."""
+    """Like `charge`, but for searches and similar work, which may not use up the budget."""
     if not call.account.can_spare(size):
         raise V3Error(*TOO_MANY_REQUESTS)
     charge(call, size)

@@ -7,35 +7,36 @@ from pyetcd.v3.errors import OK
 from pyetcd.v3.transport.sampler import Sampler
 from raft import Durations
 
-# One of so many calls is timed, beginning with the first one.
+# One in this many calls is timed, starting with the first.
 _TIMED: Final = 8
-# Clients of so many versions are counted apart, because a client can send any text.
+# The limit on distinct client versions, because a client can send any string.
 _MAX_VERSIONS: Final = 100
 _NO_SAMPLER: Final = Sampler()
 _MAX_VERSION_BYTES: Final = 64
 
 
 class CallCounts:
-    """The calls of one method since the start, by gRPC or through the JSON gateway."""
+    """Counters for one method since startup, covering both gRPC and the JSON gateway."""
 
     def __init__(self) -> None:
         self.started = 0
-        # Started calls by what the client says of its version; the others are under b""
+        # Started calls by the client's reported version. Versions beyond the limits count under
+        # b"".
         self.versions: dict[bytes, int] = {}
-        # By gRPC status code
+        # Finished calls by gRPC status code
         self.ended = {OK: 0}
         # Messages, and their sizes
         self.received = 0
         self.received_bytes = 0
         self.sent = 0
         self.sent_bytes = 0
-        # Of some calls, because it takes time to read the clock
+        # Only a sample of calls is timed, because reading the clock is expensive.
         self.durations = Durations()
-        # All methods of a member share one.
+        # All methods of a member share one sampler.
         self.sampler = _NO_SAMPLER
 
     def begin(self, version: bytes = b"") -> float:
-        """Count a call of a client with this version; return what `end` needs."""
+        """Count a new call, and return the start time to pass to `end`."""
         self.started += 1
         versions = self.versions
         if version not in versions and (
@@ -46,12 +47,12 @@ class CallCounts:
         return perf_counter() if self.started % _TIMED == 1 else 0.0
 
     def add_request(self, call: object, request: object, size: int) -> None:
-        """Count a message of a client."""
+        """Count a request message."""
         self.received += 1
         self.sampler.count(call, request, size, True)
 
     def add_sent_bytes(self, call: object, request: object, size: int) -> None:
-        """Count bytes of the response to a request, which is None for a stream of requests."""
+        """Count response bytes. `request` is None for a client-streaming call."""
         self.sent_bytes += size
         self.sampler.count(call, request, size, False)
 

@@ -5,8 +5,8 @@
 
     {"header": {"cluster_id": "14841639068965178418", "revision": "2", ...}}
 
-If a method sends a stream, the response has one line for each message: `{"result": {...}}`. If it
-receives a stream, the body contains all messages of the client, one after the other.
+A server-streaming method responds with one line per message: `{"result": {...}}`. For a
+client-streaming method, the request body contains all of the client's messages in sequence.
 
 This module routes and decodes requests; `http_call.py` sends the responses.
 """
@@ -36,10 +36,10 @@ from pyetcd.v3.transport.http_call import HttpCall, respond_with_error
 
 log = logging.getLogger(__name__)
 
-# Larger requests are read through the scheduler, because many can come at once.
+# Larger requests are decoded through the scheduler, because many may arrive at once.
 _SMALL_BYTES: Final[StepSize] = 4 << 10
 _BLANKS: Final = re.compile(r"[ \t\r\n]*")
-# Numbers stay as they are written, because converting many digits takes long.
+# Numbers are left unparsed, because converting one with many digits is slow.
 _DECODER: Final = json.JSONDecoder(parse_int=str.encode, parse_float=str.encode)
 
 
@@ -55,20 +55,20 @@ class Gateway:
         max_message_bytes: int = 2 << 20,
         max_fields: int = 9_000,
     ) -> None:
-        """`counts` has the calls by the name of the method; the gateway adds its own.
+        """Create the routes. Calls are added to `counts`, which is keyed by method name.
 
-        `max_message_bytes` and `max_fields` limit the messages of clients.
+        `max_message_bytes` and `max_fields` limit the size of request messages.
         """
         self._scheduler = scheduler
         # Base64 turns 3 bytes into 4 characters.
         self.max_body_bytes = max_message_bytes * 4 // 3
-        # An operation has two fields, and up to eight of these signs: a comma, "{" or "[". Keys and
-        # values have none of them.
+        # An operation has two fields and up to eight commas or opening brackets. Keys and values
+        # contain none of these characters.
         self._max_signs = 4 * max_fields
         self._refusals = ThrottledLog(log, scheduler.clock)
         self._counts = counts
         self.routes: list[Route] = []
-        # Those that exist only while the web UI is enabled
+        # Routes that exist only while the web UI is enabled
         self.ui_routes: list[Route] = []
         for name, function in methods.items():
             row = METHODS[name]
@@ -79,8 +79,8 @@ class Gateway:
         """Return the handler for the requests of a method."""
         method = row.method
         counts = self._counts.setdefault(method.name, CallCounts())
-        # Streams and searches are completed even if the client closes its side of the connection.
-        # A login is not, because checking its password is expensive and anyone can ask for it.
+        # Streams and searches run to completion even if the client half-closes the connection.
+        # Logins don't, because checking a password is expensive and needs no authentication.
         is_completed = method.server_streams or isinstance(row.messages, Json)
         is_finite = is_completed and row.lifetime is Lifetime.FINITE
 
@@ -114,7 +114,8 @@ class Gateway:
             )
             self._refusals.warning("refused a request from %s: %s", request.remote_address, text)
             raise V3Error(RESOURCE_EXHAUSTED, text)
-        # Two megabytes of empty objects would take seconds. `count` needs a pass for each sign.
+        # Parsing 2 MB of empty objects would take seconds. `count` would need one pass per
+        # character.
         if len(body) > self._max_signs:
             signs = len(body) - len(body.translate(None, b",{["))
             if signs > self._max_signs:
@@ -127,7 +128,7 @@ class Gateway:
                 )
                 raise V3Error(INVALID_ARGUMENT, text)
         try:
-            # Editors on Windows begin a file with a byte order mark.
+            # Windows editors may start a file with a byte order mark.
             text = body.decode("utf-8-sig")
             for value in _json_values(text):
                 yield method.request.from_json(value)
@@ -152,7 +153,7 @@ def _read_and_begin(
 
 
 def _json_values(text: str) -> Iterator[object]:
-    """Read the JSON values in a text. Between them, there can be blanks."""
+    """Yield the JSON values in a string, which may be separated by whitespace."""
     at = _skip_blanks(text, 0)
     while at < len(text):
         value, at = _DECODER.raw_decode(text, at)

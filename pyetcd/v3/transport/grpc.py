@@ -37,18 +37,18 @@ from pyetcd.v3.transport.counts import CallCounts
 from pyetcd.v3.transport.deadline import timeout_seconds
 from pyetcd.v3.transport.pacing import send_paced, write_paced
 
-# Of a connection. Most use one token.
+# The limit per connection. Most connections use a single token.
 _MAX_REMINDERS: Final = 16
 # The charge for each request covers a message of this size.
 _SMALL_BYTES: Final = 512
-# What each piece of a request counts in addition to its size
+# The overhead charged for each fragment of a request
 _PIECE_BYTES: Final = 50
-# What a message counts in addition to its size: the smallest one takes as long as so many bytes.
+# The overhead charged per message: handling an empty one takes as long as this many bytes.
 _MESSAGE_BYTES: Final = 250
-# What each field of a large message counts
+# The charge per field of a large message
 _FIELD_BYTES: Final = 100
 
-# The most that the prefix of a message can announce
+# The largest size that a message's length prefix can express
 _MAX_RESPONSE_BYTES: Final = (1 << 32) - 1
 
 _TYPE: Final = b"application/grpc"
@@ -60,12 +60,12 @@ _ONLY_POST: Final[tuple[Field, ...]] = (
     (b"grpc-status", b"13"),
     (b"grpc-message", b"the method of a call must be POST"),
 )
-# Tells a client which compressed messages this server reads
+# Tells the client which compression formats this server accepts
 _ENCODINGS: Final = (b"grpc-accept-encoding", b"gzip")
 _OK: Final[tuple[Field, ...]] = ((b"grpc-status", b"0"),)
-# Longer errors are cut off, because clients refuse headers of more than some kilobytes.
+# Longer errors are truncated, because clients reject headers larger than a few kilobytes.
 _MAX_ERROR_CHARACTERS: Final = 1000
-# Printable ASCII without "%" stands for itself in `grpc-message`.
+# Printable ASCII other than "%" needs no percent-encoding in `grpc-message`.
 _UNQUOTED: Final = "".join(map(chr, range(0x20, 0x7F))).replace("%", "")
 
 
@@ -99,22 +99,22 @@ class GrpcServer:
         max_message_bytes: int = 2 << 20,
         max_fields: int = 9_000,
     ) -> None:
-        """`max_message_bytes` and `max_fields` limit the messages of clients."""
+        """`max_message_bytes` and `max_fields` limit the size of request messages."""
         self._scheduler = scheduler
         self.routes = {
             path: Route(method, methods[method.name], max_message_bytes, max_fields, scheduler)
             for path, method in SERVICES.items()
             if method.name in methods
         }
-        # By the name of the method
+        # Keyed by method name
         self.counts = {route.method.name: route.counts for route in self.routes.values()}
 
     def open(
         self, streams: Streams, stream_id: bytes, headers: dict[bytes, bytes]
     ) -> Http2Stream | None:
-        """Return the stream of a new call; None for requests that are not gRPC."""
+        """Return the stream for a new call, or None if the request is not gRPC."""
         content_type = headers.get(b"content-type", b"")
-        # It can continue with the format of the messages, or with parameters.
+        # The content type may be followed by a message format or by parameters.
         if content_type != _TYPE and not content_type.startswith((_TYPE + b"+", _TYPE + b";")):
             return None
         path = headers.get(b":path", b"")
@@ -133,7 +133,7 @@ class GrpcServer:
 
 
 class GrpcCall(Http2Stream):
-    """The responses to one request; it implements `pyetcd.v3.transport.call.Call`."""
+    """The response side of one gRPC call. Implements `pyetcd.v3.transport.call.Call`."""
 
     __slots__ = (
         "_begun_at",
@@ -162,7 +162,7 @@ class GrpcCall(Http2Stream):
         self._has_sent_headers = False
         self._cancel: Callable[[], None] | None = None
         self._deadline: Timer | None = None
-        # The only request of the call, until the call ends
+        # The request of a unary call, kept until the call finishes
         self._request: object = None
 
     @property
@@ -178,7 +178,7 @@ class GrpcCall(Http2Stream):
         return self.state == ABORTED
 
     def metadata(self, name: str) -> str:
-        """Return a header of the request; "" if it is missing."""
+        """Return a request header, or "" if it is missing."""
         return self.headers.get(name.encode(), b"").decode("utf-8", "replace")
 
     def remind(self, name: str, seconds: int, callback: Callable[[str], None]) -> None:
@@ -197,7 +197,8 @@ class GrpcCall(Http2Stream):
         size, counts = len(data), self._counts
         counts.sent += 1
         counts.add_sent_bytes(self, self._request, size - PREFIX_BYTES)
-        # One connection can ask for hundreds of lists that this member answers at once.
+        # Count responses as work too, because one connection can request hundreds of ranges at
+        # once.
         self.streams.read_bytes += size
         self.write_data(data)
 
@@ -235,7 +236,7 @@ class GrpcCall(Http2Stream):
         self.end()
 
     def end(self) -> None:
-        """End the call without an error."""
+        """Finish the call successfully."""
         self._count_end(OK)
         self._cancel = None
         self.finish(_OK if self._has_sent_headers else _HEADERS + _OK)
@@ -259,18 +260,18 @@ class GrpcCall(Http2Stream):
         _stop(self, V3Error(*TOO_MANY_REQUESTS))
 
     def crash(self, error: Exception) -> None:
-        """End the call because of a bug, and raise that for the log."""
+        """Fail the call because of a bug, and re-raise the exception so that it is logged."""
         _stop(self, V3Error(INTERNAL, "etcdserver: internal error"))
         raise error
 
     def on_cancel(self, callback: Callable[[], None]) -> None:
-        """Let `callback` be called if the client leaves before the end of the call."""
+        """Register a callback for when the client cancels the call or disconnects."""
         self._cancel = callback
 
     def limit_time(self) -> None:
-        """End the call when the time that its client has set has passed. Raises V3Error.
+        """Enforce the client's `grpc-timeout`. Raises V3Error if the header is invalid.
 
-        Only calls that can wait for ever need this. All others have a time limit anyway.
+        Only calls that can wait indefinitely need this. All others have their own timeout.
         """
         header = self.metadata("grpc-timeout")
         if header and not self._has_ended:
@@ -280,7 +281,7 @@ class GrpcCall(Http2Stream):
         _stop(self, V3Error(DEADLINE_EXCEEDED, "context deadline exceeded"))
 
     def read_message(self, route: Route, data: bytes) -> Message:
-        """Return the request in a complete message with its prefix. Raises V3Error."""
+        """Decode a complete, length-prefixed request message. Raises V3Error."""
         body = data[PREFIX_BYTES:]
         if data[0]:
             body = self._decompress(body, route.max_message_bytes)
@@ -291,7 +292,7 @@ class GrpcCall(Http2Stream):
                 fields = _count_fields(self, route, body)
                 self.streams.read_bytes += _FIELD_BYTES * fields
                 if not route.method.client_streams:
-                    # The decoded request stays in memory until it is answered.
+                    # The decoded request stays in memory until the response is sent.
                     charge(self, len(body) + _FIELD_BYTES * fields)
             return request.decode(body)
         except DecodeError as error:
@@ -305,11 +306,12 @@ class GrpcCall(Http2Stream):
             text = f'grpc: Decompressor is not installed for grpc-encoding "{encoding}"'
             raise V3Error(UNIMPLEMENTED, text)
         if self.streams.read_bytes > limit:
-            # Only messages of one stream, because other requests wait for the next iteration.
+            # Only a streaming call can get here, because other requests wait for the next
+            # iteration.
             raise V3Error(RESOURCE_EXHAUSTED, "grpc: too many compressed messages at once")
         unpacker = zlib.decompressobj(wbits=zlib.MAX_WBITS | 16)  # gzip
         try:
-            # A small message can have gigabytes of content.
+            # A small message can decompress to gigabytes.
             body = unpacker.decompress(data, limit + 1)
         except zlib.error as error:
             raise V3Error(INTERNAL, f"grpc: failed to decompress the message: {error}") from None
@@ -322,7 +324,7 @@ class GrpcCall(Http2Stream):
         return body
 
     def on_reset(self) -> bool:
-        """Tell the method that the client has left."""
+        """Notify the method that the call was cancelled."""
         if self.state == ABORTED:
             self._count_end(CANCELED)
         cancel, self._cancel = self._cancel, None
@@ -331,7 +333,7 @@ class GrpcCall(Http2Stream):
         return False
 
     def on_shutdown(self) -> None:
-        """Do nothing, because the answer is complete soon."""
+        """Do nothing, because the response will be complete soon."""
 
     def _count_end(self, code: int) -> None:
         if not self._has_ended:
@@ -355,13 +357,13 @@ class UnaryCall(GrpcCall):
         # The message with its prefix. Most messages arrive in one piece.
         self._received: list[bytes] = []
         self._received_bytes = 0
-        # What the client is charged for these pieces
+        # The memory charged to the client for these pieces
         self._pieces_bytes = 0
-        # The method was called.
+        # Whether the method has been called
         self._is_running = False
 
     def on_data(self, data: bytes) -> None:
-        """Keep a part of the message."""
+        """Buffer a fragment of the message."""
         self._received.append(data)
         self._received_bytes += len(data)
         limit = self._route.max_message_bytes
@@ -375,7 +377,7 @@ class UnaryCall(GrpcCall):
                 self._refuse(V3Error(*TOO_MANY_REQUESTS))
 
     def _count_large(self) -> bool:
-        """Let a large message take its turn; return False if it is refused."""
+        """Count a large message against the upload limit. Return False if it is rejected."""
         if self._received_bytes <= BACKLOG_BYTES:
             return True
         prefix = b"".join([piece[:PREFIX_BYTES] for piece in self._received[:PREFIX_BYTES]])
@@ -418,7 +420,7 @@ class UnaryCall(GrpcCall):
             self.end()
 
     def on_reset(self) -> bool:
-        """Tell the method that the client has left. Most methods continue until they answer."""
+        """Notify the method of the cancellation. Most methods still run to completion."""
         will_answer = (
             self._is_running
             and not self._has_ended
@@ -429,7 +431,7 @@ class UnaryCall(GrpcCall):
         return will_answer
 
     def on_shutdown(self) -> None:
-        """End a call that can wait for ever. The client goes on with another member."""
+        """Fail a call that could wait indefinitely, so that the client fails over."""
         if self._route.method.server_streams or self._cancel is not None:
             _stop(self, _SHUTDOWN)
 
@@ -444,7 +446,8 @@ class StreamCall(GrpcCall):
     ) -> None:
         super().__init__(streams, stream_id, headers, route.counts, route.scheduler)
         self._route = route
-        # The beginning of an incomplete message, and the missing bytes of it, or of its prefix
+        # The buffered start of an incomplete message, and how many bytes it or its prefix still
+        # needs
         self._received = bytearray()
         self._missing_bytes = 0
         self._receiver: Receiver | None = None
@@ -455,12 +458,12 @@ class StreamCall(GrpcCall):
             _stop(self, error)
 
     def finish(self, trailers: tuple[Field, ...]) -> None:
-        # It refers to this call.
+        # Break the reference cycle with the receiver.
         self._receiver = None
         super().finish(trailers)
 
     def on_data(self, data: bytes) -> None:
-        """Give all complete messages to the receiver."""
+        """Pass all complete messages to the receiver."""
         self._counts.received_bytes += len(data)
         received = self._received
         try:
@@ -479,7 +482,7 @@ class StreamCall(GrpcCall):
             _stop(self, error)
 
     def _read_messages(self, data: bytes) -> bytes:
-        """Give complete messages to the receiver; return the incomplete one. Raises V3Error."""
+        """Pass complete messages to the receiver and return the remainder. Raises V3Error."""
         limit, start = self._route.max_message_bytes, 0
         while start < len(data) and self.state == OPEN:
             size = _message_size(data[start : start + PREFIX_BYTES])
@@ -502,14 +505,14 @@ class StreamCall(GrpcCall):
             self._receiver.on_end()
 
     def on_reset(self) -> bool:
-        """Tell the receiver that the client has left."""
+        """Notify the receiver that the call was cancelled."""
         receiver, self._receiver = self._receiver, None
         if receiver is not None:
             receiver.on_cancel()
         return super().on_reset()
 
     def on_shutdown(self) -> None:
-        """End the call. The client goes on with another member."""
+        """Fail the call, so that the client fails over to another member."""
         _stop(self, _SHUTDOWN)
 
 
@@ -522,7 +525,7 @@ def _stop(call: GrpcCall, error: V3Error) -> None:
 
 
 def _message_size(prefix: bytes) -> int:
-    """Return the size of a message; 0 if the prefix is incomplete."""
+    """Return the size of a message, or 0 if its prefix is incomplete."""
     if len(prefix) < PREFIX_BYTES:
         return 0
     return prefix[1] << 24 | prefix[2] << 16 | prefix[3] << 8 | prefix[4]

@@ -1,4 +1,4 @@
-"""One call through the JSON gateway: its response, its errors, and when it ends."""
+"""One call through the JSON gateway: its response, errors and cancellation."""
 
 import json
 from collections.abc import Callable, Iterator, Mapping
@@ -35,7 +35,7 @@ from pyetcd.v3.transport.json_lines import JsonLines
 from pyetcd.v3.transport.pacing import STEP_BYTES, send_paced, write_paced
 
 _JSON_HEAD: Final = b"Content-Type: application/json\r\n"
-# HTTP statuses by gRPC code. All other codes have the status 500.
+# The HTTP status for each gRPC code. All other codes map to 500.
 _STATUSES: Final = {
     INVALID_ARGUMENT: 400,
     DEADLINE_EXCEEDED: 504,
@@ -53,7 +53,7 @@ _MESSAGES_PER_STEP: Final[StepSize] = 20
 
 
 class HttpCall:
-    """The response to one request; it implements `pyetcd.v3.transport.call.Call`."""
+    """The response side of one request. Implements `pyetcd.v3.transport.call.Call`."""
 
     def __init__(
         self, request: Request, method: Method, scheduler: Scheduler, counts: CallCounts
@@ -65,13 +65,13 @@ class HttpCall:
         self._method = method
         self._scheduler = scheduler
         self.patience_seconds = UNREAD_SECONDS
-        # A response in pieces, and the messages of a method that sends a stream of them
+        # The chunked response, if any, and the line encoder of a server-streaming method
         self._stream: StreamedResponse | None = None
         self._lines: JsonLines | None = None
         self._receiver: Receiver | None = None
         self._cancel: Callable[[], None] | None = None
         self._deadline: Timer | None = None
-        # The only request message of the call, until the call ends
+        # The request of a unary call, kept until the call finishes
         self._message: Message | None = None
 
     @property
@@ -128,17 +128,17 @@ class HttpCall:
         return (self._request.header(header) or b"").decode("utf-8", "replace")
 
     def limit_time(self) -> None:
-        """End the call when the time that its client has set has passed. Raises V3Error."""
+        """Enforce the client's `grpc-timeout`. Raises V3Error if the header is invalid."""
         header = self._request.header(b"grpc-timeout")
         if header is not None:
             seconds = timeout_seconds(header.decode("utf-8", "replace"))
             self._deadline = Timer(self._scheduler, seconds, self._time_out)
 
     def read(self, messages: Iterator[Message]) -> Message:
-        """Return the message of the client. Raises V3Error.
+        """Return the request message. Raises V3Error.
 
-        As in etcd, only the first message has an effect. Reading on finds an error in the text
-        after it, such as a bracket too many.
+        As in etcd, only the first message takes effect. Reading one more detects trailing syntax
+        errors, such as an extra bracket.
         """
         message, *_ = [*islice(messages, 2)] or [self._method.request()]
         self._message = message
@@ -146,12 +146,12 @@ class HttpCall:
         return message
 
     def receive(self, receiver: Receiver, messages: Iterator[Message]) -> None:
-        """Pass the messages of the client to a method with a stream of requests."""
+        """Pass the client's messages to a client-streaming method."""
         self._receiver = receiver
         self._notify_disconnect()
         receiving = self._receive_all(messages)
         for _ in receiving:
-            # There are more than it can handle at once.
+            # There are too many messages for one step.
             self._scheduler.add(receiving, self)
             return
 
@@ -222,7 +222,7 @@ class HttpCall:
         stream.finish()
 
     def end(self) -> None:
-        """End a stream without an error."""
+        """Finish a stream successfully."""
         if self._end(OK):
             self._start_lines(200).end(b"")
 
@@ -245,12 +245,12 @@ class HttpCall:
         self._request.crash(error)
 
     def on_cancel(self, callback: Callable[[], None]) -> None:
-        """Let `callback` be called if the client disconnects before the end of the call."""
+        """Register a callback for when the client disconnects before the call finishes."""
         self._cancel = callback
         self._notify_disconnect()
 
     def end_if_left(self) -> None:
-        """End a call that waits for an event, if its client left before the call began."""
+        """Cancel a call that waits for an event if its client has already disconnected."""
         if self._cancel is not None and self._request.has_left and not self._request.is_finite:
             self._on_disconnect()
 
@@ -258,11 +258,11 @@ class HttpCall:
         self._stop(V3Error(DEADLINE_EXCEEDED, "context deadline exceeded"))
 
     def _end(self, code: int) -> bool:
-        """Fix the status of the call; return False if it has one already."""
+        """Record the call's final status. Return False if it already has one."""
         if self._has_ended:
             return False
         self._has_ended = True
-        # Both refer to this call.
+        # Break the reference cycles with this call.
         self._receiver = self._cancel = None
         self._message = None
         if self._deadline is not None:
@@ -286,15 +286,15 @@ class HttpCall:
         return self._lines
 
     def _notify_disconnect(self) -> None:
-        # A stream already does so. Other calls do it only on demand, because a server that shuts
-        # down waits for the answers to all other requests.
+        # A streamed response already reports disconnects. Other calls opt in only when necessary,
+        # because a graceful shutdown waits for every request that has no such callback.
         if not self._request.answered:
             self._request.on_disconnect = self._on_disconnect
 
     def _on_disconnect(self) -> None:
-        """End the call, because the client has disconnected or the server shuts down."""
+        """Cancel the call, because the client disconnected or the server is shutting down."""
         if self._request.has_left:
-            # Not an error of this member, which could raise an alert
+            # Count it as cancelled, because a server error could trigger an alert.
             self._stop(V3Error(CANCELED, "context canceled"))
         else:
             self._stop(V3Error(UNAVAILABLE, "etcdserver: server stopped"))

@@ -1,6 +1,6 @@
-"""Sends a stream of messages through the JSON gateway, one line for each: `{"result": {...}}`.
+"""Streams messages through the JSON gateway, one per line: `{"result": {...}}`.
 
-Each line is a chunk of its own, because some clients take a chunk for a message.
+Each line is sent as its own HTTP chunk, because some clients treat every chunk as one message.
 """
 
 from collections import deque
@@ -18,15 +18,15 @@ from pyetcd.v3.transport.counts import CallCounts
 from pyetcd.v3.transport.pacing import STEP_BYTES, send_paced, write_paced
 
 _MESSAGES_PER_STEP: Final[StepSize] = 20
-# What a message counts while it waits to be encoded, in addition to its events
+# The charge for a message that is waiting to be encoded, excluding its events
 _MESSAGE_BYTES: Final = 200
 
 
 class JsonLines:
-    """Encodes messages in their order, and passes them to the stream.
+    """Encodes messages in order and writes them to the stream.
 
-    One request can have thousands of watches, and JSON takes long to encode. So only the first
-    message of an event-loop iteration is encoded at once, and the others in steps.
+    One request can have thousands of watches, and JSON encoding is slow. Only the first message of
+    an event-loop iteration is therefore encoded immediately, and the rest in steps.
     """
 
     def __init__(
@@ -47,12 +47,12 @@ class JsonLines:
         self._pending: deque[Message] = deque()
         self._pending_bytes = 0
         self._is_scheduled = False
-        # What follows the pending messages; None until `end`
+        # The line to send after the pending messages, or None until `end` is called
         self._last_line: bytes | None = None
 
     @property
     def is_backlogged(self) -> bool:
-        """Whether earlier messages should be sent and read before there are more."""
+        """Whether earlier messages should be drained before more are sent."""
         stream = self._stream
         limit = 0 if stream.account.budget.is_congested else WINDOW_BYTES
         return self._pending_bytes > limit or stream.is_backlogged
@@ -70,7 +70,7 @@ class JsonLines:
             self._write([message])
 
     def send_large(self, response: Message, done: Callable[[], None]) -> None:
-        """Send a large message as the client reads it, and call `done`."""
+        """Send a large message at the client's pace, and then call `done`."""
 
         # Earlier events of the same watch can be among the pending messages.
         earlier, size = [*self._pending], self._pending_bytes
@@ -87,10 +87,10 @@ class JsonLines:
         self._scheduler.begin(send_paced(self._stream, response, work, end), self._request)
 
     def end(self, last_line: bytes) -> None:
-        """End the response after the pending messages, and after a line that can be empty."""
+        """Finish the response after the pending messages and `last_line`, which may be empty."""
         self._last_line = last_line
         if self._stream.break_off():
-            # These would follow a gap.
+            # Drop the pending messages, because they would follow a gap.
             self._take(len(self._pending))
         if not self._pending:
             self._send_some()
@@ -112,7 +112,7 @@ class JsonLines:
         if self._last_line is not None and not pending:
             stream.write(self._last_line)
             stream.finish()
-            # It refers to the call, which refers to this object.
+            # Break the reference cycle with the call.
             self._count_bytes = lambda size: None
 
     def _take(self, count: int) -> list[Message]:
@@ -123,7 +123,7 @@ class JsonLines:
         return messages
 
     def _write(self, messages: list[Message]) -> None:
-        """Send messages in one write, which costs more than a message does."""
+        """Send messages in a single write, because a write costs more than encoding one."""
         if not self._stream.is_closed:
             lines = [b'{"result":%b}\n' % self._to_json(message) for message in messages]
             self._counts.sent += len(lines)
@@ -139,7 +139,7 @@ class JsonLines:
         return message.json
 
     def _write_large(self, messages: Iterable[Message | None]) -> Work:
-        """Encode each message twice, because the size of its chunk comes first."""
+        """Encode each message twice, because the chunk size has to be sent first."""
         stream = self._stream
         for message in messages:
             if message is None:

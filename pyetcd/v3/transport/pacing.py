@@ -1,4 +1,4 @@
-"""Writes large responses as fast as their clients read, so that each costs only a window."""
+"""Writes large responses at the client's pace, so that each buffers at most one window."""
 
 from collections.abc import Callable, Iterator
 from typing import Final
@@ -9,7 +9,7 @@ from pyetcd.scheduler import Work
 from pyetcd.step_size import StepSize
 from pyetcd.v3.messages import Message, Parts
 
-# What one step encodes: at most a millisecond of work
+# The number of bytes encoded per step: at most a millisecond of work
 STEP_BYTES: Final[StepSize] = 256 << 10
 
 
@@ -19,9 +19,9 @@ def send_paced(
     work: Work,
     done: Callable[[], object],
 ) -> Work:
-    """Run the work that sends a response, once there is memory for it.
+    """Run the work that sends a response as soon as memory is available for it.
 
-    Calls `done` at the end, and also if the stream ends first.
+    Calls `done` afterwards, even if the stream is closed first.
     """
     reservation = None
     if not outbox.has_room:
@@ -46,7 +46,7 @@ def send_paced(
 def write_paced(
     outbox: Outbox, pieces: Iterator[bytes], write: Callable[[list[bytes]], None]
 ) -> Work:
-    """Write some pieces in each step, or only one while the budget is congested."""
+    """Write a batch of pieces per step, or a single piece while the budget is congested."""
     batch: list[bytes] = []
     size = 0
     limit = _step_bytes(outbox)

@@ -14,7 +14,7 @@ from random import Random
 from typing import Any, Final, TypeAlias
 
 _SAMPLES_PER_SECOND: Final = 200
-# In a sudden burst, the sampling thins out after each so many samples.
+# During a sudden burst, the sampling rate is reduced after every this many samples.
 _BURST_SAMPLES: Final = 300
 _BURST_FACTOR: Final = 8
 _UNIT_BITS: Final = 10
@@ -33,7 +33,7 @@ class Sampler:
         # Each unit is picked with a probability of 1 / `_interval`.
         self._interval = 1
         self._units_left = _NEVER
-        # In the current second
+        # Totals for the current second
         self._samples = 0
         self._estimated_units = 0
 

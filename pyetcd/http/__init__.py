@@ -1,4 +1,4 @@
-"""An HTTP server for asyncio. It knows nothing of etcd.
+"""An HTTP server for asyncio. It knows nothing about etcd.
 
     def hello(request: Request) -> None:
         request.respond(200, TEXT_PLAIN, b"hello\\n")
@@ -6,19 +6,19 @@
     listener = Listener(Router([Route(b"/", {b"GET": hello})]), clock=time.time)
     await listener.start(bind_tcp("127.0.0.1", 0))
 
-A handler is a plain function. It answers the request during its call or later, so there is no task
+A handler is a plain function that responds either before it returns or later, so no task is needed
 per request. `listener.py` accepts connections, `protocol.py` reads requests from one of them, and
-`pipeline.py` starts these requests and sends the answers in their order. `request.py` is what
-handlers see: begin there.
+`pipeline.py` starts those requests and sends the responses in order. Start with `request.py`, which
+is the interface that handlers see.
 
-HTTP/2 shares the port: the first bytes of a connection decide. `http2.py` reads its frames, and
-`streams.py` sends the answers. Applications derive a class from `Http2Stream`.
+HTTP/2 shares the port and is detected from a connection's first bytes. `http2.py` reads its frames,
+and `streams.py` sends the responses. Applications can subclass `Http2Stream`.
 
-In both versions, `outbox.py` owns the life cycle of a streamed response, and `budget.py` limits the
-memory that clients can hold. `uploads.py` lets large requests take turns.
+For both versions, `outbox.py` owns the life cycle of a streamed response, `budget.py` limits the
+memory that clients can hold, and `uploads.py` queues large requests.
 
-`form.py` reads the fields of a request, and `long_form.py` those of megabytes in steps. `cors.py`
-wraps a handler, and refuses writes of foreign web pages.
+`form.py` parses the fields of a request, and `long_form.py` does so in steps for large bodies.
+`cors.py` wraps a handler to reject cross-origin writes.
 """
 
 from pyetcd.http.form import Fields, FormError, read_form

@@ -6,14 +6,14 @@ from typing import Final
 from pyetcd.http.request_head import Refused, read_header
 from pyetcd.step_size import StepSize
 
-# The longest line of a chunked body, which is the size of a chunk or a trailer. The limit is Go's.
+# The maximum length of a chunk-size or trailer line, as in Go
 _LINE_BYTES: Final = 4096
-# The lines may have this many bytes more than the payload.
+# Chunk framing may exceed the size of the payload by this many bytes.
 _OVERHEAD_BYTES: Final = 16 << 10
-# Extensions have no meaning here. Their values can be quoted, with any visible characters.
+# Chunk extensions are ignored. Their values may be quoted and contain any visible character.
 _CHUNK_SIZE = re.compile(rb"0*([0-9A-Fa-f]{1,8})[ \t]*(?:;[\t\x20-\x7e\x80-\xff]*)?\r\n")
 _LINE_END: Final = b"\r\n"
-# Others wait while a body with millions of short chunks is read. So each call reads only some.
+# Limits the lines read per call, so that millions of tiny chunks cannot stall other clients.
 _LINES_AT_ONCE: Final[StepSize] = 128
 
 
@@ -23,11 +23,11 @@ class Body:
     def __init__(self, length: int) -> None:
         self.received = bytearray()
         self.is_complete = False
-        # Missing bytes of the body, or of the current chunk and the line end after it.
+        # The bytes still expected for the body, or for the current chunk and its trailing CRLF
         self._missing = length
 
     def feed(self, data: bytes, position: int) -> int:
-        """Add data from this position on to the body; return the position of the rest."""
+        """Consume data from `position` onward, and return the position of the remainder."""
         position = self._add(data, position)
         self.is_complete = not self._missing
         return position
@@ -47,18 +47,18 @@ class ChunkedBody(Body):
         self._limit = limit
         # An incomplete line.
         self._line = b""
-        # The size of all lines.
+        # The total size of the framing so far
         self._overhead = 0
         self._in_trailers = False
 
     def feed(self, data: bytes, position: int) -> int:
-        """The same for chunks, of which this can leave some for the next call. Raises Refused."""
+        """Like `Body.feed`, but may leave some chunks for the next call. Raises Refused."""
         for _ in range(_LINES_AT_ONCE):
             if self._missing:
                 position = self._add(data, position)
                 if self._missing:
                     return position
-                # Reading it together with the chunk saves a step, which counts for short chunks.
+                # Reading the CRLF with the chunk saves a step, which matters for short chunks.
                 if not self.received.endswith(_LINE_END):
                     raise Refused(400)
                 del self.received[-len(_LINE_END) :]
@@ -76,7 +76,7 @@ class ChunkedBody(Body):
         return position
 
     def _is_last(self, line: bytes) -> bool:
-        """Read a line between chunks; return whether the body ends with it. Raises Refused."""
+        """Parse a size or trailer line, and return whether it ends the body. Raises Refused."""
         self._overhead += len(line) + len(_LINE_END)
         if self._overhead > _OVERHEAD_BYTES + len(self.received):
             raise Refused(413)
@@ -85,7 +85,7 @@ class ChunkedBody(Body):
             if text == line or b"\r" in text:
                 raise Refused(400)
             if text:
-                read_header(text)  # checks it; no handler needs trailers
+                read_header(text)  # validate only; no handler needs trailers
             return not text
         found = _CHUNK_SIZE.fullmatch(line)
         if found is None:

@@ -1,17 +1,17 @@
-"""The memory that clients can make a server hold: `--quota-connection-bytes`.
+"""Limits the memory that clients can make a server hold: `--quota-connection-bytes`.
 
 Each connection has an `Account`. It is charged for the connection itself, for its open requests and
 whatever their handlers keep (such as watches), and for response bytes that the client has not read.
-Three rules keep the sum within the budget without letting one client lock out the others:
+Three rules keep the total within the budget without letting one client lock out the others:
 
-1. A connection may use three quarters of what the others leave, and further requests are refused.
+1. A connection may use three quarters of what the others leave free. Further requests are refused.
 2. Responses may use the remaining quarter freely. Beyond that, the budget is *congested*: streams
-   buffer one piece instead of a window, and large responses take turns (`reservation.py`). While
-   any has to wait, stalled streams are reset.
-3. The last eighth is a reserve. While it is in use, stalled streams are reset and a client has to
-   read before it gets more. If it runs out, the largest connections of the largest host are closed.
+   buffer one piece instead of a window, and large responses are queued (`reservation.py`). While
+   any of them is waiting, stalled streams are reset.
+3. The last eighth is a reserve. While it is in use, stalled streams are reset and a client must
+   read before it is sent more. If it runs out, the largest host's largest connections are closed.
 
-Large requests take turns as well (`uploads.py`), so that a burst of them does not get that far.
+Large requests are queued as well (`uploads.py`), so that a burst of them never reaches the reserve.
 """
 
 import logging
@@ -23,20 +23,20 @@ from pyetcd.system.throttled_log import ThrottledLog
 log = logging.getLogger(__name__)
 
 DEFAULT_BUDGET_BYTES: Final = 512 << 20
-# A producer that can wait, such as a watch or a range, does so while this much of its stream is
-# unread.
+# Producers that support backpressure, such as watches and ranges, pause while this much of their
+# stream is unread.
 WINDOW_BYTES: Final[StepSize] = 512 << 10
-# Reading stops once this much of a connection's requests has to wait.
+# A connection is no longer read once this many bytes of its requests are queued.
 BACKLOG_BYTES: Final = 64 << 10
-# A client that has read nothing for this long is stalled, and is the first to go in a shortage.
+# A client that has read nothing for this long is stalled, and is evicted first if memory is short.
 STALLED_SECONDS: Final = 3
 
-# What a connection and an open request count in addition to their data
+# The fixed overhead charged for a connection and for an open request
 CONNECTION_BYTES: Final = 2500
 TLS_CONNECTION_BYTES: Final = 32_000
 REQUEST_BYTES: Final = 1000
-# What each header counts in addition to its name and value. These count twice, because handlers
-# keep decoded copies, for example of a token.
+# The overhead charged per header. Its name and value are charged twice, because handlers keep
+# decoded copies, for example of a token.
 HEADER_FIELD_BYTES: Final = 100
 
 # The keys of `ConnectionBudget.refusals`
@@ -44,29 +44,29 @@ OVER_SHARE: Final = "connection_quota"
 DISCONNECTED: Final = "connection_closed"
 TOO_SLOW: Final = "slow_reader"
 
-# Rule 1 does not apply to a connection that holds less, so that ordinary requests always work.
+# Connections that hold less than this are exempt from rule 1, so ordinary requests always work.
 _GUARANTEED_BYTES: Final = 4 << 20
 _UNLIMITED: Final = 1 << 60
 
 
 class Owner(Protocol):
-    """The connection of an account."""
+    """The connection that an account belongs to."""
 
     @property
     def remote_address(self) -> str:
         """The client's `host:port`; empty for a unix socket."""
 
     def abort(self) -> None:
-        """Drop the connection. Its requests learn of that in a later event-loop iteration."""
+        """Drop the connection. Its requests are notified in a later event-loop iteration."""
 
 
 class Waiter(Protocol):
-    """A response that waits for its client."""
+    """A response that is waiting for its client to read."""
 
     stalled_seconds: int
 
     def tick(self) -> None:
-        """Count one second."""
+        """Advance the stall timer by one second."""
 
     def evict(self) -> None:
         """Reset the stream to free its memory."""
@@ -76,8 +76,8 @@ class ConnectionBudget:
     """The accounts of all connections of one listener.
 
     Invariants:
-      1. `used` and `unsent` are the sums over `accounts`.
-      2. `used` exceeds `limit` only within a call of an account.
+    1. `used` and `unsent` are the sums over `accounts`.
+    2. `used` exceeds `limit` only temporarily, inside a method of `Account`.
     """
 
     def __init__(self, limit: int = DEFAULT_BUDGET_BYTES) -> None:
@@ -86,13 +86,13 @@ class ConnectionBudget:
         self.used = 0
         # The part of `used` that consists of unread responses
         self.unsent = 0
-        # The responses that have reserved memory for collecting results; see `reservation.py`
+        # The number of responses that have reserved memory to collect results; see `reservation.py`
         self.collectors = 0
         # Whether a response has had to wait for memory since the last tick
         self.is_wanted = False
         # Refused requests, failed responses and closed connections, by cause
         self.refusals: dict[str, int] = {OVER_SHARE: 0, DISCONNECTED: 0, TOO_SLOW: 0}
-        # The host that holds the most; looked up at most once per tick
+        # The host that holds the most memory, computed at most once per tick
         self._largest_host: str | None = None
         self._seconds = 0.0
 
@@ -109,7 +109,7 @@ class ConnectionBudget:
 
     @property
     def is_crowded(self) -> bool:
-        """Whether responses hold half of what everything else leaves; see rule 2."""
+        """Whether responses hold over half of the memory that other uses leave; see rule 2."""
         return self.unsent > self.limit - self.used
 
     @property
@@ -118,11 +118,11 @@ class ConnectionBudget:
 
     @property
     def spare(self) -> int:
-        """What is left before the reserve of rule 3; negative if the reserve is in use."""
+        """The bytes available outside the reserve of rule 3; negative if the reserve is in use."""
         return self.limit - self.limit // 8 - self.used
 
     def largest_host(self) -> str:
-        """Return the host that holds the most, as of this second."""
+        """Return the host that holds the most memory. The result is cached for one tick."""
         if self._largest_host is None:
             sizes = self._sizes_by_host()
             self._largest_host = max(sizes, key=sizes.__getitem__)
@@ -136,7 +136,7 @@ class ConnectionBudget:
         return sizes
 
     def tick(self) -> None:
-        """Apply the timeouts, and reset stalled streams in a shortage; called every second."""
+        """Apply timeouts, and reset stalled streams if memory is short. Called every second."""
         self._seconds += 1
         self._largest_host = None
         readers = [it for it in self.accounts if it.unsent or it.waiting or it.stalled_seconds]
@@ -168,7 +168,7 @@ class ConnectionBudget:
         self.unsent -= account.unsent
 
     def clock(self) -> float:
-        """Return the number of ticks."""
+        """Return the number of ticks so far, which approximates the elapsed seconds."""
         return self._seconds
 
     def shed(self) -> None:
@@ -191,23 +191,23 @@ class ConnectionBudget:
 
 
 class Account:
-    """What one connection makes the server hold. After `close`, it counts towards nothing."""
+    """The memory held for one connection. After `close`, it no longer affects the budget."""
 
     def __init__(self, budget: ConnectionBudget, owner: Owner, *, is_secure: bool) -> None:
         self.budget = budget
         self._owner: Owner | None = owner
-        # Everything, and the part that consists of unread responses
+        # The total charge, and the part of it for unread responses
         self.used = 0
         self.unsent = 0
-        # What `unsent` consists of: buffered bytes, or the buffer space that is reserved if that is
-        # more, and what encoders need
+        # `unsent` is the larger of the buffered and the reserved bytes, plus the encoder bytes.
         self._buffered_bytes = 0
         self._reserved_bytes = 0
         self._encoder_bytes = 0
         # The part of the buffered bytes that is in the write buffer of the socket
         self.socket_bytes = 0
         self.reservations = 0
-        # Its large requests that have a turn, and whether one waits for it; see `uploads.py`
+        # How many of its large requests hold an upload slot, and whether one is queued for a slot;
+        # see `uploads.py`
         self.turns = 0
         self.awaits_turn = False
         self.waiting: dict[Waiter, None] = {}
@@ -232,14 +232,15 @@ class Account:
 
     @property
     def must_read_first(self) -> bool:
-        """Whether the client gets no more responses until it has read some; see rule 3."""
+        """Whether the client must read some responses before it is sent more; see rule 3."""
         budget = self.budget
         return self._buffered_bytes > 0 and budget.spare < 0 and budget.is_congested
 
     def can_spare(self, size: int) -> bool:
-        """Return whether a search or similar work may start; otherwise log the refusal.
+        """Return whether a search or similar work may start, and log a refusal if not.
 
-        Many connections with one such request each would pass `admit`, and be closed by rule 3.
+        Many connections with one such request each would all pass `admit`, only to be closed by
+        rule 3.
         """
         if size <= self.budget.spare or self.host != self.budget.largest_host():
             return True
@@ -247,7 +248,7 @@ class Account:
         return False
 
     def admit(self, size: int) -> bool:
-        """Charge for something that a request needs; log and return False if rule 1 refuses it."""
+        """Charge memory for a request. If rule 1 forbids it, log that and return False."""
         budget = self.budget
         held = self.used - self.unsent + size
         if held > 3 * (budget.limit - budget.used - size):
@@ -266,7 +267,7 @@ class Account:
         )
 
     def warn(self, text: str, first: str, second: str) -> None:
-        """Log a line with the client's address and two more arguments, but not too often."""
+        """Log a rate-limited warning, formatted with the client's address and two arguments."""
         if self._log is None:
             self._log = ThrottledLog(log, self.budget.clock)
         self._log.warning(text, self.address, first, second)
@@ -279,7 +280,7 @@ class Account:
         )
 
     def charge(self, size: int) -> None:
-        """Charge for memory that is in use already."""
+        """Charge unconditionally, for memory that is already in use."""
         budget = self.budget
         self.used += size
         budget.used += size
@@ -287,17 +288,17 @@ class Account:
             budget.shed()
 
     def release(self, size: int) -> None:
-        """Give back what was charged."""
+        """Release memory that was charged earlier."""
         self.used -= size
         self.budget.used -= size
 
     def add_unsent(self, size: int) -> None:
-        """Count response bytes that wait for the client; negative for fewer."""
+        """Adjust the count of buffered response bytes. `size` may be negative."""
         self._buffered_bytes += size
         self._update_unsent()
 
     def add_encoder(self, size: int, buffer_bytes: int = 0) -> None:
-        """Count what a large response needs, and reserve buffer space for it; negative for less."""
+        """Adjust the encoder memory and buffer space reserved for large responses."""
         self._encoder_bytes += size
         self._reserved_bytes += buffer_bytes
         self._update_unsent()
@@ -309,7 +310,7 @@ class Account:
         self.charge(change)
 
     def count_socket(self, size: int) -> None:
-        """Note the current size of the socket's write buffer."""
+        """Record the current size of the socket's write buffer."""
         change, self.socket_bytes = size - self.socket_bytes, size
         if change < 0:
             self.has_progress = True
@@ -317,7 +318,7 @@ class Account:
             self.add_unsent(change)
 
     def tick(self) -> None:
-        """Count one second."""
+        """Advance the stall timers by one second."""
         for waiter in list(self.waiting):
             waiter.tick()
         is_stalled = self._buffered_bytes > 0 and not self.has_progress
@@ -332,10 +333,10 @@ class Account:
             owner.abort()
 
     def close(self) -> None:
-        """Give everything back, because the connection is gone."""
+        """Release all charges, because the connection is gone."""
         if self._owner is None:
             return
         self._owner = None
         self.budget.remove(self)
-        # Requests that still wind down count towards a budget that nobody else uses.
+        # Requests that are still winding down are charged to a throwaway budget.
         self.budget = ConnectionBudget(_UNLIMITED)

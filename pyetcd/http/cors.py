@@ -1,13 +1,13 @@
-"""Cross-origin requests of web pages: `-cors` and `-host-whitelist`.
+"""Cross-origin requests from browsers: `--cors` and `--host-whitelist`.
 
-A web page can send requests to every server that the browser reaches, including one on the loopback
-interface. The browser hides the answers from pages of other origins, unless the answers allow the
-origin. It still sends their forms, so this module refuses writes of other origins. The pages of all
-members of a cluster are allowed, because each of them shows the whole cluster.
+A web page can send requests to any server that the browser can reach, including one on the loopback
+interface. The browser hides the responses from other origins unless they are explicitly allowed,
+but it still submits their forms, so this module rejects cross-origin writes. The origins of all
+cluster members are allowed, because each member's web UI shows the whole cluster.
 
-After DNS rebinding, the host name of a foreign page leads to this server, and the page seems to be
-one of this server. So the page may write only if the name is one that this server knows. The same
-applies to GET requests of the v3 API, although browsers send no Origin with them.
+With DNS rebinding, a foreign page's host name resolves to this server, so its requests appear to be
+same-origin. A page may therefore write only if this server recognizes the host name. The same check
+applies to GET requests of the v3 API, although browsers send no Origin header with them.
 
 The headers for allowed origins are those of etcd 2.3.8.
 """
@@ -21,7 +21,7 @@ from pyetcd.http.pipeline import SAFE_METHODS, Handler
 from pyetcd.http.request import Request
 from pyetcd.http.router import Route, error, not_found
 
-# Stands for all origins or host names.
+# The wildcard for all origins or host names
 ANY: Final = "*"
 
 _HEAD: Final = (
@@ -43,18 +43,18 @@ def wrap(
     member_urls: Callable[[], Iterable[str]] = lambda: (),
     has_v3_auth: Callable[[], bool] = lambda: False,
 ) -> Handler:
-    """Return a handler that checks Origin and Host before it calls the given one.
+    """Wrap a handler with checks of the Origin and Host headers.
 
-    `member_urls` returns the client URLs of all members; a proxy has none. If `has_v3_auth`, a
-    foreign page cannot read anything of the v3 API, because it has no token.
+    `member_urls` returns the client URLs of all members, or none for a proxy. If `has_v3_auth`
+    returns true, a foreign page cannot read from the v3 API anyway, because it has no token.
     """
     return _check_hosts(_check_origins(handler, origins, hosts, member_urls, has_v3_auth), hosts)
 
 
 def allow_options(routes: Iterable[Route], other_paths: Handler = not_found) -> list[Route]:
-    """Return the routes with an answer to OPTIONS on any path: 200 without a body.
+    """Return routes that also respond to OPTIONS on any path, with an empty 200.
 
-    `other_paths` receives all other requests whose path is in no route.
+    `other_paths` handles all other requests whose path matches no route.
     """
 
     def answer(request: Request) -> None:
@@ -98,7 +98,8 @@ def _check_origins(
             return
         site, members = _site(origin.decode("latin-1")), [_site(url) for url in member_urls()]
         if origin in allowed or site in members:
-            # It cannot add header lines, because requests with such bytes are refused.
+            # The origin cannot inject headers, because requests with control characters are
+            # rejected.
             request.add_head(_HEAD % origin)
         elif request.method not in SAFE_METHODS:
             # With TLS, the certificate proves the name.
@@ -127,7 +128,7 @@ def _check_hosts(handler: Handler, hosts: frozenset[str]) -> Handler:
 
 
 def _is_own(origin: bytes, request: Request) -> bool:
-    """Tell whether the origin has the host and port that the request was sent to."""
+    """Return whether the origin matches the host and port that the request was sent to."""
     return origin.partition(b"://")[2].lower() == (request.header(b"host") or b"").lower()
 
 
@@ -141,7 +142,7 @@ class _Site(NamedTuple):
 
 
 def _site(url: str) -> _Site:
-    """Return the origin of a URL; an empty one if it is malformed."""
+    """Return the origin of a URL, or an empty origin if the URL is malformed."""
     try:
         parts = urlsplit(url)
         host, port = parts.hostname or "", parts.port
@@ -154,7 +155,7 @@ def _site(url: str) -> _Site:
 
 
 def _is_known(host: str, hosts: frozenset[str], members: list[_Site]) -> bool:
-    """Tell whether this server has this name, so that it cannot be that of a foreign page."""
+    """Return whether a host name is known to refer to this cluster, not a foreign site."""
     return (
         host == "localhost"
         or _address(host) is not None
@@ -164,7 +165,7 @@ def _is_known(host: str, hosts: frozenset[str], members: list[_Site]) -> bool:
 
 
 def _address(host: str) -> IPv4Address | IPv6Address | None:
-    """Return the IP address that a host is; None for a name."""
+    """Parse a host as an IP address, or return None if it is a name."""
     try:
         return ip_address(host)
     except ValueError:
@@ -172,7 +173,7 @@ def _address(host: str) -> IPv4Address | IPv6Address | None:
 
 
 def _host_name(request: Request) -> bytes:
-    """Return the name in the Host header, without the port and the brackets of IPv6."""
+    """Return the name in the Host header, without the port or IPv6 brackets."""
     host = (request.header(b"host") or b"").lower()
     if host.startswith(b"["):
         return host[1:].partition(b"]")[0]

@@ -1,7 +1,7 @@
-"""Closes the connections of clients that have left, some in each event-loop iteration.
+"""Closes the connections of disconnected clients, a batch per event-loop iteration.
 
-Thousands of clients can leave at the same time, for example when their machine restarts. This is no
-work for the scheduler, because most of the time passes after the call that closes a connection.
+Thousands of clients can disconnect at once, for example when their machine restarts. The scheduler
+cannot pace this work, because most of its cost is incurred after the `close` call has returned.
 """
 
 from collections import deque
@@ -15,10 +15,10 @@ CLOSED_PER_ITERATION: Final[StepSize] = 100
 
 
 class Departures:
-    """The connections that wait to be closed.
+    """The connections that are waiting to be closed.
 
     Invariants:
-      1. While connections wait, `_on_iteration` is called in the next event-loop iteration.
+    1. While connections are waiting, `_on_iteration` is scheduled for the next iteration.
     """
 
     def __init__(self, call_soon: Callable[[Callable[[], None]], object]) -> None:
@@ -28,7 +28,7 @@ class Departures:
         self._waiting: deque[Callable[[], object]] = deque()
 
     def add(self, close: Callable[[], object]) -> bool:
-        """Return True if `close` is going to be called, or False if the caller can close now."""
+        """Defer `close` and return True, or return False if the caller may close right away."""
         if not self._closed:
             self._call_soon(self._on_iteration)
         elif self._closed >= CLOSED_PER_ITERATION:
@@ -41,7 +41,7 @@ class Departures:
         waiting = self._waiting
         self._closed = min(len(waiting), CLOSED_PER_ITERATION)
         if self._closed:
-            # First, so that a connection that cannot be closed does not stop the others.
+            # Reschedule first, so that an exception from one connection does not block the others.
             self._call_soon(self._on_iteration)
         for _ in range(self._closed):
             waiting.popleft()()

@@ -18,10 +18,10 @@ MAX_DELAY_SECONDS: Final = 0.005
 
 
 class Flushes:
-    """The connections that wait for a write, in order.
+    """The queue of connections that are waiting to be flushed.
 
     Invariants:
-      1. While connections wait, `_on_iteration` is called in the next event-loop iteration.
+    1. While connections are waiting, `_on_iteration` is scheduled for the next iteration.
     """
 
     def __init__(
@@ -29,7 +29,7 @@ class Flushes:
     ) -> None:
         self._call_soon = call_soon
         self._clock = clock
-        # Each with the time at which it is overdue
+        # Each callback is paired with its deadline.
         self._waiting: deque[tuple[float, Callable[[], None]]] = deque()
         self._is_scheduled = False
 
@@ -51,6 +51,6 @@ class Flushes:
                 count += 1
                 waiting.popleft()[1]()
         finally:
-            # Also after an exception, so that one connection does not stop the others.
+            # Reschedule even after an exception, so that one connection cannot block the others.
             self._is_scheduled = False
             self._schedule()

@@ -1,6 +1,6 @@
-"""Forms in queries and bodies, read as `ParseForm` of Go up to 1.16 does.
+"""Parses forms in query strings and bodies, like `ParseForm` in Go 1.16 and earlier.
 
-Names and values stay bytes.
+Names and values remain bytes.
 """
 
 import re
@@ -14,13 +14,13 @@ FORM_TYPE: Final = b"application/x-www-form-urlencoded"
 FORM_METHODS: Final = frozenset((b"PUT", b"POST", b"PATCH"))
 # The largest form that Go reads.
 FORM_BYTES: Final = 10 << 20
-# Limits the memory and time that a form costs. No request needs more than a dozen fields.
+# Bounds the memory and time spent on a form. No request needs more than a dozen fields.
 MAX_FIELDS: Final = 1000
 _MEDIA_TYPE_BYTES: Final = 1024
 
 Fields: TypeAlias = dict[bytes, list[bytes]]
 
-# For long texts with many signs, `translate` is several times as fast as `replace`.
+# For long inputs with many matches, `translate` is several times faster than `replace`.
 _SPACES: Final = bytes.maketrans(b"+", b" ")
 _SEPARATORS: Final = bytes.maketrans(b";", b"&")
 _QUOTED_PRINTABLE: Final = bytes.maketrans(b"%", b"=")
@@ -33,20 +33,20 @@ _MEDIA_PARAMETER = re.compile(
 
 
 class FormError(Exception):
-    """The form or its content type is malformed. The text is Go's."""
+    """The form or its content type is malformed. The message matches Go's."""
 
 
 class BadEscape(FormError):
-    """Two hexadecimal digits must follow a percent sign."""
+    """A percent sign is not followed by two hexadecimal digits."""
 
     def __init__(self, escape: bytes) -> None:
         super().__init__(f'invalid URL escape "{escape.decode("utf-8", "replace")}"')
 
 
 def read_form(request: Request) -> Fields:
-    """Return the fields of the body, then of the query. Raises FormError.
+    """Return the fields of the body, followed by those of the query. Raises FormError.
 
-    The first value of a field counts.
+    If a field is repeated, its first value takes precedence.
     """
     decoded = request.form
     if decoded is not None:
@@ -63,7 +63,7 @@ def read_form(request: Request) -> Fields:
 
 
 def has_form(request: Request) -> bool:
-    """Tell whether the body is a form. Raises FormError."""
+    """Return whether the body is a form. Raises FormError."""
     if request.method not in FORM_METHODS:
         return False
     content_type = request.header(b"content-type")
@@ -111,11 +111,11 @@ def unquote(text: bytes) -> bytes:
     """Decode percent escapes. Raises BadEscape."""
     if 0x25 not in text:  # "%"
         return text
-    # Quoted-printable has "=" instead of "%", and its decoder is written in C. `unquote_to_bytes`
-    # takes a second for some megabytes.
+    # Quoted-printable uses "=" where URLs use "%", and its decoder is written in C, whereas
+    # `unquote_to_bytes` takes a second for a few megabytes.
     decoded = a2b_qp(text.replace(b"=", b"=3D").translate(_QUOTED_PRINTABLE))
-    # The decoder keeps malformed escapes, but drops a line end after a sign, and a sign at the end.
-    # The first four comparisons spare most long texts the others, which are ten times slower.
+    # The decoder keeps malformed escapes, but drops a "%" before a line break or at the very end.
+    # The first four checks let most long inputs skip the others, which are ten times slower.
     if (0x3D in decoded or 0x0A in text or 0x0D in text or text[-1] == 0x25) and (
         len(decoded) != len(text) - 2 * text.count(b"%") or b"%\n" in text or b"%\r" in text
     ):

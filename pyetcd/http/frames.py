@@ -4,13 +4,13 @@ from typing import Final
 
 PREFACE: Final = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 HEAD_BYTES: Final = 9
-# The largest payload that both sides accept without an agreement.
+# The largest payload that both sides accept without negotiation
 MAX_PAYLOAD: Final = 16384
 MAX_WINDOW: Final = (1 << 31) - 1
-# The windows of a new connection and its streams.
+# The initial flow-control window of a connection and of each stream
 DEFAULT_WINDOW: Final = 65535
 
-# The types of frames.
+# Frame types
 DATA: Final = 0
 HEADERS: Final = 1
 PRIORITY: Final = 2
@@ -22,14 +22,14 @@ GOAWAY: Final = 7
 WINDOW_UPDATE: Final = 8
 CONTINUATION: Final = 9
 
-# Flags. The type of the frame decides between ACK and END_STREAM.
+# Flags. ACK and END_STREAM share a bit, whose meaning depends on the frame type.
 ACK: Final = 0x01
 END_STREAM: Final = 0x01
 END_HEADERS: Final = 0x04
 PADDED: Final = 0x08
 HAS_PRIORITY: Final = 0x20
 
-# The codes of GOAWAY and RST_STREAM.
+# Error codes for GOAWAY and RST_STREAM
 NO_ERROR: Final = 0
 PROTOCOL_ERROR: Final = 1
 INTERNAL_ERROR: Final = 2
@@ -48,12 +48,12 @@ INITIAL_WINDOW_SIZE: Final = 4
 MAX_FRAME_SIZE: Final = 5
 MAX_HEADER_LIST_SIZE: Final = 6
 
-# Streams are identified by the four bytes that frames have. They sort like numbers.
+# Stream IDs are kept in their four-byte wire format, which sorts numerically.
 CONNECTION: Final = b"\x00\x00\x00\x00"
 
 
 class Http2Error(Exception):
-    """The client violates the protocol. The connection ends with this code and text."""
+    """A protocol violation by the client. The connection is closed with this code and text."""
 
     def __init__(self, code: int, text: str) -> None:
         super().__init__(code, text)
@@ -62,12 +62,12 @@ class Http2Error(Exception):
 
 
 def frame(kind: int, flags: int, stream_id: bytes, payload: bytes) -> bytes:
-    """Return a frame."""
+    """Return an encoded frame."""
     return frame_head(kind, flags, stream_id, len(payload)) + payload
 
 
 def frame_head(kind: int, flags: int, stream_id: bytes, size: int) -> bytes:
-    """Return what precedes `size` bytes of payload."""
+    """Return the header of a frame with `size` bytes of payload."""
     return (size << 16 | kind << 8 | flags).to_bytes(5, "big") + stream_id
 
 
@@ -85,12 +85,12 @@ def header_frames(flags: int, stream_id: bytes, block: bytes) -> bytes:
 
 
 def number(value: int) -> bytes:
-    """Return a number as frames have it: four bytes."""
+    """Encode a number as four big-endian bytes."""
     return value.to_bytes(4, "big")
 
 
 def check_control_frame(kind: int, flags: int, stream_id: bytes, size: int) -> None:
-    """Raise Http2Error if a client must not send this frame, whatever its payload contains."""
+    """Raise Http2Error if a frame's type, stream or size is invalid for a client."""
     if kind == WINDOW_UPDATE:
         if size != 4:
             raise _wrong_size("WINDOW_UPDATE")

@@ -1,8 +1,8 @@
-"""Reads the frames of one HTTP/2 connection, and starts its requests.
+"""Reads the frames of one HTTP/2 connection and starts its requests.
 
-Applications derive a class from `Http2Stream` (see `streams.py`). All other requests have the
-handlers of HTTP/1.1 (see `http2_request.py`). The listener switches a connection to HTTP/2 when its
-first bytes demand it.
+Applications can subclass `Http2Stream` (see `streams.py`). All other requests go to the HTTP/1.1
+handlers (see `http2_request.py`). The listener switches a connection to HTTP/2 if it starts with
+the HTTP/2 preface.
 """
 
 import asyncio
@@ -59,27 +59,27 @@ from pyetcd.http.protocol import Connections
 from pyetcd.http.streams import Http2Stream, Streams, peer_address
 from pyetcd.step_size import StepSize
 
-# Creates the stream of a new request. Returns None for an ordinary one.
+# Creates the stream for a new request, or returns None to leave it to the HTTP/1.1 handlers.
 OpenStream: TypeAlias = Callable[[Streams, bytes, dict[bytes, bytes]], Http2Stream | None]
 
-# Requests wait while so many cancelled ones are unfinished. Otherwise, a client could start any
-# number of them by cancelling each one at once.
+# New requests wait while this many cancelled ones are still running. Otherwise, a client could
+# start an unlimited number by cancelling each one immediately.
 _MAX_ABANDONED: Final = 1000
-# DATA frames without data, in one event-loop iteration.
+# The limit on empty DATA frames per event-loop iteration
 _MAX_EMPTY_FRAMES: Final = 1000
-# Requests of one connection that start in one event-loop iteration.
+# The number of requests that one connection may start per event-loop iteration
 _REQUESTS_PER_ITERATION: Final[StepSize] = 128
-# After input of this size, the rest waits for the next iteration, because uvloop can read megabytes
-# in one. Applications add the work that the size does not show.
+# Input beyond this size is deferred to the next iteration, because uvloop can read megabytes at
+# once. Applications add to the count for work that the input size does not reflect.
 _READ_BYTES_PER_ITERATION: Final[StepSize] = 256 << 10
-# What the work for a frame counts as, and that for the head or the cancellation of a request.
+# The cost, in equivalent bytes, of a frame and of opening or cancelling a request
 _FRAME_COST: Final = 64
 _HEAD_COST: Final = 1 << 10
-# A larger header block ends the connection. Smaller ones are decoded, also to refuse the request.
+# A larger header block closes the connection. Smaller ones are always decoded, even if rejected.
 _MAX_BLOCK_BYTES: Final = 256 << 10
 # How long the acknowledgement of a PING may wait for other output
 _PONG_SECONDS: Final = 0.02
-# The answer to a request whose headers are larger than HEADER_BYTES.
+# The response to a request whose headers exceed HEADER_BYTES
 _TOO_LARGE: Final[tuple[Field, ...]] = ((b":status", b"431"),)
 _LAST_PING: Final = b"shutdown"
 _SHUTDOWN_TEXT: Final = "the server is shutting down"
@@ -89,9 +89,9 @@ class Http2Connection:
     """One connection. It implements asyncio.Protocol, as the HTTP/1.1 `Connection` does.
 
     Invariants:
-      1. From `_position` on, `_partial` is empty, or an incomplete preface or frame. With
-         `_has_deferred`, complete frames come first, which wait for the next iteration.
-      2. `_continued` is not empty while a header block is incomplete.
+    1. `_partial[_position:]` is empty or holds an incomplete preface or frame. If `_has_deferred`
+       is set, that is preceded by complete frames that were deferred to the next iteration.
+    2. `_continued` is not empty while a header block is incomplete.
     """
 
     __slots__ = (
@@ -136,7 +136,7 @@ class Http2Connection:
         self._decoder = Decoder()
         self._partial = b""
         self._position = 0
-        # What the account is charged for `_partial` and `_block`
+        # The current charge for `_partial` and `_block`
         self._input_bytes = 0
         self._has_deferred = False
         self._has_preface = False
@@ -144,25 +144,28 @@ class Http2Connection:
         self._ignores_input = False
         # The highest stream that the client has opened.
         self._highest = CONNECTION
-        # The stream, the flags and the first parts of an incomplete header block.
+        # The stream ID of an incomplete header block, and its flags followed by the fragments so
+        # far
         self._continued = b""
         self._block = bytearray()
-        # Data that the connection's window does not have back yet.
+        # Bytes received since the last WINDOW_UPDATE for the connection
         self._received = 0
-        # Requests that were started in this event-loop iteration, and those that wait.
+        # The number of requests started in this event-loop iteration, and the queue of deferred
+        # ones
         self._started = 0
         self._waiting: deque[Http2Stream] = deque()
         self._reading_paused = False
         self._empty_frames = 0
-        # The acknowledgement of a PING. It joins the next write if a stream is open, because gRPC
-        # clients send a PING after most messages, and a write costs more than the rest of the work.
+        # The pending PING acknowledgement. If a stream is open, it is sent with the next write,
+        # because gRPC clients send a PING after most messages and an extra write would dominate the
+        # cost.
         self._pong = b""
         self._has_pong_timer = False
-        # The client knows that it should use another connection.
+        # The client has been told to use another connection.
         self._is_shutting_down = False
         # No new requests are accepted.
         self._is_draining = False
-        # Seconds for which the client has kept the connection waiting
+        # How long the connection has been waiting for the client
         self._waiting_seconds = 0
 
     # --- called by the transport ---
@@ -198,7 +201,7 @@ class Http2Connection:
             self._connections.on_empty()
 
     def data_received(self, data: bytes) -> None:
-        """Handle the frames that are complete with this data."""
+        """Handle all frames that this data completes."""
         if self._ignores_input:
             return
         self._begin_iteration()
@@ -221,7 +224,7 @@ class Http2Connection:
             if self._has_preface:
                 position = self._read_frames(data, position)
             if self._has_deferred:
-                # Without a copy, because thousands of iterations can follow.
+                # Avoid a copy, because draining the buffer can take thousands of iterations.
                 self._partial, self._position = data, position
             elif position < len(data):
                 self._partial, self._position = data[position:], 0
@@ -239,7 +242,7 @@ class Http2Connection:
         self._account.charge(change)
 
     def eof_received(self) -> bool:
-        """Close the connection; a client that closes its side has left."""
+        """Close the connection, because a half-close means that an HTTP/2 client is gone."""
         return False
 
     def pause_writing(self) -> None:
@@ -247,7 +250,7 @@ class Http2Connection:
         self._streams.is_paused = True
 
     def resume_writing(self) -> None:
-        """Continue, because the client has read the answers."""
+        """Resume sending, because the socket's write buffer has drained."""
         self._streams.is_paused = False
         self._account.count_socket(0)
         self._update_reading()
@@ -256,12 +259,12 @@ class Http2Connection:
     # --- called by the listener ---
 
     def check_timeout(self) -> None:
-        """Count one second, and drop the connection after a timeout."""
+        """Advance the timers by one second, and drop the connection if one has expired."""
         limits = self._shared.limits
         streams = self._streams
         streams.count_second()
         if self._waiting:
-            # Other clients may have read their responses.
+            # Memory may have been freed by other clients reading their responses.
             streams.schedule()
         if streams.is_paused:
             self._account.count_socket(self._transport.get_write_buffer_size())
@@ -280,17 +283,17 @@ class Http2Connection:
             self.abort()
 
     def _is_stalled(self) -> bool:
-        """Whether the socket is stuck, and no stream is left to decide how long to wait for it."""
+        """Return whether the socket is stuck and has no open stream whose timeout would apply."""
         streams = self._streams
         return streams.is_paused and not streams.open and not self._account.has_progress
 
     def shut_down(self) -> None:
-        """Close the connection after the answers to the started requests."""
+        """Close the connection gracefully, after responding to the requests in progress."""
         if self._is_shutting_down:
             return
         self._is_shutting_down = True
-        # Requests that are in flight arrive before the answer to the PING. Until then, they are
-        # accepted.
+        # Requests already in flight arrive before the PING is acknowledged, so keep accepting
+        # requests until then.
         self._send_goaway(number(MAX_WINDOW), NO_ERROR, _SHUTDOWN_TEXT)
         self._streams.send(frame(PING, 0, CONNECTION, _LAST_PING))
         self._end_streams()
@@ -308,7 +311,7 @@ class Http2Connection:
     # --- event-loop iterations ---
 
     def _on_iteration(self) -> None:
-        """Start requests that waited for this iteration, and send what there is."""
+        """Start the requests that were deferred to this iteration, and flush the output."""
         self._begin_iteration()
         try:
             while self._waiting and self._may_start():
@@ -321,16 +324,16 @@ class Http2Connection:
 
     def _begin_iteration(self) -> None:
         self._streams.hold()
-        # Again, because answers between two iterations count as well.
+        # Reset the counters again, because responses sent between iterations also add to them.
         self._started = self._empty_frames = self._streams.read_bytes = 0
 
     def _end_iteration(self) -> None:
-        """Send what there is, and schedule another iteration if more could be done."""
+        """Flush the output, and schedule another iteration if work remains."""
         streams = self._streams
         if self._pong and (streams.has_output or not self._can_hold_pong()):
             self._send_pong()
         streams.write()
-        # The limits of the next iteration begin here.
+        # From here on, work counts against the limits of the next iteration.
         self._started = streams.read_bytes = 0
         can_read = self._has_deferred and not self._is_held_up()
         if can_read or (self._waiting and self._may_start()):
@@ -340,7 +343,7 @@ class Http2Connection:
             self._transport.close()
 
     def _can_hold_pong(self) -> bool:
-        """Let the acknowledgement wait for the open streams, if a timer can limit the delay."""
+        """Return whether the acknowledgement may be delayed, and start its timer if so."""
         call_later = self._shared.call_later
         if call_later is None or not self._streams.open:
             return False
@@ -359,7 +362,7 @@ class Http2Connection:
         self._pong = b""
 
     def _may_start(self) -> bool:
-        """Whether another request can start in this iteration."""
+        """Return whether another request may start in this iteration."""
         return (
             self._started < _REQUESTS_PER_ITERATION
             and self._streams.read_bytes < _READ_BYTES_PER_ITERATION
@@ -368,7 +371,7 @@ class Http2Connection:
         )
 
     def _submit(self, stream: Http2Stream) -> None:
-        """Start a complete request in this iteration, or in one of the next."""
+        """Start a complete request now, or queue it for a later iteration."""
         if stream.upload is not None:
             stream.upload.complete()
         if self._waiting or not self._may_start():
@@ -382,10 +385,11 @@ class Http2Connection:
             stream.on_end()
 
     def _is_held_up(self) -> bool:
-        """Whether no frames are read, because responses pile up in the socket or requests wait.
+        """Return whether to stop reading, because the socket is backed up or requests are queued.
 
-        Large responses keep the socket full without getting this far, so they hold up no requests.
-        Reading also goes on if responses wait for a window, because the client has to enlarge it.
+        Large responses are paced and never fill the socket this far, so they don't block requests.
+        Reading also continues while responses are blocked by flow control, because only the
+        client's window updates can unblock them.
         """
         account = self._account
         return account.socket_bytes > WINDOW_BYTES or (
@@ -393,7 +397,7 @@ class Http2Connection:
         )
 
     def _update_reading(self) -> None:
-        """Pause reading while earlier input waits."""
+        """Pause reading while earlier input is still unprocessed, and resume afterwards."""
         must_pause = self._has_deferred or self._is_held_up() or self._account.awaits_turn
         if must_pause != self._reading_paused and not self._transport.is_closing():
             self._reading_paused = must_pause
@@ -411,7 +415,8 @@ class Http2Connection:
         self._streams.write()
         self._streams.cancel_all()
         if self._transport.can_write_eof():
-            # The client could not read the error if the connection closed while it sends.
+            # Only half-close, because a client that is still sending would otherwise miss the
+            # error.
             self._transport.write_eof()
         else:
             self._transport.close()
@@ -458,7 +463,7 @@ class Http2Connection:
                 raise Http2Error(PROTOCOL_ERROR, "incomplete header block")
             if kind == DATA:
                 self._on_data(stream_id, flags, payload)
-            elif kind == HEADERS and flags == END_HEADERS:  # the usual beginning of a request
+            elif kind == HEADERS and flags == END_HEADERS:  # the usual start of a request
                 self._on_block(stream_id, flags, payload)
             elif kind == HEADERS:
                 self._on_headers(stream_id, flags, payload)
@@ -469,7 +474,7 @@ class Http2Connection:
         return position
 
     def _on_data(self, stream_id: bytes, flags: int, payload: bytes) -> None:
-        # All data counts, also that of closed streams. Otherwise, the window would shrink forever.
+        # Count data for closed streams too, or the connection window would shrink permanently.
         size = len(payload)
         self._received += size
         if self._received >= CONNECTION_WINDOW // 2:
@@ -496,7 +501,7 @@ class Http2Connection:
         if stream.is_complete:
             self._submit(stream)
         else:
-            # Not for each message of a stream, because that would double the writes.
+            # Batch window updates, because sending one per message would double the writes.
             stream.received_bytes += size
             if stream.received_bytes >= STREAM_WINDOW // 2:
                 change = number(stream.received_bytes)
@@ -528,7 +533,7 @@ class Http2Connection:
             self._on_block(stream_id, block[0], block[1:])
 
     def _on_block(self, stream_id: bytes, flags: int, block: bytes) -> None:
-        """Handle a complete header block: a new request, or the end of one."""
+        """Handle a complete header block, which either opens a request or is its trailers."""
         self._streams.read_bytes += _HEAD_COST
         try:
             headers = self._decoder.decode(block)
@@ -553,7 +558,7 @@ class Http2Connection:
         if stream_id <= self._highest:
             if b":method" in headers:
                 raise Http2Error(PROTOCOL_ERROR, "a new request on an old stream")
-            return None  # trailers of a request that is over
+            return None  # trailers of a finished request
         if stream_id[3] & 1 == 0:
             raise Http2Error(PROTOCOL_ERROR, "streams of clients have odd numbers")
         self._highest = stream_id
@@ -578,7 +583,7 @@ class Http2Connection:
             return stream
         stream.on_refused()
         if stream.state == ENDING:
-            # Not even the refusal may wait for a window, because nothing is charged for it.
+            # The refusal must not wait for flow control, because its memory is not accounted for.
             stream.reset_with(ENHANCE_YOUR_CALM)
         return None
 
@@ -623,7 +628,7 @@ class Http2Connection:
             stream.enlarge_window(size)
 
     def _on_last_ping(self) -> None:
-        """Name the last request that is answered. The client repeats later ones elsewhere."""
+        """Announce the last stream that will be served. The client retries later ones elsewhere."""
         if self._is_shutting_down and not self._is_draining:
             self._is_draining = True
             self._send_goaway(self._highest, NO_ERROR, _SHUTDOWN_TEXT)
@@ -634,6 +639,6 @@ class Http2Connection:
             stream.on_shutdown()
 
     def _check_is_over(self, stream_id: bytes) -> None:
-        """Raise Http2Error unless the stream was open once. Late frames for it are ignored."""
+        """Raise Http2Error if the stream was never opened. Frames for closed ones are ignored."""
         if stream_id > self._highest or stream_id == CONNECTION:
             raise Http2Error(PROTOCOL_ERROR, "frame for a stream that is not open")

@@ -1,4 +1,4 @@
-"""Ordinary requests over HTTP/2, which have the same handlers as those of HTTP/1.1."""
+"""Serves plain HTTP requests over HTTP/2, using the same handlers as HTTP/1.1."""
 
 import asyncio
 from collections.abc import Callable
@@ -19,18 +19,18 @@ from pyetcd.http.response import (
 )
 from pyetcd.http.streams import Http2Stream, Streams
 
-# Parts of the request line, and the name of the server
+# Headers that are translated into the request line and the Host header
 _TRANSLATED = frozenset((b":method", b":scheme", b":authority", b":path", b"host"))
-# These belong to the connections of HTTP/1.
+# Connection-specific headers, which HTTP/2 forbids
 _DROPPED = frozenset((b"connection", b"transfer-encoding"))
 
 
 class RequestStream(Http2Stream):
-    """One request, until its answer is sent. It is also the connection of the request.
+    """The stream of one request. It also serves as that request's `RequestConnection`.
 
     Invariants:
-      1. `_incoming` is the request until its body is complete, and `_started` from then until its
-         answer is complete. Both are None after a refusal.
+    1. The request is in `_incoming` until its body is complete, and then in `_started` until its
+       response is complete. Both are None after a refusal.
     """
 
     __slots__ = ("_body", "_incoming", "_shared", "_size", "_started", "_transport")
@@ -75,14 +75,14 @@ class RequestStream(Http2Stream):
     # --- called by the HTTP/2 connection ---
 
     def on_data(self, data: bytes) -> None:
-        """Keep a part of the body."""
+        """Buffer a fragment of the body."""
         if self._incoming is not None:
             self._body += data
             received = len(self._body)
             if received > self._shared.limits.body_bytes:
                 self._refuse(request_head.Refused(413))
             elif not self.hold(len(data)) or (
-                # Twice its size, because handlers keep a decoded copy beside the body.
+                # Count the size twice, because handlers keep a decoded copy alongside the body.
                 received > BACKLOG_BYTES and not self.count_upload(received, 2 * self._size)
             ):
                 self.on_refused()
@@ -107,7 +107,7 @@ class RequestStream(Http2Stream):
             self.crash(bug)
 
     def on_reset(self) -> bool:
-        """Tell the handler that the client has left, if it wants to know."""
+        """Notify the handler of the cancellation, if it has registered a callback."""
         request, self._incoming = self._started, None
         if request is None or not (request.stream or request.on_disconnect):
             return request is not None
@@ -118,7 +118,7 @@ class RequestStream(Http2Stream):
         return False
 
     def on_shutdown(self) -> None:
-        """End a stream of events, or a request that waits for one."""
+        """Close an event stream, or reset a request that is waiting for an event."""
         request = self._started
         if request is None:
             return
@@ -130,7 +130,7 @@ class RequestStream(Http2Stream):
             request.stream.finish()
 
     def _notify(self, told: Request | StreamedResponse) -> None:
-        """Call `on_disconnect`, which may fail."""
+        """Call `on_disconnect`, and report any exception as a crash."""
         notify, told.on_disconnect = told.on_disconnect, None
         try:
             if notify is not None:
@@ -219,7 +219,7 @@ class RequestStream(Http2Stream):
         self._started = None
         self.finish(())
 
-    # --- StreamConnection: called by the stream of an answer ---
+    # --- StreamConnection: called by a streamed response ---
 
     @property
     def write_paused(self) -> bool:
@@ -231,7 +231,7 @@ class RequestStream(Http2Stream):
             self._started.stream.pause()
 
     def send_next(self) -> None:
-        """Send a frame, and fetch more from the response when all is sent."""
+        """Send a frame, and pull more from the response once the queue is empty."""
         super().send_next()
         if self._started is not None and self._started.stream is not None:
             self._started.stream.resume()
@@ -243,11 +243,11 @@ class RequestStream(Http2Stream):
         if self.abort():
             self.streams.open.pop(self.id, None)
             self.streams.send(frame(RST_STREAM, 0, self.id, number(INTERNAL_ERROR)))
-        # Later, because the caller may be iterating over its streams.
+        # Defer the callback, because the caller may be iterating over its streams.
         assert self._shared.call_soon is not None, "HTTP/2 needs an event loop"
         self._shared.call_soon(self._on_dropped)
 
     def _on_dropped(self) -> None:
         self.on_reset()
-        # Nobody works on the request any more.
+        # The handler has stopped working on the request.
         self._end()

@@ -24,7 +24,7 @@ from pyetcd.http.frames import (
 from pyetcd.http.hpack import HEADER_BYTES
 from pyetcd.http.streams import Streams
 
-# What a client may send before the server has read it: on one stream, and on all together.
+# How much unread data a client may send on one stream, and on the whole connection
 STREAM_WINDOW: Final = 1 << 20
 CONNECTION_WINDOW: Final = 16 << 20
 # A client can have thousands of watches, each with a stream of its own.
@@ -48,7 +48,7 @@ GREETING: Final = frame(
 
 
 def apply_settings(streams: Streams, payload: bytes) -> None:
-    """Apply and acknowledge a SETTINGS frame of the client. Raises Http2Error."""
+    """Apply and acknowledge a SETTINGS frame from the client. Raises Http2Error."""
     if len(payload) > _MAX_SETTINGS * 6:
         raise Http2Error(ENHANCE_YOUR_CALM, "too many settings")
     for start in range(0, len(payload), 6):

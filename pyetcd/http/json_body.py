@@ -1,6 +1,6 @@
-"""JSON in requests, read as Go's encoding/json reads it, and answers with a message in JSON.
+"""Parses JSON request bodies like Go's encoding/json, and sends JSON message responses.
 
-The case of names does not matter. Unknown names are ignored, and null means a missing field.
+Field names are case-insensitive. Unknown fields are ignored, and null counts as a missing field.
 """
 
 import json
@@ -12,30 +12,30 @@ from pyetcd.http.request import Request
 
 JSON_HEAD: Final = b"Content-Type: application/json\r\n"
 
-# Low, because a value can take a hundred times as much memory as its text.
+# The limit is low because a parsed value can take a hundred times as much memory as its JSON.
 MAX_BYTES: Final = 64 << 10
 # Go replaces unpaired surrogates as well.
 _SURROGATE: Final = r"[\ud800-\udfff]"
-# Finds brackets outside of strings, because it matches whole strings as well.
+# Also matches whole strings, so that brackets inside them are skipped.
 _BRACKETS: Final = re.compile(r'[\[\]{}]|"(?:[^"\\]|\\.)*"', re.DOTALL)
-# JSON has fewer white-space characters than `str.strip`.
+# JSON allows fewer whitespace characters than `str.strip` removes.
 _BLANKS: Final = " \t\r\n"
 
 
 class BadBody(Exception):
-    """The body is not the expected JSON. The text is nearly Go's."""
+    """The body is not the expected JSON. The message closely follows Go's."""
 
 
 def answer_message(request: Request, status: int, message: str, head: bytes = b"") -> None:
-    """Answer `{"message": ...}` without a newline, as etcd's HTTPError does."""
+    """Respond with `{"message": ...}` and no newline, as etcd's HTTPError does."""
     request.respond(status, JSON_HEAD + head, go_json({"message": message}).encode())
 
 
 def read_field(body: bytes, name: str, *, whole: bool = True, go_type: str = "struct") -> object:
-    """Return a field of the object in the body; None if it is missing. Raises BadBody.
+    """Return a field of the JSON object in the body, or None if missing. Raises BadBody.
 
-    Without `whole`, data after the object is ignored. `go_type` is the name of the object's type in
-    etcd's errors.
+    Unless `whole` is set, data after the object is ignored. `go_type` is the type name that etcd
+    uses for the object in error messages.
     """
     value = read_value(body, whole=whole)
     if value is not None and not isinstance(value, _Pairs):
@@ -68,7 +68,7 @@ def read_value(body: bytes, *, whole: bool = True) -> object:
 
 
 def fields_of(value: object, *names: str) -> list[object]:
-    """Return these fields of an object; None for missing ones. Raises BadBody."""
+    """Return the named fields of an object, with None for missing ones. Raises BadBody."""
     found: dict[str, object] = {name.casefold(): None for name in names}
     if value is not None:
         if not isinstance(value, _Pairs):
@@ -80,7 +80,7 @@ def fields_of(value: object, *names: str) -> list[object]:
 
 
 def to_text(value: object) -> str:
-    """Return a string; "" for null. Raises BadBody for other types."""
+    """Return a string value, or "" for null. Raises BadBody for other types."""
     if value is None:
         return ""
     if isinstance(value, str):
@@ -89,7 +89,7 @@ def to_text(value: object) -> str:
 
 
 def to_texts(value: object) -> list[str]:
-    """Return a list of strings; an empty one for null. Raises BadBody for other types."""
+    """Return a list of strings, which is empty for null. Raises BadBody for other types."""
     if value is None:
         return []
     if isinstance(value, list):
@@ -113,7 +113,7 @@ def kind_of(value: object) -> str:
 
 
 class _Pairs:
-    """The fields of an object, in order and with repeated names."""
+    """The fields of an object in their original order, including duplicates."""
 
     __slots__ = ("items",)
 
@@ -121,7 +121,7 @@ class _Pairs:
         self.items = items
 
 
-# Python's errors, and what Go says in these cases.
+# Maps Python's error messages to Go's wording.
 _WORDS: Final = {
     "Expecting value": "looking for beginning of value",
     "Expecting property name enclosed in double quotes": (
@@ -135,11 +135,11 @@ _WORDS: Final = {
 
 
 def _go_words(error: json.JSONDecodeError, text: str) -> str:
-    """Return Go's text for an error, except for misspelled literals and escapes."""
+    """Return Go's message for a syntax error. It differs for bad literals and escapes."""
     at = error.pos
     words = _WORDS.get(error.msg)
     if error.msg.startswith("Illegal trailing comma"):
-        # Python 3.13 and later name the comma, and Go the bracket after it.
+        # Python 3.13 and later report the comma, whereas Go reports the bracket after it.
         at = len(text) - len(text[at + 1 :].lstrip(_BLANKS))
     elif error.msg == "Expecting ',' delimiter":
         words = f"after {_container(text[:at])}"

@@ -1,7 +1,7 @@
 """Listening sockets and their connections.
 
-One timer serves all connections: every second it updates the Date header and looks for clients that
-have reached a timeout.
+A single timer serves all connections: every second, it updates the Date header and checks for
+clients that have timed out.
 """
 
 import asyncio
@@ -25,16 +25,16 @@ from pyetcd.http.tls_port import TlsPort
 from pyetcd.system.socket_options import try_options
 from raft.transport import addresses
 
-# Connections that the kernel may accept before the event loop does. A thousand watchers connect at
-# once when a member restarts. The kernel has a limit of its own.
+# The length of the accept queue, which the kernel may cap. It is large because a thousand watchers
+# may reconnect at once when a member restarts.
 BACKLOG = 4096
 # A client that does not complete the TLS handshake is disconnected after this time, because it
 # occupies a file descriptor.
 HANDSHAKE_SECONDS = 10.0
-# The same for a client that does not answer the end of the TLS connection.
+# The corresponding timeout for a client that does not acknowledge the TLS shutdown
 SHUTDOWN_SECONDS = 2.0
-# The data that the kernel takes before it can send it. If it took megabytes, small responses would
-# wait behind a large one, and a slow client would seem stalled for the seconds that they last.
+# The limit on unsent data in the kernel's buffer. With megabytes buffered there, small responses
+# would queue behind a large one, and a slow client would appear stalled while it drained them.
 UNSENT_BYTES = 128 << 10
 # The kernel detects an unreachable client after about a minute. TCP_USER_TIMEOUT is not among these
 # options, because Linux also applies it to a client that is alive but reads nothing.
@@ -48,7 +48,7 @@ KEEPALIVE_OPTIONS = {
 
 log = logging.getLogger(__name__)
 
-# How long a port that closes waits for a last request on each connection.
+# How long a closing listener waits for a final request on each connection
 LAST_REQUEST_SECONDS = 0.1
 
 # Receives the transport of a connection, and the bytes that were read from it.
@@ -56,15 +56,15 @@ TakeHttp2: TypeAlias = Callable[[asyncio.Transport, bytes], None]
 
 
 class ListenError(Exception):
-    """An address cannot be listened on. The text has the address and the reason."""
+    """Listening on an address failed. The message contains the address and the reason."""
 
 
 class Listener:
     """Serves HTTP on any number of sockets with one handler.
 
     Invariants:
-      1. After `close`, no socket, connection or timer is left. Only a client that was connecting
-         at that time is dropped some event-loop iterations later.
+    1. After `close`, no socket, connection or timer is left, except that a client that was
+       connecting at that moment is dropped a few event-loop iterations later.
     """
 
     def __init__(
@@ -77,10 +77,10 @@ class Listener:
         open_stream: OpenStream | None = None,
         take_http2: TakeHttp2 | None = None,
     ) -> None:
-        """`on_crash` receives exceptions of handlers. The default tells the event loop.
+        """Exceptions from handlers go to `on_crash`, or by default to the event loop.
 
-        `open_stream` can handle some requests of HTTP/2 in another way. `take_http2` replaces
-        HTTP/2: it receives each such connection, which is then no longer the listener's.
+        `open_stream` may take over individual HTTP/2 requests. `take_http2` replaces the HTTP/2
+        implementation: it takes ownership of every HTTP/2 connection.
         """
         self._clock = clock
         self._shared = Shared(handler, on_crash or _report, limits or Limits(), date_line(clock()))
@@ -104,10 +104,10 @@ class Listener:
         ssl: tls.SSLContext | None = None,
         requires_tls: bool = True,
     ) -> None:
-        """Accept connections on these bound sockets. It can be called again for others.
+        """Start accepting connections on bound sockets. May be called again with more.
 
-        With `ssl`, clients need TLS, unless `requires_tls` is false. Raises ListenError if another
-        socket, which was bound at the same time, listens on the address.
+        With `ssl`, clients must use TLS unless `requires_tls` is false. Raises ListenError if
+        another socket that was bound concurrently is already listening on the address.
         """
         loop = asyncio.get_running_loop()
         self._shared.call_soon = loop.call_soon
@@ -123,7 +123,7 @@ class Listener:
                 server = await loop.create_server(
                     connect, sock=bound, backlog=BACKLOG, start_serving=False
                 )
-                # Before the next step, which can be cancelled.
+                # Register the server first, because the next await may be cancelled.
                 self._servers.append(server)
                 await server.start_serving()
             else:
@@ -169,12 +169,12 @@ class Listener:
         self._connections.uploads.tick()
 
     def disconnect(self) -> None:
-        """End all streams, and close each connection after the answers to its requests."""
+        """Close all streams, and close each connection once its responses have been sent."""
         for connection in list(self._connections.open):
             connection.shut_down()
 
     async def close(self, *, grace_seconds: float) -> None:
-        """Stop accepting, wait for the answers to started requests, then drop all connections."""
+        """Stop accepting, wait for requests in progress, and then drop all connections."""
         await addresses.close_ports(self._servers)
         while self._tls_ports:
             await self._tls_ports.pop().close()
@@ -183,8 +183,8 @@ class Listener:
         empty = asyncio.Event()
         connections.on_empty = empty.set
         if connections.open and grace_seconds > LAST_REQUEST_SECONDS:
-            # If a connection closes while its client sends a request, the client does not know
-            # whether the request was executed. So busy clients learn of the end by an answer.
+            # If a connection closes while a request is in flight, the client cannot tell whether it
+            # was executed. Give busy clients a chance to learn of the shutdown from a response.
             with suppress(TimeoutError):
                 await asyncio.wait_for(empty.wait(), LAST_REQUEST_SECONDS)
         connections.is_closed = True
@@ -217,7 +217,7 @@ def _report(error: BaseException) -> None:
 
 
 def bind_tcp(host: str, port: int) -> socket.socket:
-    """Bind a TCP socket; the kernel chooses a port for 0. Raises ListenError."""
+    """Bind a TCP socket. Port 0 lets the kernel choose. Raises ListenError."""
     try:
         bound = addresses.bind_tcp(host, port)
     except OSError as error:
@@ -227,7 +227,7 @@ def bind_tcp(host: str, port: int) -> socket.socket:
 
 
 def _listen(bound: socket.socket) -> None:
-    """Let the kernel accept connections. uvloop does the same, but ignores errors."""
+    """Call `listen` explicitly, because uvloop ignores its errors."""
     try:
         bound.listen(BACKLOG)
     except OSError as error:
@@ -245,5 +245,5 @@ def bind_unix(path: str) -> socket.socket:
 
 
 def detect_lost_peer(bound: socket.socket) -> None:
-    """Let the kernel probe an idle connection. Accepted sockets inherit the options."""
+    """Enable TCP keepalive probes. Accepted sockets inherit the options."""
     try_options(bound, KEEPALIVE_OPTIONS)

@@ -1,4 +1,4 @@
-"""Decodes long forms in steps, because one of some megabytes can take a tenth of a second."""
+"""Decodes large forms in steps, because a few megabytes can take a tenth of a second."""
 
 from collections.abc import Generator, Iterator
 from typing import Final
@@ -20,19 +20,19 @@ from pyetcd.step_size import StepSize
 
 # Longer bodies are decoded in steps: `if is_long(request): scheduler.add(decode_first(...))`.
 _LONG_BYTES: Final[StepSize] = 1 << 20
-# Some milliseconds of work
+# A few milliseconds of work
 _STEP_BYTES: Final[StepSize] = 512 << 10
 
 
 def is_long(request: Request) -> bool:
-    """Tell whether a handler should call `decode_first` instead of `read_form`."""
+    """Return whether a handler should call `decode_first` instead of `read_form`."""
     return len(request.body) > _LONG_BYTES and request.form is None
 
 
 def decode_first(request: Request, handler: Handler) -> Work:
     """Decode the form in steps, and then call the handler.
 
-    There, `read_form` returns the fields at once.
+    The handler's call to `read_form` then returns immediately.
     """
     yield from _decode(request)
     handler(request)
@@ -43,7 +43,7 @@ def _decode(request: Request) -> Iterator[None]:
     size = 0
     try:
         is_form = has_form(request)
-        # Each copy of a long body takes some milliseconds, also the one that the caller has made.
+        # Every copy of a large body takes milliseconds, including the one the caller just made.
         yield
         pairs = split_fields(request.body) if is_form else []
         for pair in filter(None, pairs):
@@ -58,7 +58,7 @@ def _decode(request: Request) -> Iterator[None]:
                 size = 0
                 yield
         add_fields(fields, request.query)
-        yield  # because the handler also needs some milliseconds
+        yield  # the handler also needs a few milliseconds
         request.form = fields
     except FormError as error:
         request.form = error
@@ -68,14 +68,14 @@ def _unquote(text: bytes) -> Generator[None, None, bytes]:
     parts = []
     start = 0
     while len(text) - start > _STEP_BYTES:
-        # An escape has three bytes, and stays in one part.
+        # Never split a three-byte escape across two parts.
         end = start + max(_STEP_BYTES, 3)
         cut = text.find(b"%", end - 2, end)
         end = end if cut == -1 else cut
         try:
             parts.append(unquote_field(text[start:end]))
         except BadEscape:
-            unquote_field(text[start : end + 2])  # raises it with all of its characters
+            unquote_field(text[start : end + 2])  # re-raise with the complete escape
         start = end
         yield
     parts.append(unquote_field(text[start:]))

@@ -19,8 +19,8 @@ from pyetcd.http.uploads import Upload
 
 # A stream whose producer cannot wait, such as a v2 watch, fails when it gets this far ahead.
 MAX_BACKLOG_BYTES: Final = 16 << 20
-# How long a client may read nothing of a response. Watches have no limit, because they continue
-# from the history.
+# How long a client may go without reading any of a response. Watches have no limit, because they
+# resume from the history.
 UNREAD_SECONDS: Final = 600
 FOREVER: Final = 1 << 30
 
@@ -28,7 +28,7 @@ FOREVER: Final = 1 << 30
 OPEN: Final = 0  # accepts data
 ENDING: Final = 1  # its status, OK or an error, is fixed and follows the queued data
 DELIVERED: Final = 2  # the connection has all data and the status
-ABORTED: Final = 3  # the client has left, or the server has reset the stream
+ABORTED: Final = 3  # the client has disconnected, or the server has reset the stream
 
 # Events
 _END: Final = 0  # the producer is done, and data is still queued
@@ -47,13 +47,13 @@ _TRANSITIONS: Final[dict[int, dict[int, int]]] = {
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class Outbox:
-    """The sending side of one response. Each version of HTTP derives a class that writes it.
+    """The sending side of one response. Each HTTP version has a subclass that writes it.
 
     Invariants:
-      1. `queued_bytes` is the size of `_queue` from `_position` on; 0 if `_queue` is None.
-      2. It is in `account.waiting` while it has queued data.
-      3. `_deferred` is None unless a large response is being written.
-      4. In the states DELIVERED and ABORTED, its account is charged nothing for it.
+    1. `queued_bytes` is the size of `_queue` from `_position` onward, or 0 if `_queue` is None.
+    2. The outbox is in `account.waiting` while it has queued data.
+    3. `_deferred` is None unless a large response is being written.
+    4. In the DELIVERED and ABORTED states, nothing is charged to the account for this outbox.
     """
 
     __slots__ = (
@@ -80,22 +80,22 @@ class Outbox:
         self.patience_seconds = UNREAD_SECONDS
         self.queued_bytes = 0
         self.stalled_seconds = 0
-        # Set for a large HTTP/2 request, whose turn ends with this response
+        # Set for a large HTTP/2 request, whose upload slot is released with this response
         self.upload: Upload | None = None
         self._queue: deque[bytes] | None = None
         self._position = 0
-        # The first queued bytes, which came from a producer that had waited for the client
+        # The leading part of the queue that was written while the producer respected backpressure
         self._paced_bytes = 0
         self._held_bytes = 0
         # Whether the client has read any of this stream since the last tick
         self._has_progress = False
         self._is_awaited = False
-        # Messages that have to follow the large response, and what its current message still lacks
+        # Messages held back behind the large response, and the bytes that its current message lacks
         self._deferred: list[bytes] | None = None
         self._deferred_bytes = 0
         self._missing_bytes = 0
 
-    # --- implemented by the versions of HTTP ---
+    # --- implemented for each HTTP version ---
 
     def write_now(self, data: bytes) -> bool:
         """Pass data to the connection if it can take all of it; return whether it could."""
@@ -114,7 +114,7 @@ class Outbox:
         raise NotImplementedError
 
     def has_own_window(self) -> bool:
-        """Return whether the stream could send as soon as its connection can."""
+        """Return whether the stream's own flow-control window is open."""
         return True
 
     def window_bytes(self) -> int:
@@ -122,11 +122,11 @@ class Outbox:
         return WINDOW_BYTES
 
     def on_too_slow(self) -> None:
-        """End an open stream with an error, because its client reads too slowly."""
+        """Fail an open stream, because its client reads too slowly."""
         self.reset()
 
     def on_refused(self) -> None:
-        """End the stream with an error, because its request exceeds the budget."""
+        """Fail the stream, because its request exceeds the budget."""
         self.reset()
 
     # --- called by producers ---
@@ -138,7 +138,7 @@ class Outbox:
 
     @property
     def is_backlogged(self) -> bool:
-        """Whether the client should read what it was sent before it gets more."""
+        """Whether the client should drain earlier data before it is sent more."""
         account = self.account
         if not account.unsent or self.state != OPEN:
             return False
@@ -148,7 +148,7 @@ class Outbox:
 
     @property
     def has_room(self) -> bool:
-        """Whether the next piece of a large response may follow. If not, its timeout runs."""
+        """Whether more of a large response may be sent. If not, the stall timer is running."""
         is_ahead = self.state == OPEN and self.queued_bytes > self.window_bytes()
         self._is_awaited = is_ahead or self.is_backlogged
         return not self._is_awaited
@@ -159,7 +159,7 @@ class Outbox:
         return self.stalled_seconds >= STALLED_SECONDS
 
     def write_data(self, data: bytes) -> None:
-        """Send a whole message as soon as the client can take it."""
+        """Send a whole message, or queue it until the client can accept it."""
         if self.state != OPEN or not data:
             return
         if self._deferred is not None:
@@ -185,11 +185,11 @@ class Outbox:
             self._deferred = []
 
     def begin_message(self, size: int) -> None:
-        """Announce the size of the next message of that response."""
+        """Announce the size of the next message of the large response."""
         self._missing_bytes = size
 
     def write_pieces(self, pieces: list[bytes]) -> None:
-        """Send the next pieces of that message. The caller has waited for `has_room`."""
+        """Send further pieces of the current message. The caller must wait for `has_room`."""
         for data in pieces:
             if self.state == OPEN and data:
                 self._missing_bytes -= len(data)
@@ -198,19 +198,19 @@ class Outbox:
         self._paced_bytes = self.queued_bytes
 
     def write_piece(self, data: bytes) -> None:
-        """Queue a piece, so that the streams of a connection take turns."""
+        """Queue a piece, so that the streams of a connection are interleaved fairly."""
         self._enqueue(data)
 
     def end_large(self) -> None:
-        """Send the messages that have waited for the large response."""
+        """Send the messages that were held back behind the large response."""
         assert self.state != OPEN or not self._missing_bytes, "a message is shorter than announced"
         for data in self._take_deferred():
             self.write_data(data)
 
     def break_off(self) -> bool:
-        """Drop the rest of a large response and what waits behind it; False if there is none.
+        """Abandon the large response and the messages behind it. Return False if there is none.
 
-        No status can follow half of a message, so in that case the stream is reset.
+        A status cannot follow a partial message, so in that case the stream is reset.
         """
         if self._deferred is None:
             return False
@@ -225,7 +225,7 @@ class Outbox:
         self._advance(_END_DRAINED if self._queue is None else _END)
 
     def give_up(self, reason: str) -> None:
-        """Fail the stream, or reset it if its status is fixed already, and name the client."""
+        """Log the slow client and fail the stream, or reset it if its status is already fixed."""
         if self.state == OPEN or self.state == ENDING:
             self._log_failure(reason)
             self.stalled_seconds = 0
@@ -247,7 +247,7 @@ class Outbox:
         account.warn(text, reason, str(account.unsent))
 
     def hold(self, size: int) -> bool:
-        """Charge for memory until `release` or the end of the stream; False if it is refused."""
+        """Charge memory until `release` or the end of the stream. Return False if refused."""
         if self.state == OPEN or self.state == ENDING:
             if not self.account.admit(size):
                 return False
@@ -255,7 +255,7 @@ class Outbox:
         return True
 
     def release(self, size: int) -> None:
-        """Give back what `hold` has charged."""
+        """Release memory that was charged by `hold`."""
         if self.state == OPEN or self.state == ENDING:
             self._held_bytes -= size
             self.account.release(size)
@@ -283,20 +283,20 @@ class Outbox:
         return data
 
     def after_take(self) -> None:
-        """Complete a response whose last bytes were taken."""
+        """Complete the response if its last bytes have been taken."""
         if self._queue is None:
             self._advance(_DRAIN)
 
     def abort(self) -> bool:
-        """Discard everything, because the stream is broken; return False if it was over."""
+        """Discard all data of a broken stream. Return False if it had already finished."""
         return self._advance(_ABORT)
 
     def tick(self) -> None:
-        """Count one second, and give up if the client has read nothing for too long."""
+        """Advance the stall timer, and give up if the client has not read for too long."""
         account = self.account
-        # A stream that waits its turn on a busy connection is not stalled.
+        # A stream that is only queued behind others on a busy connection is not stalled.
         is_moving = self._has_progress or (account.has_progress and self.has_own_window())
-        # Nor is one whose window updates the server does not read.
+        # Neither is one whose window updates the server is currently not reading.
         is_moving = is_moving or account.awaits_turn
         self._has_progress = False
         if self._queue is None:
@@ -315,7 +315,7 @@ class Outbox:
         return deferred
 
     def _advance(self, event: int) -> bool:
-        """Change the state, and clean up in a final one; return False for an ignored event."""
+        """Apply an event, cleaning up in a final state. Return False if it is ignored."""
         state = _TRANSITIONS[self.state].get(event)
         if state is None:
             return False

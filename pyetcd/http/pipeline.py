@@ -1,8 +1,8 @@
-"""Starts the requests of one connection, and sends their answers in the same order.
+"""Starts the requests of one connection and sends their responses in the same order.
 
-`protocol.py` submits complete requests here, and requests write their answers here. Pipelined
-requests that change nothing overlap. Any other request waits for the answers to those before it
-(RFC 9112 9.3.2). The pipeline stops reading when too many requests wait.
+`protocol.py` submits complete requests here, and requests write their responses here. Pipelined
+requests with safe methods run concurrently. Any other request waits for the responses to all
+earlier ones (RFC 9112 9.3.2). The pipeline stops reading when too many requests are queued.
 """
 
 import asyncio
@@ -22,33 +22,33 @@ from pyetcd.http.uploads import Upload
 
 Handler: TypeAlias = Callable[[Request], None]
 
-# Methods that change nothing (RFC 9110 9.2.1).
+# Read-only methods (RFC 9110 9.2.1)
 SAFE_METHODS: Final = frozenset((b"GET", b"HEAD", b"OPTIONS"))
 _CHUNKED: Final = b"Transfer-Encoding: chunked\r\n"
 
 
 class Limits(NamedTuple):
-    """Limits for the connections, memory and time that clients use."""
+    """Limits on the connections, memory and time that clients may use."""
 
-    # Further connections are closed at once.
+    # Connections beyond this number are closed immediately.
     connections: int = 1 << 20
-    # Low, because a connection can have many waiting requests.
+    # Kept low because a connection can have many queued requests.
     head_bytes: int = 128 << 10
     # Larger than any valid form, because the API itself refuses forms that are too long.
     body_bytes: int = 16 << 20
     # The memory that all clients together can use; see `budget.py`.
     budget_bytes: int = DEFAULT_BUDGET_BYTES
-    # Unanswered requests of one connection.
+    # The limit on outstanding requests per connection
     pipelined: int = 32
     # An idle connection is closed after this time.
     idle_seconds: int = 300
-    # Time for a head, from its first byte, or from the start of the connection for the first
-    # head. Then time for the body.
+    # The timeouts for receiving a head and then a body. The first head is timed from the start of
+    # the connection, and later ones from their first byte.
     head_seconds: int = 30
     body_seconds: int = 300
-    # A client that has closed its side may have left. The server waits so long for its answer.
+    # How long a half-closed connection waits for its response, since the client may be gone
     half_open_seconds: int = 30
-    # After a refusal, the server still reads for this time, and discards the data.
+    # How long the server keeps reading and discarding input after a refusal
     linger_seconds: int = 2
 
 
@@ -57,32 +57,32 @@ class Shared:
     """The state that all connections of a listener share."""
 
     handler: Handler
-    # Receives exceptions of handlers.
+    # Receives exceptions raised by handlers.
     on_crash: Callable[[BaseException], None]
     limits: Limits
     # The current Date header line.
     date: bytes
     # Calls back in the next event-loop iteration; None before the listener starts.
     call_soon: Callable[[Callable[[], None]], object] | None = None
-    # Calls back after some seconds; None before the listener starts.
+    # Calls back after a delay in seconds; None before the listener starts.
     call_later: Callable[[float, Callable[[], None]], object] | None = None
-    # Closes connections whose clients have left; None before the listener starts.
+    # Closes the connections of disconnected clients; None before the listener starts.
     departures: Departures | None = None
     # Paces the writes of HTTP/2 streams; None before the listener starts.
     flushes: Flushes | None = None
-    # Receives a connection that begins with HTTP/2, and its first data. None refuses these.
+    # Takes over an HTTP/2 connection and its initial data. If None, HTTP/2 is refused.
     switch_to_http2: Callable[[asyncio.Transport, bytes], None] | None = None
 
 
 class Pipeline:
-    """The complete requests of one connection, until their answers are sent.
+    """The complete requests of one connection whose responses have not been sent yet.
 
     Invariants:
-      1. Answers are sent in the order of the requests.
-      2. `_pending` has the started requests whose answers are not sent. An unsafe request is alone.
-      3. `_backlog` has the requests that are not started. Reading stops at `Limits.pipelined`
-         requests or BACKLOG_BYTES.
-      4. After `on_connection_lost`, both are empty and `transport` is None.
+    1. Responses are sent in request order.
+    2. `_pending` holds the started requests. A request with an unsafe method is alone in it.
+    3. `_backlog` holds the requests that have not started. Reading pauses at `Limits.pipelined`
+       requests or BACKLOG_BYTES.
+    4. After `on_connection_lost`, both are empty and `transport` is None.
     """
 
     def __init__(
@@ -100,20 +100,20 @@ class Pipeline:
         self._is_closing = False
         # After a refusal, input is read and discarded.
         self.lingering = False
-        # The client has closed its side, and can still receive answers.
+        # The client has half-closed the connection and can still receive responses.
         self.is_half_open = False
-        # The client waits for 100 Continue.
+        # The client is waiting for 100 Continue.
         self.continue_due = False
-        # The client reads too slowly.
+        # The socket's write buffer is full.
         self.write_paused = False
         self._is_resume_due = False
         self.reading_paused = False
         # The rest of the last read is processed in the next event-loop iteration.
         self._has_deferred = False
-        # Seconds since an answer was sent, or the client received a part of one.
+        # Seconds since a response was sent or the client last read part of one
         self.stalled_seconds = 0
         self.account = Account(budget, self, is_secure=self.is_secure)
-        # The latest large request, until it is answered
+        # The most recent large request, until its response is sent
         self.upload: Upload | None = None
 
     # --- RequestConnection: called by requests and streams ---
@@ -136,11 +136,11 @@ class Pipeline:
 
     @property
     def has_left(self) -> bool:
-        """Whether the client has closed the connection, or its side of it."""
+        """Whether the client has closed or half-closed the connection."""
         return self.transport is None or self.is_half_open
 
     def hold_for(self, request: Request, size: int) -> bool:
-        """Charge for a request until its response is sent; return False if that is refused."""
+        """Charge memory until the request's response is sent. Return False if refused."""
         if request.held_bytes:
             if not self.account.admit(size):
                 return False
@@ -148,7 +148,7 @@ class Pipeline:
         return True
 
     def release_for(self, request: Request, size: int) -> None:
-        """Give back what `hold_for` has charged."""
+        """Release memory that was charged by `hold_for`."""
         if request.held_bytes:
             request.held_bytes -= size
             self.account.release(size)
@@ -156,7 +156,7 @@ class Pipeline:
     def respond(
         self, request: Request, status: int, head: bytes, body: bytes, *, is_chunked: bool
     ) -> None:
-        """Send a complete answer after those of earlier requests."""
+        """Send a complete response after those of earlier requests."""
         if request.is_plain and status not in BODYLESS:
             data = b"%b%b%b%b\r\n%b" % (
                 STATUS_LINES[status],
@@ -182,9 +182,9 @@ class Pipeline:
         head: bytes,
         on_disconnect: Callable[[], object] | None,
     ) -> StreamedResponse:
-        """Begin an answer after those of earlier requests."""
+        """Start a streamed response, which follows those of earlier requests."""
         if request.http10:
-            # HTTP/1.0 has no chunks, so only the end of the connection ends the body.
+            # HTTP/1.0 has no chunked encoding, so closing the connection delimits the body.
             request.keep_alive = False
         request.stream = stream = StreamedResponse(
             self,
@@ -201,7 +201,7 @@ class Pipeline:
         return stream
 
     def _head(self, request: Request, status: int, head: bytes, last: bytes) -> bytes:
-        """Return the head of an answer that needs more than the usual header lines."""
+        """Build the head of a response that cannot use the fast path in `respond`."""
         line = status_line(status, http10=request.http10)
         if not request.keep_alive:
             last += b"Connection: close\r\n"
@@ -230,12 +230,12 @@ class Pipeline:
             self.check_progress()
 
     def end_stream(self, stream: StreamedResponse) -> None:
-        """Go on with the next request, because the answer of the first one is complete."""
+        """Continue with the next request, because the current response is complete."""
         if self._pending and self._pending[0].stream is stream:
             self._go_on_after(self._pending[0])
 
     def drop(self) -> None:
-        """Break off a response, for which HTTP/1.1 has to drop the connection."""
+        """Abort a response. In HTTP/1.1, this requires dropping the connection."""
         self.abort()
 
     def abort(self) -> None:
@@ -248,29 +248,29 @@ class Pipeline:
 
     @property
     def is_idle(self) -> bool:
-        """Whether all requests are answered."""
+        """Whether no requests are outstanding."""
         return not self._pending and not self._backlog
 
     @property
     def can_stay_half_open(self) -> bool:
-        """Whether the server can still answer after the client has closed its side."""
+        """Whether the server can still respond after the client half-closes the connection."""
         return self.transport is not None and not self.is_secure
 
     @property
     def waits_for_events(self) -> bool:
-        """Whether some answer would need an event to end."""
+        """Whether any pending response cannot complete without an event."""
         return any(
             r.waits_for_event if r.stream is None else not r.stream.is_finite for r in self._pending
         )
 
     @property
     def has_stream(self) -> bool:
-        """Whether the first pending answer is being sent in pieces."""
+        """Whether the first pending response is being streamed."""
         return self._stream is not None
 
     @property
     def _stream(self) -> StreamedResponse | None:
-        """The answer to the first pending request if it is a stream."""
+        """The response to the first pending request, if it is streamed."""
         return self._pending[0].stream if self._pending else None
 
     def submit(self, request: Request) -> None:
@@ -297,7 +297,7 @@ class Pipeline:
         return True
 
     def resume_after_defer(self) -> None:
-        """Read again, because the deferred data is processed."""
+        """Resume reading now that the deferred data has been processed."""
         self._has_deferred = False
         self.read_on()
 
@@ -308,18 +308,18 @@ class Pipeline:
             self.transport.pause_reading()
 
     def read_on(self) -> None:
-        """Resume reading, unless a request still waits."""
+        """Resume reading unless a request is still queued."""
         if not self._backlog and not self._is_closing and not self.account.awaits_turn:
             self._resume_reading()
 
     def end_upload(self) -> None:
-        """Let other large requests have the turn of this connection."""
+        """Release this connection's upload slot for other large requests."""
         upload, self.upload = self.upload, None
         if upload is not None:
             upload.end()
 
     def advance(self) -> None:
-        """Send waiting answers and start waiting requests, as far as possible."""
+        """Send queued responses and start queued requests, as far as possible."""
         if self._advancing:
             return  # called from the loop below
         self._advancing = True
@@ -329,7 +329,7 @@ class Pipeline:
         self.read_on()
 
     def pause_writing(self) -> None:
-        """Start no more requests, because the client reads too slowly."""
+        """Stop starting requests, because the socket's write buffer is full."""
         self.write_paused = True
         self._is_resume_due = False
         stream = self._stream
@@ -338,9 +338,10 @@ class Pipeline:
         self.stalled_seconds = 0
 
     def resume_writing(self) -> None:
-        """Start requests again, because the client has read the answers."""
+        """Start requests again, because the socket's write buffer has drained."""
         self._is_resume_due = True
-        # Not now, because asyncio loses a connection twice if it is closed within this callback.
+        # Defer this, because asyncio calls `connection_lost` twice if we close inside this
+        # callback.
         if self._shared.call_soon is None:
             self._resume()
         else:
@@ -358,29 +359,29 @@ class Pipeline:
         self.advance()
 
     def check_progress(self) -> None:
-        """Note what the socket has not sent, and reset `stalled_seconds` if it is less now."""
+        """Record the size of the write buffer, and reset `stalled_seconds` if it has shrunk."""
         unsent = 0 if self.transport is None else self.transport.get_write_buffer_size()
         if unsent < self.account.socket_bytes:
             self.stalled_seconds = 0
         self.account.count_socket(unsent)
 
     def close_later(self) -> bool:
-        """Close the connection soon, because the client has left.
+        """Schedule closing the connection of a client that has disconnected.
 
-        Returns False if the caller can close it now.
+        Returns False if the caller may close it right away.
         """
         departures, transport = self._shared.departures, self.transport
         return departures is not None and transport is not None and departures.add(transport.close)
 
     def close_after_last_answer(self) -> None:
-        """Close the connection after the answer to the last submitted request."""
+        """Close the connection after the response to the last submitted request."""
         (self._backlog or self._pending)[-1].close_after_answer()
 
     def shut_down(self) -> None:
-        """Close the connection after the answers to the started requests.
+        """Close the connection gracefully, after responding to the requests in progress.
 
-        Streams of events end now, after a call of `on_disconnect`. The connection closes at once if
-        a handler still waits for an event.
+        Event streams are finished now, after a call to `on_disconnect`. The connection is closed
+        immediately if a handler is still waiting for an event.
         """
         self._backlog.clear()
         if not self._pending:
@@ -398,10 +399,10 @@ class Pipeline:
             self.end()
 
     def end(self, *, linger: bool = False) -> None:
-        """Close the connection when everything is sent.
+        """Close the connection once all output has been sent.
 
-        With `linger`, the client closes first. Otherwise unread input would reset the connection,
-        and the client might lose the answer.
+        With `linger`, wait for the client to close first. Otherwise, unread input would cause a TCP
+        reset, and the client might lose the response.
         """
         self._is_closing = True
         self._backlog.clear()
@@ -418,7 +419,7 @@ class Pipeline:
             transport.close()
 
     def on_connection_lost(self) -> None:
-        """Call `on_disconnect` of all unanswered requests and streams."""
+        """Call `on_disconnect` for every pending request and stream."""
         self.transport = None
         self._write = _drop
         self.account.close()
@@ -436,7 +437,7 @@ class Pipeline:
                 self.call(notify)
 
     def call(self, notify: Callable[[], object]) -> None:
-        """Call an `on_disconnect`, which may fail."""
+        """Call an `on_disconnect` callback, and report any exception as a crash."""
         try:
             notify()
         except Exception as exc:
@@ -468,7 +469,7 @@ class Pipeline:
             self.crash(exc)
 
     def _go_on_after(self, request: Request) -> None:
-        """Remove the first pending request, and go on with the next one."""
+        """Remove the first pending request and continue with the next one."""
         pending = self._pending
         pending.popleft()
         self.account.release(request.held_bytes)
@@ -482,7 +483,7 @@ class Pipeline:
             self.advance()
 
     def _step(self) -> bool:
-        """Send one answer or start one request; return False if nothing can be done."""
+        """Send one response or start one request. Return False if neither is possible."""
         if self._pending:
             first = self._pending[0]
             if first.answer is not None:

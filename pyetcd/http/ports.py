@@ -12,7 +12,7 @@ from raft.transport.addresses import is_path
 
 
 class Port(NamedTuple):
-    """A bound socket, and what clients may use there; at least one of the two."""
+    """A bound socket that accepts TLS, plain connections, or both."""
 
     socket: socket
     accepts_tls: bool
@@ -25,9 +25,9 @@ def bind(host: str, port: int) -> socket:
 
 
 def bind_urls(urls: Urls, closing: ExitStack) -> list[Port]:
-    """Bind each address once, also if it has an http and an https URL. Raises ListenError.
+    """Bind each address once, even if it has both an http and an https URL.
 
-    `closing` closes all sockets.
+    The sockets are registered with `closing`. Raises ListenError.
     """
     by_address: dict[tuple[str, int], list[str]] = {}
     for url in urls:
@@ -44,7 +44,7 @@ def bind_urls(urls: Urls, closing: ExitStack) -> list[Port]:
 
 
 async def serve(listener: Listener, ports: Iterable[Port], certificates: Certificates) -> None:
-    """Accept connections on some ports."""
+    """Start accepting connections on the given ports."""
     for port in ports:
         tls = certificates.server if port.accepts_tls else None
         await listener.start(port.socket, ssl=tls, requires_tls=not port.accepts_plain)

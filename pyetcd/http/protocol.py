@@ -1,7 +1,7 @@
-"""Reads requests from one connection, and submits them to its pipeline.
+"""Reads requests from one connection and submits them to its pipeline.
 
-A head is parsed when it is complete, so the answers do not depend on how TCP splits the data. There
-are no timers and tasks per connection: the listener calls `check_timeout` every second.
+A head is parsed only once it is complete, so responses do not depend on how TCP splits the data.
+Connections have no timers or tasks of their own: the listener calls `check_timeout` every second.
 """
 
 import asyncio
@@ -19,21 +19,21 @@ from pyetcd.http.response import TOO_MANY_REQUESTS, refusal
 from pyetcd.http.uploads import Upload, Uploads
 from pyetcd.step_size import StepSize
 
-# Requests of one connection that start in one event-loop iteration. A read can have thousands
-# of them, and other clients would have to wait.
+# The number of requests that one connection may start per event-loop iteration. A single read can
+# contain thousands, which would stall other clients.
 REQUESTS_PER_ITERATION: StepSize = 8
-# HTTP/2 begins with a request that HTTP/1.1 does not know, so that old servers refuse it.
+# The HTTP/2 preface starts with an invalid HTTP/1.1 request, so that older servers reject it.
 HTTP2_HEAD = b"PRI * HTTP/2.0\r\n\r\n"
 
 
 class AnyConnection(Protocol):
-    """What the listener needs of a connection, for any version of HTTP."""
+    """The interface that the listener needs from a connection of any HTTP version."""
 
     def check_timeout(self) -> None:
-        """Count one second, and drop the connection after a timeout."""
+        """Advance the timers by one second, and drop the connection if one has expired."""
 
     def shut_down(self) -> None:
-        """Close the connection after the answers to the started requests."""
+        """Close the connection gracefully, after responding to the requests in progress."""
 
     def abort(self) -> None:
         """Drop the connection."""
@@ -60,7 +60,7 @@ class Connection:
         self._request: Request | None = None
         self._body: Body | None = None
         self._ignores_input = False
-        # What the account is charged for the incomplete request, and the part of that for its head
+        # The current charge for the incomplete request, and the part of it for the head
         self._held_bytes = 0
         self._head_bytes = 0
         # Seconds since the start of the incomplete head or body.
@@ -71,7 +71,7 @@ class Connection:
     # --- called by the listener ---
 
     def check_timeout(self) -> None:
-        """Count one second, and drop the connection after a timeout."""
+        """Advance the timers by one second, and drop the connection if one has expired."""
         pipeline = self._pipeline
         pipeline.stalled_seconds += 1
         self._incomplete_seconds += 1
@@ -88,7 +88,7 @@ class Connection:
             # The server does not notice a disconnected client while reading is paused.
             limit = UNREAD_SECONDS
         elif not pipeline.is_idle:
-            # A pipelined request can begin to wait for events after the client has closed its side.
+            # A pipelined request may start waiting for events after the client has half-closed.
             if not pipeline.is_half_open or (pipeline.has_stream and not pipeline.waits_for_events):
                 return
             limit = limits.half_open_seconds
@@ -102,9 +102,9 @@ class Connection:
             self.abort()
 
     def shut_down(self) -> None:
-        """Close the connection after the answers to the started requests."""
+        """Close the connection gracefully, after responding to the requests in progress."""
         if self._request is not None and self._pipeline.is_idle:
-            # The body may be on its way, and then the client could not safely retry elsewhere.
+            # Let the body arrive, because the client could not safely retry the request elsewhere.
             self._request.close_after_answer()
             return
         self._ignores_input = True
@@ -120,13 +120,13 @@ class Connection:
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Create the pipeline."""
         connections = self._connections
-        # A cast, because uvloop's transports do not derive from asyncio's.
+        # The cast is needed because uvloop's transports do not derive from asyncio's.
         self._pipeline = Pipeline(
             self._shared, cast(asyncio.Transport, transport), connections.budget
         )
         connections.open.add(self)
         if connections.is_closed:
-            # The listener has accepted the connection just before it closed.
+            # The listener accepted this connection just before it closed.
             self.shut_down()
         elif len(connections.open) > self._shared.limits.connections:
             connections.dropped += 1
@@ -143,7 +143,7 @@ class Connection:
             connections.on_empty()
 
     def data_received(self, data: bytes) -> None:
-        """Start the requests that are complete with this data."""
+        """Start all requests that this data completes."""
         if self._ignores_input:
             return
         try:
@@ -154,10 +154,10 @@ class Connection:
             self._refuse(refused)
 
     def eof_received(self) -> bool:
-        """Handle a client that has closed its side; return whether to keep the connection.
+        """Handle a half-close by the client, and return whether to keep the connection open.
 
-        Pending requests are answered. If one of them waits for an event, the client has given up,
-        as for Go's CloseNotifier.
+        Pending requests still get their responses. If one of them is waiting for an event, the
+        client is assumed to have given up, as with Go's CloseNotifier.
         """
         self._ignores_input = True
         pipeline = self._pipeline
@@ -172,11 +172,11 @@ class Connection:
         return True
 
     def pause_writing(self) -> None:
-        """Start no more requests, because the client reads too slowly."""
+        """Stop starting requests, because the socket's write buffer is full."""
         self._pipeline.pause_writing()
 
     def resume_writing(self) -> None:
-        """Start requests again, because the client has read the answers."""
+        """Start requests again, because the socket's write buffer has drained."""
         self._pipeline.resume_writing()
 
     # --- reading ---
@@ -254,7 +254,7 @@ class Connection:
         return body_end
 
     def _switch_to_http2(self, data: bytes, position: int) -> bool:
-        """Leave the connection to HTTP/2 if the client begins with its preface."""
+        """Hand the connection over to HTTP/2 if the client starts with its preface."""
         switch, transport = self._shared.switch_to_http2, self._pipeline.transport
         if switch is None or transport is None or not data.startswith(HTTP2_HEAD, position):
             return False
@@ -265,16 +265,16 @@ class Connection:
         return True
 
     def _keep_incomplete_head(self) -> None:
-        """Count the kept part of a head. Raises Refused."""
+        """Check the size of the buffered partial head, and charge for it. Raises Refused."""
         head.check_size(self._head, self._shared.limits.head_bytes)
         self._count_incomplete(len(self._head))
 
     def _complete_head(self, data: bytes) -> bytes:
-        """Return the complete head and the data after it; nothing if the head is incomplete.
+        """Return the complete head and any following data, or b"" if it is still incomplete.
 
         Raises Refused.
         """
-        # The blank line may begin in the kept part.
+        # The blank line may start in the buffered part.
         position = max(0, len(self._head) - 2)
         self._head += data
         if head.find_end(self._head, position) == -1:
@@ -338,7 +338,7 @@ class Connection:
         self._held_bytes = 0
 
     def _refuse(self, refused: head.Refused) -> None:
-        """Answer a malformed request, and close the connection."""
+        """Send an error response for a malformed request, and close the connection."""
         self._ignores_input = True
         self._discard_incomplete()
         pipeline = self._pipeline
@@ -355,7 +355,7 @@ class Connections:
         self.open: set[AnyConnection] = set()
         self.budget = budget or ConnectionBudget()
         self.uploads = Uploads(self.budget)
-        # Those that were closed at once since the last log line, because too many were open.
+        # Connections dropped since the last warning because the connection limit was reached
         self.dropped = 0
         # The next request of each connection is its last one.
         self.is_ending = False

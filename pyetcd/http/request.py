@@ -1,6 +1,7 @@
-"""A request, and the functions that answer it.
+"""An HTTP request and the methods for responding to it.
 
-A handler calls `respond`, `respond_in_chunks` or `start_stream` once, during its own call or later.
+A handler calls exactly one of `respond`, `respond_in_chunks` and `start_stream`, either before it
+returns or later.
 """
 
 from collections.abc import Callable
@@ -9,12 +10,12 @@ from typing import Final, Protocol
 from pyetcd.http.budget import Account
 from pyetcd.http.response import BODYLESS, StreamedResponse
 
-# The header with the IDs of the proxies that a request has passed, separated by commas
+# The header with the comma-separated IDs of the proxies that a request has passed through
 PROXY_HEADER: Final = b"x-etcd-proxy"
 
 
 class RequestConnection(Protocol):
-    """The connection of a request, which knows the form of its answers."""
+    """The connection of a request, which encodes responses for its HTTP version."""
 
     account: Account
 
@@ -32,21 +33,21 @@ class RequestConnection(Protocol):
 
     @property
     def has_left(self) -> bool:
-        """Whether the client has closed the connection, or its side of it."""
+        """Whether the client has closed or half-closed the connection."""
 
     def crash(self, exc: BaseException) -> None:
         """Report a bug and drop the connection."""
 
     def hold_for(self, request: "Request", size: int) -> bool:
-        """Do what `Request.hold` says."""
+        """Implement `Request.hold`."""
 
     def release_for(self, request: "Request", size: int) -> None:
-        """Do what `Request.release` says."""
+        """Implement `Request.release`."""
 
     def respond(
         self, request: "Request", status: int, head: bytes, body: bytes, *, is_chunked: bool
     ) -> None:
-        """Send a complete answer. With `is_chunked`, the body consists of chunks."""
+        """Send a complete response. With `is_chunked`, the body is already chunk-encoded."""
 
     def start_stream(
         self,
@@ -55,15 +56,15 @@ class RequestConnection(Protocol):
         head: bytes,
         on_disconnect: Callable[[], object] | None,
     ) -> StreamedResponse:
-        """Begin an answer whose body follows later."""
+        """Start a response whose body is streamed later."""
 
 
 class Request:
-    """One complete request, to be answered once.
+    """One complete request, which must receive exactly one response.
 
     Invariants:
-      1. An answer has no effect after the client has disconnected.
-      2. `on_disconnect` is called at most once, and only before the answer.
+    1. Responding has no effect after the client has disconnected.
+    2. `on_disconnect` is called at most once, and only before the response.
     """
 
     def __init__(
@@ -79,38 +80,38 @@ class Request:
         self.method = method
         # Path and query as the client sent them.
         self.target = target
-        # Without percent escapes and query.
+        # Percent-decoded, without the query
         self.path = path
-        # With percent escapes.
+        # Still percent-encoded
         self.query = query
-        # Names are in lower case, and in the order of arrival.
+        # In the order received, with lowercase names
         self.headers = headers
         self.body = b""
         # Set by `pyetcd.http.long_form`: the decoded form, or its error.
         self.form: dict[bytes, list[bytes]] | Exception | None = None
         self.http10 = False
         self.keep_alive = True
-        # Header lines in front of those that the handler passes.
+        # Header lines to send before those that the handler passes
         self.extra_head = b""
-        # False if the answer needs more than the usual header lines of HTTP/1.1.
+        # False if the response needs more than the usual HTTP/1.1 header lines
         self.is_plain = method != b"HEAD"
-        # A handler that answers later can set this, to stop work when the client disconnects.
+        # A handler that responds later can set this to stop its work when the client disconnects.
         self.on_disconnect: Callable[[], object] | None = None
-        # Set this with `on_disconnect` if the answer needs no event. Then a client that has closed
-        # only its side still receives it, and a server that stops waits for it.
+        # Set this along with `on_disconnect` if the response does not depend on an event. A client
+        # that has half-closed then still receives it, and a graceful shutdown waits for it.
         self.is_finite = False
         self.answered = False
-        # An answer that waits for those of earlier requests.
+        # An encoded response that is queued behind those of earlier requests
         self.answer: bytes | None = None
         self.stream: StreamedResponse | None = None
-        # Takes the place of a malformed request.
+        # Whether this is a placeholder for a malformed request
         self.is_refusal = False
-        # What a connection of HTTP/1.1 is charged for it until its response is sent
+        # The memory charged to an HTTP/1.1 connection for this request until its response is sent
         self.held_bytes = 0
 
     @classmethod
     def refused(cls, connection: RequestConnection, answer: bytes) -> "Request":
-        """Return a request that takes the place of a malformed one, and has this answer."""
+        """Return a placeholder for a malformed request, with its error response attached."""
         request = cls(connection, b"", b"", b"", b"", ())
         request.is_refusal = True
         request.keep_alive = False
@@ -120,7 +121,7 @@ class Request:
 
     @property
     def waits_for_event(self) -> bool:
-        """Whether the answer has not begun, and would need an event."""
+        """Whether the response has not started and depends on an event."""
         return self.on_disconnect is not None and not self.is_finite
 
     @property
@@ -141,21 +142,21 @@ class Request:
 
     @property
     def has_left(self) -> bool:
-        """Whether the client has closed the connection, or its side of it.
+        """Whether the client has closed or half-closed the connection.
 
-        Then a write is no longer worth a retry. An answer can still arrive.
+        If so, a write is no longer worth retrying, although a response may still be delivered.
         """
         return self._connection.has_left
 
     def header(self, name: bytes) -> bytes | None:
-        """Return the first value of a header, whose name is given in lower case."""
+        """Return the first value of a header. `name` must be lowercase."""
         for key, value in self.headers:
             if key == name:
                 return value
         return None
 
     def crash(self, error: BaseException) -> None:
-        """Report a bug that prevents the answer, and drop the connection."""
+        """Report a bug that prevents a response, and drop the connection."""
         self._connection.crash(error)
 
     def hold(self, size: int) -> bool:
@@ -167,15 +168,15 @@ class Request:
 
     @property
     def account(self) -> Account:
-        """What the connection of this request is charged for."""
+        """The memory account of this request's connection."""
         return self._connection.account
 
     def release(self, size: int) -> None:
-        """Give back what `hold` has charged."""
+        """Release memory that was charged by `hold`."""
         self._connection.release_for(self, size)
 
     def respond(self, status: int, head: bytes = b"", body: bytes = b"") -> None:
-        """Answer with a complete body.
+        """Respond with a complete body.
 
         `head` contains whole header lines. Content-Length, Date and Connection are added.
         """
@@ -185,16 +186,16 @@ class Request:
         self._connection.respond(self, status, head, body, is_chunked=False)
 
     def respond_in_chunks(self, status: int, head: bytes, framed: bytes) -> None:
-        """Answer with all chunks of a body, of which the last one is LAST_CHUNK."""
+        """Respond with a complete chunk-encoded body, which must end with LAST_CHUNK."""
         self._begin_body(status)
         self._connection.respond(self, status, head, framed, is_chunked=True)
 
     def start_stream(
         self, status: int, head: bytes = b"", on_disconnect: Callable[[], object] | None = None
     ) -> StreamedResponse:
-        """Send the head of an answer; the returned stream sends the body.
+        """Send the response head, and return a stream for writing the body.
 
-        `on_disconnect` is called once if the client disconnects, or the server stops, before the
+        `on_disconnect` is called once if the client disconnects or the server stops before the
         stream is finished.
         """
         self._begin_body(status)
@@ -207,16 +208,16 @@ class Request:
         self.on_disconnect = None
 
     def add_head(self, lines: bytes) -> None:
-        """Add whole header lines to the answer, in front of the handler's own."""
+        """Add whole header lines to the response, ahead of the handler's own."""
         self.extra_head += lines
         self.is_plain = False
 
     def set_http10(self) -> None:
-        """Answer in HTTP/1.0."""
+        """Use HTTP/1.0 for the response."""
         self.http10 = True
         self.is_plain = False
 
     def close_after_answer(self) -> None:
-        """Close the connection after the answer."""
+        """Close the connection after the response."""
         self.keep_alive = False
         self.is_plain = False

@@ -1,7 +1,7 @@
-"""Parses request heads with pure functions.
+"""Pure functions that parse request heads.
 
-They refuse everything that a proxy in front of this server might read in another way, because an
-attacker could use the difference to smuggle a second request past the proxy.
+They reject anything that a proxy in front of this server might interpret differently, because an
+attacker could exploit the difference to smuggle a second request past the proxy.
 """
 
 import re
@@ -16,14 +16,14 @@ from pyetcd.http.request import Request, RequestConnection
 LINE_BYTES: Final = 64 << 10
 # Limits the memory for headers.
 MAX_HEADERS: Final = 1000
-# Two requests rarely have the same headers if these are longer.
+# Longer header blocks are not cached, because they rarely repeat.
 _CACHED_BYTES: Final = 1024
-# The characters of methods and header names, and those that targets and header values cannot have.
+# The characters allowed in methods and header names, and those forbidden in targets and values
 _TOKEN: Final = b"!#$%&'*+-.^_`|~" + string.digits.encode() + string.ascii_letters.encode()
 _NOT_IN_TARGETS: Final = bytes((*range(0x21), 0x7F))
 _NOT_IN_VALUES: Final = bytes((*range(0x09), *range(0x0A, 0x20), 0x7F))
 
-# Finds bare line feeds as well. `read` refuses them, and the client need not wait for a timeout.
+# Also matches bare line feeds, so that `read` rejects them instead of the client timing out.
 _END = re.compile(rb"\n\r?\n")
 _BLANK_LINES = re.compile(rb"[\r\n]*")
 _VERSION = re.compile(rb"HTTP/\d\.\d")
@@ -34,7 +34,7 @@ _ONCE: Final = (b"host", b"content-length", b"transfer-encoding", b"expect")
 
 
 class Refused(Exception):
-    """The request is malformed. The answer has this status and closes the connection."""
+    """The request is malformed. The server responds with this status and disconnects."""
 
     def __init__(self, status: int, detail: bytes = b"") -> None:
         super().__init__(status, detail)
@@ -43,7 +43,7 @@ class Refused(Exception):
 
 
 class Headers:
-    """The headers of a request, with those parsed that concern body and connection."""
+    """A request's headers, with those that affect the body and the connection parsed."""
 
     def __init__(self, items: tuple[tuple[bytes, bytes], ...]) -> None:
         """Raises Refused."""
@@ -52,7 +52,7 @@ class Headers:
         self.length = 0
         self.is_chunked = False
         self.expects_continue = False
-        # The words of the Connection headers, in lower case.
+        # The lowercase tokens of the Connection headers
         self.connection: frozenset[bytes] = frozenset()
         seen: dict[bytes, bytes] = {}
         words: list[bytes] = []
@@ -65,7 +65,7 @@ class Headers:
                     raise Refused(400)
                 seen[name] = value
         if words:
-            # Once, because a client can send a thousand of these headers.
+            # Build the set only once, because a client can send a thousand of these headers.
             self.connection = frozenset(word.strip(b" \t") for word in words)
         if seen:
             self._read(seen)
@@ -104,7 +104,7 @@ def find_end(data: bytes | bytearray, position: int) -> int:
 
 
 def check_size(head: bytes | bytearray, limit: int) -> None:
-    """Raise Refused for a head, perhaps incomplete, that is too long or no HTTP."""
+    """Raise Refused if a possibly incomplete head is too long or is not HTTP."""
     if head[0] not in _TOKEN:
         raise Refused(400)  # such as the first byte of TLS
     if len(head) > limit or (len(head) > LINE_BYTES and head.find(b"\n", 0, LINE_BYTES) == -1):
@@ -138,7 +138,7 @@ def read(head: bytes, limit: int, connection: RequestConnection) -> tuple[Reques
 def create(
     connection: RequestConnection, method: bytes, target: bytes, headers: Headers
 ) -> Request:
-    """Return a request to a target. Raises Refused."""
+    """Validate the method and target, and build the request. Raises Refused."""
     if not (method and target) or method.translate(None, _TOKEN):
         raise Refused(400)
     if target.translate(None, _NOT_IN_TARGETS) != target:
@@ -153,7 +153,7 @@ def create(
 
 
 def _read_headers(block: bytes) -> Headers:
-    """Parse header lines that a blank line follows. Raises Refused."""
+    """Parse a block of header lines that ends with a blank line. Raises Refused."""
     if len(block) > _CACHED_BYTES or b"authorization" in block.lower():
         return _parse_headers(block)  # the cache must not contain passwords
     return _cached_headers(block)
@@ -178,7 +178,8 @@ def read_header(line: bytes) -> tuple[bytes, bytes]:
     if not colon:
         raise Refused(400)
     check_header(name, value)
-    # A tab at the end stays, so that a coding like "chunked\t" is refused. Some proxies ignore it.
+    # Keep a trailing tab, so that a coding like "chunked\t", which some proxies ignore, is
+    # rejected.
     return name.lower(), value.lstrip(b" \t").rstrip(b" ")
 
 

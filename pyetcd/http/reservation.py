@@ -1,4 +1,4 @@
-"""Lets responses that need much memory take turns, so that none of them has to be refused.
+"""Queues responses that need a lot of memory, so that none of them has to be refused.
 
 This module is not compiled, because a reservation is released when it is garbage collected.
 """
@@ -8,24 +8,24 @@ from typing import Final
 from pyetcd.http.budget import WINDOW_BYTES, Account, ConnectionBudget
 from pyetcd.scheduler import Recipient
 
-# What a large response needs for a page of keys and the piece that is being encoded
+# The memory that a large response needs for one page of keys and the piece being encoded
 _ENCODER_BYTES: Final = 32 << 10
-# What it buffers while the budget is congested, and what the socket of its connection does
+# How much a response, and the socket of its connection, buffer while the budget is congested
 _BUFFER_BYTES: Final = 32 << 10
 _SOCKET_BYTES: Final = 80 << 10
 
 
 class Reservation:
-    """Memory for encoding a response, and for what it collects, such as the keys of a sorted range.
+    """Memory for encoding a response and for what it collects, such as a sorted range's keys.
 
-    Work yields a reservation to the scheduler, which resumes the work once it has been granted.
-    It lasts until `release`, or until nothing refers to this object.
+    Work yields a reservation to the scheduler, which resumes the work once it has been granted. The
+    reservation lasts until it is released or garbage-collected.
     """
 
     def __init__(
         self, account: Account, collected_bytes: int, client: Recipient, *, is_short: bool = False
     ) -> None:
-        """A response that `is_short` ends soon, and does not wait for long ones."""
+        """A response marked `is_short` finishes quickly and does not queue behind long ones."""
         self._account = account
         self._collected_bytes = collected_bytes
         self._client = client
@@ -36,7 +36,7 @@ class Reservation:
 
     @property
     def has_room(self) -> bool:
-        """Whether the memory has been granted, or the client has left."""
+        """Whether the memory has been granted or the client has disconnected."""
         if self._granted_by is not None or self._client.is_closed:
             return True
         account, budget = self._account, self._account.budget
@@ -45,8 +45,8 @@ class Reservation:
         if self._must_wait() or (self._collected_bytes > available and budget.collectors):
             budget.is_wanted = True
             return False
-        # One at a time may collect more than the budget has. That is a fraction of what the keys
-        # themselves count towards the storage quota.
+        # One response at a time may collect more than the budget allows. The excess is only a
+        # fraction of what the keys themselves count against the storage quota.
         self._size = _ENCODER_BYTES + min(self._collected_bytes, available)
         self._buffer_bytes = _BUFFER_BYTES + (0 if account.reservations else _SOCKET_BYTES)
         self._granted_by = budget
@@ -58,8 +58,8 @@ class Reservation:
     def _must_wait(self) -> bool:
         """Return whether responses of this kind have used up their share of the budget.
 
-        Each kind leaves room for the next, so that neither a greedy connection nor slow lists can
-        hold up a watch event or a single value.
+        Each kind leaves some memory for the next, so that neither a greedy connection nor slow
+        range reads can hold up a watch event or a single value.
         """
         account, budget = self._account, self._account.budget
         if account.reservations and account.unsent > WINDOW_BYTES:
@@ -69,7 +69,7 @@ class Reservation:
         return budget.spare < 0 and budget.is_congested and budget.unsent > 0
 
     def release(self) -> None:
-        """Give the memory back. A second call does nothing."""
+        """Release the memory. A second call does nothing."""
         if self._granted_by is not None:
             self._granted_by.collectors -= self._collected_bytes > 0
             self._granted_by = None

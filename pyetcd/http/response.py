@@ -1,4 +1,4 @@
-"""Answers as bytes: status lines, header lines, chunks, and streams of chunks."""
+"""Encodes responses: status lines, header lines, chunks, and chunked streams."""
 
 from collections.abc import Callable, Mapping
 from typing import Final, Protocol
@@ -48,17 +48,17 @@ STATUS_LINES: Final[Mapping[int, bytes]] = {
     status: b"HTTP/1.1 %d %b\r\n" % (status, REASONS.get(status, b"status code %d" % status))
     for status in range(100, 600)
 }
-# Answers with these statuses have no body and no Content-Length (RFC 9110 8.6).
+# Responses with these statuses have no body and no Content-Length (RFC 9110 8.6).
 BODYLESS: Final = frozenset((204, 304))
 
 CONTINUE: Final = b"HTTP/1.1 100 Continue\r\n\r\n"
 LAST_CHUNK: Final = b"0\r\n\r\n"
 TEXT_PLAIN: Final = b"Content-Type: text/plain; charset=utf-8\r\n"
-# The reason for refusing a request that exceeds the budget of its client, in etcd's words
+# etcd's error message, used for requests that exceed their client's budget
 TOO_MANY_REQUESTS: Final = b"etcdserver: too many requests"
 # The header lines of Go's http.Error.
 ERROR_HEAD = TEXT_PLAIN + b"X-Content-Type-Options: nosniff\r\n"
-# The most that a stream passes to its connection at once, when the client has been slow
+# The largest single write when a stream drains the data queued for a slow client
 _WRITE_BYTES: Final = 256 << 10
 
 
@@ -67,23 +67,23 @@ class StreamConnection(Protocol):
 
     @property
     def write_paused(self) -> bool:
-        """Whether it takes no data until it calls `StreamedResponse.resume`."""
+        """Whether the connection accepts no data until it calls `StreamedResponse.resume`."""
 
     def has_own_window(self) -> bool:
         """See `Outbox.has_own_window`."""
 
     def write(self, data: bytes) -> None:
-        """Send some bytes."""
+        """Write data to the connection."""
 
     def end_stream(self, stream: "StreamedResponse") -> None:
-        """Go on with the next response, because this one is complete."""
+        """Continue with the next response, because this one is complete."""
 
     def drop(self) -> None:
-        """Break off the response. `StreamedResponse.on_disconnect` is called later."""
+        """Abort the response. `StreamedResponse.on_disconnect` is called later."""
 
 
 class StreamedResponse(Outbox):
-    """A response of HTTP/1.1 whose body is sent in pieces.
+    """An HTTP/1.1 response whose body is sent in pieces.
 
     Nothing is sent before `open`, because the responses to earlier requests come first.
     """
@@ -103,16 +103,16 @@ class StreamedResponse(Outbox):
         # False for HEAD, whose response has no body.
         self._body = body
         self.is_opened = False
-        # Opened, and the connection takes data
+        # Whether the stream is open and the connection accepts data
         self._is_flowing = False
-        # Called once if the client disconnects, or right before the server ends the stream, unless
-        # the stream is finished. In the second case, the function can still write.
+        # Called once if the client disconnects, or just before the server closes an unfinished
+        # stream. In the latter case, the callback can still write.
         self.on_disconnect = on_disconnect
-        # Set this if the response needs no further events to end. Then a client that has closed
-        # only its side still receives the rest, and a server that stops waits for the end.
+        # Set this if the response can complete without further events. A client that has
+        # half-closed then still receives the rest, and a graceful shutdown waits for it.
         self.is_finite = False
 
-    # --- called by handlers; there is no effect after the stream is closed ---
+    # --- called by handlers; these do nothing once the stream is closed ---
 
     def write(self, payload: bytes) -> None:
         """Send one chunk with this payload."""
@@ -120,20 +120,20 @@ class StreamedResponse(Outbox):
             self.write_data(chunk(payload) if self._chunked else payload)
 
     def write_chunk(self, framed: bytes) -> None:
-        """Send one or more chunks that `chunk` has made. Many streams can share them."""
+        """Send one or more chunks encoded by `chunk`, which many streams can share."""
         if self._body:
             self.write_data(framed if self._chunked else unframed(framed))
 
     def framing(self, size: int) -> tuple[bytes, bytes]:
-        """Return what precedes and follows a chunk of this size that is written in pieces."""
+        """Return the prefix and suffix for a chunk of this size that is written in pieces."""
         return (b"%x\r\n" % size, b"\r\n") if self._chunked else (b"", b"")
 
     def write_pieces(self, pieces: list[bytes]) -> None:
-        # Each piece would be a system call of its own.
+        # Join the pieces to avoid one system call per piece.
         super().write_pieces([b"".join(pieces)])
 
     def finish_with(self, framed: bytes) -> None:
-        """Send the remaining chunks, of which the last one is LAST_CHUNK."""
+        """Send the remaining chunks, which must end with LAST_CHUNK."""
         self.write_chunk(framed)
         if self.state == OPEN:
             self.on_disconnect = None
@@ -144,14 +144,14 @@ class StreamedResponse(Outbox):
         self.finish_with(LAST_CHUNK)
 
     def reset(self) -> None:
-        """Break off the response, so that the client does not take it for complete."""
+        """Abort the response, so that the client does not mistake it for a complete one."""
         if self.abort():
             self._connection.drop()
 
     # --- called by the connection ---
 
     def open(self) -> None:
-        """Start to send, because the responses to earlier requests are sent."""
+        """Start sending, now that the responses to earlier requests have been sent."""
         self.is_opened = True
         self.resume()
 
@@ -189,12 +189,12 @@ class StreamedResponse(Outbox):
 
 
 def chunk(payload: bytes) -> bytes:
-    """Return a chunk; nothing for an empty payload, because an empty chunk ends the body."""
+    """Encode a chunk. An empty payload gives b"", because an empty chunk ends the body."""
     return b"%x\r\n%b\r\n" % (len(payload), payload) if payload else b""
 
 
 def unframed(framed: bytes) -> bytes:
-    """Return the payload of some chunks, for HTTP/1.0."""
+    """Strip the chunk framing, for protocols without chunked encoding."""
     payloads = []
     position = 0
     while position < len(framed):
@@ -207,18 +207,18 @@ def unframed(framed: bytes) -> bytes:
 
 def date_line(seconds: float) -> bytes:
     """Return the Date header line for a Unix time."""
-    # English names, because pyetcd sets no locale.
+    # Day and month names are English, because pyetcd never sets a locale.
     return strftime("Date: %a, %d %b %Y %H:%M:%S GMT\r\n", gmtime(seconds)).encode()
 
 
 def status_line(status: int, *, http10: bool) -> bytes:
-    """Return the first line of an answer."""
+    """Return the status line of a response."""
     line = STATUS_LINES[status]
     return b"HTTP/1.0" + line[8:] if http10 else line
 
 
 def refusal(status: int, detail: bytes, date: bytes) -> bytes:
-    """Return the complete answer to a malformed request, which closes the connection."""
+    """Return the complete response to a malformed request, which closes the connection."""
     text = refusal_text(status, detail)
     return b"%b%b%bConnection: close\r\nContent-Length: %d\r\n\r\n%b" % (
         STATUS_LINES[status],
@@ -230,5 +230,5 @@ def refusal(status: int, detail: bytes, date: bytes) -> bytes:
 
 
 def refusal_text(status: int, detail: bytes) -> bytes:
-    """Return the body of that answer."""
+    """Return the body of the response to a malformed request."""
     return b"%d %b" % (status, REASONS[status]) + (b": " + detail if detail else b"")

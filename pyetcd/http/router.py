@@ -22,9 +22,9 @@ class Route(NamedTuple):
 
     # A pattern that ends with "/" matches every path below it; others match one path.
     pattern: bytes
-    # By method. The handler for None receives all other methods.
+    # Keyed by method. The handler under None receives all other methods.
     handlers: dict[bytes | None, Handler]
-    # The Allow header for refused methods; empty for none.
+    # The Allow header of a 405 response, or empty to omit it
     allow: bytes = b""
 
 
@@ -53,11 +53,11 @@ class Router:
     def __call__(self, request: Request) -> None:
         """Pass the request to its handler, or refuse it."""
         path = request.path
-        # Only such paths can need a redirect. `replace` is faster than `find`, and `in` is slow for
-        # anything but a number.
+        # Only these paths can need a redirect. `replace` is faster than `find`, and `in` is only
+        # fast with an integer operand.
         if path.replace(b"//", b"/") != path or (_DOT in path and path.find(b"/.") >= 0):
             clean = clean_path(path)
-            # etcd answers OPTIONS before it looks at the path.
+            # etcd responds to OPTIONS before it looks at the path.
             if clean != path and request.method != b"OPTIONS":
                 redirect(request, clean)
                 return
@@ -84,7 +84,7 @@ class Router:
 
 
 def clean_path(path: bytes) -> bytes:
-    """Return the path without empty, "." and ".." elements. A slash at the end stays."""
+    """Remove empty, "." and ".." elements from a path, keeping any trailing slash."""
     clean = b"/" + normpath(b"/" + path).lstrip(b"/")
     if path.endswith(b"/") and clean != b"/":
         return clean + b"/"
@@ -92,7 +92,7 @@ def clean_path(path: bytes) -> bytes:
 
 
 def redirect(request: Request, path: bytes) -> None:
-    """Answer 301 with this path and the query of the request."""
+    """Redirect to this path with status 301, keeping the request's query."""
     location = quote(path, safe=_PATH_SAFE).encode()
     if request.query:
         location += b"?" + request.query
@@ -107,15 +107,15 @@ def redirect(request: Request, path: bytes) -> None:
 
 
 def error(request: Request, status: int, text: bytes, head: bytes = b"") -> None:
-    """Answer with a line of plain text, as Go's http.Error does."""
+    """Respond with a line of plain text, as Go's http.Error does."""
     request.respond(status, head + ERROR_HEAD, text + b"\n")
 
 
 def not_found(request: Request) -> None:
-    """Answer 404 with Go's text."""
+    """Respond with 404 and Go's message."""
     error(request, 404, b"404 page not found")
 
 
 def method_not_allowed(request: Request, allow: bytes) -> None:
-    """Answer 405 with an Allow header, unless it is empty."""
+    """Respond with 405, including an Allow header unless `allow` is empty."""
     error(request, 405, b"Method Not Allowed", b"Allow: %b\r\n" % allow if allow else b"")

@@ -37,11 +37,11 @@ from pyetcd.http.uploads import Upload, Uploads
 from pyetcd.step_size import StepSize
 from raft.transport.addresses import address_text, host_of
 
-# Frames of waiting data in one write. After that, other connections are served.
+# The number of queued frames sent per write before other connections are served
 _FRAMES_PER_ITERATION: Final[StepSize] = 16
 # Data beyond this size waits for the next iteration, even if the client's windows allow more.
 _BYTES_PER_ITERATION: Final[StepSize] = 16 << 20
-# Streams that are cancelled in one iteration, when a client with many of them leaves.
+# The number of streams cancelled per iteration when a client disconnects
 _CANCELLED_PER_ITERATION: Final[StepSize] = 200
 
 CallSoon: TypeAlias = Callable[[Callable[[], None]], object]
@@ -49,11 +49,11 @@ CallSoon: TypeAlias = Callable[[Callable[[], None]], object]
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class Http2Stream(Outbox):
-    """One request and its response. Applications derive a class that handles the `on_` methods.
+    """One request and its response. Applications subclass it and implement the `on_` methods.
 
     Invariants:
-      1. The stream is in `Streams.open` until it is delivered or aborted.
-      2. It is in `Streams._ready` if it has queued data and its own window is open.
+    1. The stream is in `Streams.open` until it is delivered or aborted.
+    2. It is in `Streams._ready` if it has queued data and its own window is open.
     """
 
     __slots__ = (
@@ -73,14 +73,14 @@ class Http2Stream(Outbox):
         self.streams = streams
         self.id = stream_id
         self.headers = headers
-        # The client has sent all of the request.
+        # The client has sent the whole request.
         self.is_complete = False
-        # The client has left, but the application still works on the request.
+        # The client has cancelled the request, but the application is still working on it.
         self.is_abandoned = False
         self.is_ready = False
-        # Data that the client's window does not have back yet.
+        # Bytes received since the last WINDOW_UPDATE for this stream
         self.received_bytes = 0
-        # The difference between the window of this stream and that of a new one.
+        # This stream's send window, relative to the initial window size
         self.window_change = 0
         self._trailers: tuple[Field, ...] = ()
 
@@ -91,7 +91,7 @@ class Http2Stream(Outbox):
         raise NotImplementedError
 
     def on_end(self) -> None:
-        """Handle the end of the request. This can be some event-loop iterations later."""
+        """Handle the end of the request, possibly a few event-loop iterations after it arrived."""
         raise NotImplementedError
 
     def on_reset(self) -> bool:
@@ -102,31 +102,31 @@ class Http2Stream(Outbox):
         raise NotImplementedError
 
     def on_shutdown(self) -> None:
-        """End an answer that would have no end by itself."""
+        """Close a response that would otherwise continue indefinitely."""
         raise NotImplementedError
 
-    # --- called by applications; there is no effect after the stream is closed ---
+    # --- called by applications; these do nothing once the stream is closed ---
 
     def count_upload(self, received: int, size: int) -> bool:
-        """Let a large request take its turn, as `Upload` describes; False if it is refused."""
+        """Report the progress of a large request to its `Upload`. Return False if refused."""
         if self.upload is None:
             self.upload = Upload(self.streams.uploads, self.account, size, self.streams.schedule)
         return self.is_complete or self.upload.receive(received)
 
     def send_headers(self, fields: tuple[Field, ...]) -> None:
-        """Send the first headers of the response."""
+        """Send the initial headers of the response."""
         if self.state == OPEN:
             self.streams.send(header_frames(0, self.id, self.streams.encoder.encode(fields)))
 
     def finish(self, trailers: tuple[Field, ...]) -> None:
-        """End the response with these headers. They can be its only ones, or none."""
+        """Finish the response with these trailers, which may be empty or its only headers."""
         if self.state == OPEN:
             self._trailers = trailers
             self.end_output()
         elif self.is_abandoned:
             self.is_abandoned = False
             self.streams.abandoned -= 1
-            # Other requests may wait for the end of this one.
+            # Other requests may be waiting for this one to finish.
             self.streams.schedule()
 
     # --- called by the outbox ---
@@ -157,7 +157,7 @@ class Http2Stream(Outbox):
         return self.streams.stream_window + self.window_change > 0
 
     def window_bytes(self) -> int:
-        # More than the client accepts at a time would only wait in memory.
+        # Anything beyond the client's window would only sit in memory.
         return min(self.streams.stream_window, WINDOW_BYTES)
 
     def on_delivered(self) -> None:
@@ -177,7 +177,7 @@ class Http2Stream(Outbox):
     # --- called by `Streams` and the connection ---
 
     def reset_with(self, code: int) -> None:
-        """Cancel the request, and send the client an error code of HTTP/2."""
+        """Cancel the request, and send RST_STREAM with this error code."""
         self.streams.send(frame(RST_STREAM, 0, self.id, number(code)))
         self.cancel()
 
@@ -189,7 +189,7 @@ class Http2Stream(Outbox):
             self.streams.abandoned += 1
 
     def enlarge_window(self, size: int) -> None:
-        """Let the client take more."""
+        """Apply a WINDOW_UPDATE for this stream."""
         self.window_change += size
         if self.streams.stream_window + self.window_change > MAX_WINDOW:
             self.reset_with(FLOW_CONTROL_ERROR)
@@ -200,7 +200,7 @@ class Http2Stream(Outbox):
         """Send queued data, at most the size of one frame."""
         self.is_ready = False
         streams = self.streams
-        # Negative if the client has reduced the windows
+        # This can be negative if the client has reduced the window size.
         room = min(streams.window, streams.stream_window + self.window_change, MAX_PAYLOAD)
         while self.queued_bytes and room > 0:
             data = self.take(room)
@@ -213,7 +213,7 @@ class Http2Stream(Outbox):
 
 
 class Streams:
-    """The open streams of one connection, and what they send."""
+    """The open streams of one connection and their pending output."""
 
     def __init__(
         self,
@@ -233,18 +233,19 @@ class Streams:
         self._on_iteration = on_iteration
         self.open: dict[bytes, Http2Stream] = {}
         self.encoder = Encoder()
-        # What the client still accepts on the whole connection, and on a new stream.
+        # The connection's send window, and the initial send window of a stream
         self.window = DEFAULT_WINDOW
         self.stream_window = DEFAULT_WINDOW
         # `stream_window` has changed in this iteration.
         self._has_new_windows = False
         # The client reads too slowly: the socket is full.
         self.is_paused = False
-        # The size of the input of this iteration, and what applications add to it.
+        # The input size of this iteration, plus any extra cost that applications add
         self.read_bytes = 0
-        # Cancelled requests on which the application still works.
+        # The number of cancelled requests that the application is still working on
         self.abandoned = 0
-        # Called with their names each `reminder_seconds` while the connection is open
+        # Each callback is called with its name every `reminder_seconds` while the connection is
+        # open.
         self.reminders: dict[str, Callable[[str], None]] = {}
         self.reminder_seconds = 0
         self.seconds = 0
@@ -252,18 +253,18 @@ class Streams:
         self._ready: deque[Http2Stream] = deque()
         # The frames of the next write.
         self._frames: list[bytes] = []
-        # The DATA frame at their end, while more data can join it: its stream (empty if there is no
-        # such frame), its size, and the position of its head, which is written last.
+        # The last DATA frame, while it can still be extended: its stream (empty if there is no such
+        # frame), its size, and the index of its header, which is filled in last.
         self._data_stream = b""
         self._data_size = 0
         self._data_at = 0
-        # The size of the data that was added to them without waiting.
+        # The bytes added to the next write directly, without being queued
         self.direct_bytes = 0
-        # `_run` is going to be called: only once, because each call does an iteration's work.
+        # Whether `_run` is scheduled. It is scheduled only once, since it does an iteration's work.
         self._is_scheduled = False
-        # `_flush` is going to be called, perhaps some iterations later.
+        # Whether `_flush` is scheduled, possibly for several iterations later
         self._awaits_flush = False
-        # `write` is going to be called in this iteration.
+        # Whether `write` will be called later in this iteration
         self._is_held = False
 
     @property
@@ -282,7 +283,7 @@ class Streams:
         return bool(self._frames or self._ready)
 
     def count_second(self) -> None:
-        """Call the reminders when it is time."""
+        """Advance the reminder timer by one second, and call the reminders when they are due."""
         self.seconds += 1
         if self.reminders and self.seconds >= self.reminder_seconds:
             self.seconds = 0
@@ -298,7 +299,7 @@ class Streams:
             self.schedule()
 
     def send_data(self, stream_id: bytes, data: bytes) -> None:
-        """Send data with the next write, in one frame with what the stream has just sent."""
+        """Send data with the next write, extending the stream's last DATA frame if possible."""
         size = self._data_size + len(data)
         if stream_id != self._data_stream or size > MAX_PAYLOAD:
             if self._data_stream:
@@ -308,10 +309,10 @@ class Streams:
             self._frames.append(b"")
             size = len(data)
         self._data_size = size
-        # Not joined, because thousands of watchers can share the data.
+        # Don't concatenate yet, because thousands of watchers may share this data.
         self._frames.append(data)
         if self.direct_bytes > MAX_PAYLOAD:
-            # More must not pile up, because no budget counts it.
+            # Flush soon, because this buffer is not charged to any budget.
             self.schedule()
         elif not (self._awaits_flush or self._is_scheduled or self._is_held):
             self._awaits_flush = True
@@ -323,7 +324,7 @@ class Streams:
             self._on_iteration()
 
     def _end_data(self) -> None:
-        """Complete the frame that more data could have joined."""
+        """Fill in the header of the DATA frame that was being extended."""
         if self._data_stream:
             self._frames[self._data_at] = frame_head(DATA, 0, self._data_stream, self._data_size)
             self._data_stream = b""
@@ -344,11 +345,11 @@ class Streams:
         self._on_iteration()
 
     def hold(self) -> None:
-        """Schedule nothing, because the caller is going to call `write`."""
+        """Suppress scheduling, because the caller is about to call `write`."""
         self._is_held = True
 
     def write(self) -> None:
-        """Send the frames of this iteration, and a part of the waiting data."""
+        """Send this iteration's frames and some of the queued data."""
         if self._has_new_windows:
             self._has_new_windows = False
             for stream in list(self.open.values()):
@@ -371,23 +372,24 @@ class Streams:
             self.schedule()
 
     def enlarge_window(self, size: int) -> None:
-        """Let the client take more on the whole connection. Raises Http2Error."""
+        """Apply a WINDOW_UPDATE for the whole connection. Raises Http2Error."""
         self.window += size
         if self.window > MAX_WINDOW:
             raise Http2Error(FLOW_CONTROL_ERROR, "the connection's window is too large")
 
     def resize_windows(self, size: int) -> None:
-        """Apply the client's INITIAL_WINDOW_SIZE, also to open streams. Raises Http2Error."""
+        """Apply the client's INITIAL_WINDOW_SIZE to new and open streams. Raises Http2Error."""
         if size > MAX_WINDOW:
             raise Http2Error(FLOW_CONTROL_ERROR, "INITIAL_WINDOW_SIZE is too large")
         if size != self.stream_window:
             self.stream_window = size
-            # Later, because one read can have thousands of changes for thousands of streams.
+            # Defer the scan, because one read can contain thousands of changes for thousands of
+            # streams.
             self._has_new_windows = True
 
     def cancel_all(self) -> None:
         """Handle a lost connection. Thousands of streams take several iterations of the loop."""
-        # Otherwise, a cycle of references would keep the connection in memory.
+        # Break the reference cycle that would keep the connection in memory.
         self._on_iteration = _do_nothing
         self._ready.clear()
         self._end_data()

@@ -34,7 +34,7 @@ _HANDSHAKE: Final = b"\x16"
 
 
 class TlsPort:
-    """One listening socket. `close` ends all handshakes, but no connection."""
+    """One listening socket. `close` cancels handshakes but leaves established connections."""
 
     def __init__(
         self,
@@ -97,7 +97,7 @@ class TlsPort:
 
     def _finish(self, accepted: socket.socket, task: asyncio.Task[None]) -> None:
         self._handshakes.discard(task)
-        # Not in the task, because it may be cancelled before its first step.
+        # Close the socket here, because the task may be cancelled before its first step.
         if task.cancelled():
             accepted.close()
 
@@ -109,7 +109,7 @@ class TlsPort:
             async with asyncio.timeout(handshake_seconds):
                 has_tls = await _first_byte(accepted) == _HANDSHAKE or self._requires_tls
             if has_tls:
-                # The slot is held for one iteration only, so a slow client delays nobody.
+                # The slot is held for only one iteration, so a slow client cannot delay others.
                 async with self._slots:
                     await asyncio.sleep(0)
             await self._loop.connect_accepted_socket(
@@ -120,13 +120,13 @@ class TlsPort:
                 ssl_shutdown_timeout=shutdown_seconds if has_tls else None,
             )
         except OSError as error:
-            # Also for a wrong certificate, and after the timeout
+            # This includes invalid certificates and handshake timeouts.
             log.debug("a TLS handshake failed: %s", error)
             accepted.close()
 
 
 class PeerNetwork(Tcp):
-    """The network of a member. Its log has the address of each connection that TLS refuses."""
+    """A member's peer network, which logs the address of each connection that TLS rejects."""
 
     async def serve(
         self,
@@ -165,7 +165,7 @@ class _PeerPort:
 
 
 async def _first_byte(accepted: socket.socket) -> bytes:
-    """Return the first byte without removing it; b"" if the client has closed."""
+    """Peek at the first byte, or return b"" if the client has closed the connection."""
     loop = asyncio.get_running_loop()
     arrived = asyncio.Event()
     loop.add_reader(accepted, arrived.set)

@@ -1,17 +1,16 @@
-"""Lets large requests take turns, so that a burst of them fits the connection budget.
+"""Queues large requests, so that a burst of them fits in the connection budget.
 
-A request needs a *turn* once `BACKLOG_BYTES` of it have arrived, and keeps it until it is answered.
-All turns together may have a quarter of the spare budget, because a request is copied several times
-while it is processed. A connection is not read while its request waits for a turn.
+A request needs a slot (a `turn` in the code) once `BACKLOG_BYTES` of it have arrived, and holds it
+until its response is sent. All slots together may use a quarter of the spare budget, because a
+request is copied several times while it is processed. A connection is not read while its request is
+queued for a slot. Three rules prevent starvation:
 
-Nobody waits forever:
-
-1. If no request has a turn, the next one gets it whatever its size.
-2. A connection that has a turn is always read, because the request needs its data and the response
-   needs window updates. Its other HTTP/2 streams therefore cannot wait: they get a turn at once if
-   the spare budget allows it, and are refused otherwise.
-3. If the queue has not moved for `STALLED_SECONDS`, all turns and places in the queue expire. A
-   request asks again after another `BACKLOG_BYTES`, which a stalled one never sends.
+1. If no request holds a slot, the next one gets a slot regardless of its size.
+2. A connection that holds a slot is always read, because the request needs its data and the
+   response needs window updates. Its other HTTP/2 streams therefore cannot wait: they get a slot
+   immediately if the spare budget allows it, and are refused otherwise.
+3. If the queue has not moved for `STALLED_SECONDS`, all slots and queue positions expire. A request
+   asks again after another `BACKLOG_BYTES`, which a stalled one never sends.
 """
 
 from collections.abc import Callable
@@ -19,7 +18,7 @@ from typing import Final
 
 from pyetcd.http.budget import BACKLOG_BYTES, STALLED_SECONDS, Account, ConnectionBudget
 
-# What a request of unknown size counts as: the largest write that the default flags allow, as JSON
+# The size assumed if none is announced: the largest JSON write that the default flags allow
 _ASSUMED_BYTES: Final = 2 << 20
 
 
@@ -40,11 +39,11 @@ class Uploads:
         self._stalled_seconds = 0
 
     def has_room(self, size: int) -> bool:
-        """Return whether a request of this size fits beside those that have a turn."""
+        """Return whether a request of this size fits alongside those that hold a slot."""
         return not self.turns or self.size + size <= self.budget.spare // 4
 
     def advance(self) -> None:
-        """Give turns to the requests that have waited longest."""
+        """Grant slots to the requests that have waited longest."""
         while self.queue:
             first = next(iter(self.queue))
             if not self.has_room(first.size):
@@ -69,7 +68,7 @@ class Upload:
     def __init__(
         self, uploads: Uploads, account: Account, size: int, resume: Callable[[], None]
     ) -> None:
-        """`size` is what the client has announced, or 0.
+        """`size` is the size that the client announced, or 0 if it is unknown.
 
         The connection stops reading while `account.awaits_turn`, and `resume` is called afterwards.
         """
@@ -77,16 +76,16 @@ class Upload:
         self._account = account
         self._resume = resume
         self._is_announced = size > 0
-        # Requests of this size go one at a time, so counting more would only refuse others.
+        # Requests this large already run one at a time, so counting more would only reject others.
         self.size = min(size or _ASSUMED_BYTES, uploads.budget.limit // 8)
         self.is_complete = False
         self._received = 0
         self._asks_after = BACKLOG_BYTES
-        # What its turn still lacks
+        # The bytes reserved by its slot that have not arrived yet
         self._missing = 0
 
     def receive(self, received: int) -> bool:
-        """Note how much of the request has arrived; return False if it has to be refused."""
+        """Record how much of the request has arrived. Return False if it must be refused."""
         uploads, account = self._uploads, self._account
         self._received = received
         if self in uploads.turns:
@@ -96,7 +95,7 @@ class Upload:
                 self.take_turn()
             elif account.turns:
                 if not self._is_announced:
-                    # An assumption may delay a request, but must not refuse it.
+                    # An assumed size may delay a request, but must never cause it to be refused.
                     self.size = received
                 if uploads.missing + self.size > uploads.budget.spare:
                     account.refuse(self.size)
@@ -106,31 +105,31 @@ class Upload:
                 uploads.queue[self] = None
                 account.awaits_turn = True
             else:
-                # What has been read of the waiting requests fills the budget.
+                # The data already read from the queued requests fills the budget.
                 return False
         return True
 
     def complete(self) -> None:
-        """Note that all of the request has arrived."""
+        """Record that the whole request has arrived."""
         self.is_complete = True
         self._set_missing(0)
         if self in self._uploads.queue:
             self.end()
 
     def end(self) -> None:
-        """Make room for others, because the request is answered, refused or cancelled."""
+        """Pass the slot on, because the request has finished or was refused or cancelled."""
         self.withdraw()
         self._uploads.advance()
 
     def take_turn(self) -> None:
-        """Count the request among those that have a turn."""
+        """Grant this request a slot."""
         self._uploads.turns[self] = None
         self._uploads.size += self.size
         self._account.turns += 1
         self._set_missing(max(self.size - self._received, 0))
 
     def withdraw(self) -> None:
-        """Give up the turn, or the place in the queue."""
+        """Give up the slot or the queue position."""
         uploads = self._uploads
         self._asks_after = self._received + BACKLOG_BYTES
         if self in uploads.turns:

@@ -1,1 +1,1 @@
-"""What the users of both APIs share: their passwords, and the advice to protect both APIs."""
+"""Authentication code shared by both APIs: password hashing and open-access warnings."""

@@ -1,17 +1,17 @@
-"""What `auth enable` leaves open, because each API has its own keys and users.
+"""Warnings about what `auth enable` leaves open, since each API has its own keys and users.
 
-The log and `pyetcdctl` say the same.
+The log and `pyetcdctl` use the same messages.
 """
 
 from typing import Final
 
-# After authentication was enabled for the v3 API, whose root then manages the users of both.
+# Shown after enabling authentication for the v3 API, whose root user then manages both APIs' users
 V2_IS_OPEN: Final = (
     "anyone can still read and write the keys of the v2 API; to prevent that, start all members"
     " with --enable-v2=false, or run: ETCDCTL_API=2 pyetcdctl --user root user add root;"
     " ETCDCTL_API=2 pyetcdctl --user root auth enable"
 )
-# After authentication was enabled for the v2 API
+# Shown after enabling authentication for the v2 API
 V3_IS_OPEN: Final = (
     "anyone can still read and write the keys of the v3 API; to prevent that, run: ETCDCTL_API=3"
     " pyetcdctl user add root; ETCDCTL_API=3 pyetcdctl auth enable"

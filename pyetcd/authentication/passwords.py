@@ -1,7 +1,7 @@
 """Hashes and checks passwords with bcrypt, as etcd does.
 
-A hash takes about 50 ms, so threads compute it. They never use all processors. Results arrive in
-the event loop.
+A hash takes about 50 ms, so it is computed in a thread pool that leaves one CPU free. Results are
+delivered on the event loop.
 """
 
 import asyncio
@@ -16,12 +16,12 @@ import bcrypt
 
 # Leaves one processor for the event loop.
 THREADS: Final = max(1, (os.cpu_count() or 1) - 1)
-# The cost and the prefix are those of etcd. bcrypt ignores the rest of a longer password.
+# The cost and prefix match etcd's. bcrypt ignores everything after the first 72 bytes.
 ROUNDS: Final = 10
 _PREFIX: Final = b"2a"
 VISIBLE_BYTES: Final = 72
-# The hash for users that do not exist, so that the time of an answer does not reveal which users
-# exist. No known password has this hash.
+# A dummy hash for unknown users, so that response times do not reveal which users exist. No known
+# password has this hash.
 HASH_OF_NOBODY: Final = "$2a$10$" + 53 * "."
 
 # The address that a password came from, and the name of the user.
@@ -29,10 +29,10 @@ Requester: TypeAlias = tuple[str, str]
 
 
 def hash_and_requester(stored: str | None, remote_address: str, user: str) -> tuple[str, Requester]:
-    """Return what `Passwords.check` needs for a client at this `host:port`.
+    """Return the arguments for `Passwords.check` for a client at this `host:port`.
 
-    `stored` is None for unknown users. They count as one requester, because a client can invent
-    any number of them. So does an IPv6 network, since one machine can use all of its addresses.
+    `stored` is None for unknown users. They all count as one requester, because a client can invent
+    any number of them. Likewise, an IPv6 /64 counts as one host, since a machine can use all of it.
     """
     host = remote_address.rpartition(":")[0].strip("[]")
     if ":" in host:
@@ -75,7 +75,7 @@ class Bcrypt:
         self, password: bytes, stored: str, requester: Requester, done: Callable[[bool], None]
     ) -> Callable[[], None]:
         if stored == HASH_OF_NOBODY:
-            # The check must take as long as that of a new user.
+            # The check must take as long as it would for a newly created user.
             stored = stored.replace("$10$", f"${self._rounds:02}$")
         check = _Check(password, stored, requester, done)
         self._waiting.add(check)
@@ -88,7 +88,7 @@ class Bcrypt:
         self._pool.shutdown(wait=False)
 
     def _start_next(self) -> None:
-        """Give a check to each idle thread. The others wait here, in a fair order."""
+        """Give each idle thread a check. The rest wait in our own fair queue, not the pool's."""
         while self._running < self._threads and (check := self._waiting.take()) is not None:
             self._running += 1
             loop = asyncio.get_running_loop()
@@ -111,13 +111,13 @@ class _Check(NamedTuple):
 
 
 class _Queue:
-    """Waiting checks. Addresses are served round-robin, and so are the users of each address.
+    """Queued checks. Addresses are served round-robin, and so are the users of each address.
 
-    Therefore a client that tries many passwords delays the others by one check only.
+    A client that tries many passwords therefore delays the others by only one check.
     """
 
     def __init__(self) -> None:
-        # By address and user. There are no empty dictionaries in it.
+        # Keyed by address and then by user. Empty dicts are removed.
         self._checks: dict[str, dict[str, dict[_Check, None]]] = {}
 
     def add(self, check: _Check) -> None:
@@ -126,7 +126,7 @@ class _Queue:
         self._checks.setdefault(address, {}).setdefault(user, {})[check] = None
 
     def remove(self, check: _Check) -> None:
-        """Remove a check unless it was taken."""
+        """Remove a check, unless it has already been taken."""
         address, user = check.requester
         users = self._checks.get(address, {})
         checks = users.get(user, {})

@@ -1,18 +1,19 @@
 """Reads and writes bbolt databases, the files in which etcd 3 stores its keys.
 
-A database has buckets with names, and a bucket has rows: keys in order, with their values. The file
-is a sequence of pages. Numbers are little-endian:
+A database contains named buckets, each of which holds rows of keys and values in key order. The
+file is a sequence of pages. Numbers are little-endian:
 
-    page      id (8)  kind (2)  items (2)  further pages that belong to it (4), then the items
+    page      id (8)  kind (2)  items (2)  overflow pages (4), then the items
     meta      magic (4)  version (4)  page size (4)  flags (4)  root page (8)  sequence (8)
               free list (8)  number of pages (8)  transaction (8)  FNV-1a checksum (8)
     branch    for each child: offset of its first key (4)  key size (4)  page (8); then the keys
     leaf      for each row: flags (4)  offset of its key (4)  key size (4)  value size (4); then the
               keys and values
 
-An offset begins at its own item. Pages 0 and 1 are metas; the one with the higher transaction is
-valid. The root page is a bucket whose rows are the other buckets: the value is the root page (8)
-and a sequence (8). If that root page is 0, a small leaf page follows in the value.
+Offsets are relative to their own item. Pages 0 and 1 are meta pages, of which the one with the
+higher transaction ID is current. The root page is a bucket whose rows are the other buckets, each
+with a root page (8) and a sequence (8) as its value. If that root page is 0, a small leaf page
+follows inline.
 
 Nothing here does I/O.
 """

@@ -1,4 +1,4 @@
-"""The parts of a page; the docstring of the package explains them."""
+"""The binary structures of a page, which the package docstring describes."""
 
 from struct import Struct
 from typing import Final, TypeAlias
@@ -21,14 +21,14 @@ BUCKET: Final = Struct("<QQ")
 META_FIELDS: Final = Struct("<IIIIQQQQQ")
 CHECKSUM: Final = Struct("<Q")
 
-# The flag of a row that is a bucket
+# The flag that marks a row as a bucket
 IS_BUCKET: Final = 1
-# In place of the free list, if the database has none
+# Stored in place of the free list's page number if the database has no free list
 NO_FREE_LIST: Final = 2**64 - 1
 
 
 def fnv_1a(data: bytes) -> int:
-    """Return the checksum of a meta."""
+    """Return the FNV-1a hash, which meta pages use as their checksum."""
     checksum = 0xCBF29CE484222325
     for byte in data:
         checksum = (checksum ^ byte) * 0x100000001B3 % 2**64

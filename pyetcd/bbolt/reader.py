@@ -1,4 +1,4 @@
-"""Reads a database. The file can be damaged or made to do harm."""
+"""Reads a database from a file that may be corrupt or malicious."""
 
 from collections.abc import Callable, Iterator
 from itertools import chain
@@ -24,7 +24,7 @@ _PAGE_SIZES: Final = tuple(1024 << shift for shift in range(7))
 
 
 class CorruptDatabase(ValueError):
-    """The bytes are not a database, or a damaged one."""
+    """The file is not a bbolt database, or it is corrupt."""
 
 
 class _Meta(NamedTuple):
@@ -41,15 +41,15 @@ class _Page(NamedTuple):
 
 
 def is_database(beginning: bytes) -> bool:
-    """Tell whether a file is a database, from its first 20 bytes."""
+    """Return whether a file is a bbolt database, based on its first 20 bytes."""
     return beginning[PAGE.size : PAGE.size + 4] == MAGIC.to_bytes(4, "little")
 
 
 class Database:
-    """A database that is read page by page, so it can be larger than the memory."""
+    """A database that is read page by page, so it need not fit in memory."""
 
     def __init__(self, read: Callable[[int, int], bytes], size: int) -> None:
-        """`read(offset, size)` returns bytes of the file, and `size` is its size.
+        """Open a file of `size` bytes, which is accessed through `read(offset, length)`.
 
         Raises CorruptDatabase.
         """
@@ -68,7 +68,7 @@ class Database:
         return (name for page in self._leaves(self._load_page(self._meta.root)) for name, _ in page)
 
     def rows(self, bucket: bytes) -> Iterator[Row]:
-        """Yield the rows of a bucket, if it exists, in their order. Raises CorruptDatabase."""
+        """Yield the rows of a bucket in key order, if it exists. Raises CorruptDatabase."""
         return chain.from_iterable(self.pages(bucket))
 
     def pages(self, bucket: bytes) -> Iterator[list[Row]]:
@@ -90,9 +90,9 @@ class Database:
         return None
 
     def _find_meta(self) -> _Meta:
-        """Return the newest valid meta."""
+        """Return the newest valid meta page."""
         first = self._load_meta(0)
-        # The second one is at the beginning of the second page.
+        # The second meta starts one page in, so try every page size if the first is invalid.
         sizes = _PAGE_SIZES if first is None else (first.page_size,)
         metas = [first, *(self._load_meta(size) for size in sizes)]
         valid = [meta for meta in metas if meta is not None]
@@ -151,7 +151,7 @@ class Database:
             if page is None:
                 pages.pop()
                 continue
-            # Otherwise a page that contains itself would have no end.
+            # Bound the traversal, because a page that references itself would loop forever.
             left -= max(1, len(page.data) // self._meta.page_size)
             if left < 0:
                 raise CorruptDatabase("some pages are used twice")
@@ -166,13 +166,13 @@ class Database:
 
 
 def _children(page: _Page) -> list[int]:
-    """Return the numbers of the pages below a branch."""
+    """Return the page numbers of a branch's children."""
     end = _end_of_items(page)
     return [number for _, _, number in BRANCH_ITEM.iter_unpack(page.data[PAGE.size : end])]
 
 
 def _leaf_rows(page: _Page, last: bytes) -> list[Row]:
-    """Return the rows of a leaf. `last` is the key before them."""
+    """Return the rows of a leaf, whose keys must all be greater than `last`."""
     data, start, size = page.data, PAGE.size, len(page.data)
     rows = []
     for _, offset, key_size, value_size in LEAF_ITEM.iter_unpack(data[start : _end_of_items(page)]):

@@ -1,4 +1,4 @@
-"""Writes a whole database at once, page after page."""
+"""Writes a complete database sequentially, page by page."""
 
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 from itertools import chain
@@ -24,30 +24,31 @@ from pyetcd.bbolt.page import (
 from pyetcd.step_size import StepSize
 
 PAGE_BYTES: Final = 4096
-# Encoding so much takes about 1 ms.
+# Encoding a chunk of this size takes about 1 ms.
 CHUNK_BYTES: Final = 8 * PAGE_BYTES
 _MEASURED_AT_ONCE: Final[StepSize] = 8
-# A page can overflow into the next ones. It takes more rows while over a sixteenth of it would be
-# padding, because rows of just over 4 KiB would otherwise double the size of the file.
+# A page can overflow into the following ones. Rows are added for as long as more than a sixteenth
+# of it would be padding, because rows of just over 4 KiB would otherwise double the file size.
 _PADDING_DIVISOR: Final = 16
 
-# A row with its flags, or the first key of a page with the number of that page
+# A leaf row with its flags, or a page's first key with its page number
 _Item: TypeAlias = tuple[bytes, bytes, int]
 
 
 class DatabaseWriter:
-    """Encodes a database that is never in memory as a whole.
+    """Encodes a database without ever holding all of it in memory.
 
-    The first pages name the last one. So the pages are encoded twice: `measure` only counts them.
+    The meta pages come first but refer to the last page, so the pages are generated twice. The
+    first pass, `measure`, only counts them.
     """
 
     def __init__(self, buckets: Mapping[bytes, Callable[[], Iterable[Row]]]) -> None:
-        """Each function is called twice, and must return the same rows, sorted by their keys."""
+        """Each bucket's function is called twice and must return the same rows in key order."""
         self.buckets = dict(buckets)
-        # Of the file, in bytes; 0 before `measure`
+        # The file size in bytes, or 0 until `measure` has finished
         self.size = 0
         self._root = 0
-        # The number of pages that are encoded
+        # The number of pages encoded so far
         self._page_count = 0
 
     def measure(self) -> Iterator[None]:
@@ -58,13 +59,13 @@ class DatabaseWriter:
         self.size = self._page_count * PAGE_BYTES
 
     def chunks(self) -> Iterator[bytes]:
-        """Yield the file. Draw all steps of `measure` first."""
+        """Yield the content of the file. `measure` must have run to completion first."""
         assert self.size, "the size is not measured"
         metas = [self._encode_meta(transaction) for transaction in (0, 1)]
         return _in_chunks(chain(metas, self._encode()))
 
     def _encode(self) -> Iterator[bytes]:
-        """Yield all pages after the metas."""
+        """Yield all pages after the meta pages."""
         self._page_count = 2
         roots: list[_Item] = []
         for name, rows in sorted(self.buckets.items()):
@@ -86,7 +87,7 @@ class DatabaseWriter:
         above: list[_Item] = []
         page: list[_Item] = []
         size = PAGE.size
-        # With one item in each branch page, long keys would need endless levels.
+        # With only one item per branch page, long keys would add levels forever.
         min_items = 2 if kind == BRANCH else 1
         for item in items:
             item_size = LEAF_ITEM.size + len(item[0]) + len(item[1])

@@ -1,1 +1,1 @@
-"""Certificates and keys: reads, checks, creates and renews them. Begin with `tls.py`."""
+"""Loads, verifies, generates and reloads certificates and keys. Start with `tls.py`."""

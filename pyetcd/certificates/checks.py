@@ -1,6 +1,6 @@
-"""Checks of the other side's certificate that OpenSSL does not make: its names, and revocations.
+"""Checks on the remote certificate that OpenSSL does not perform: allowed names and revocation.
 
-They run at the end of each TLS handshake, so a refused connection never reaches a server.
+They run at the end of each TLS handshake, so a rejected connection never reaches a server.
 """
 
 import logging
@@ -17,12 +17,12 @@ from pyetcd.system import real_time as time
 
 log = logging.getLogger(__name__)
 
-# How often the log has the same refusal of the same machine.
+# The minimum interval between log lines for the same rejection of the same host
 REPEAT_SECONDS: Final = 30.0
-# A refusal is not logged if so many others were logged in that time.
+# At most this many distinct rejections are logged per interval.
 _MAX_LOGGED: Final = 64
 
-# The address of the client in whose task a TLS connection begins, for the log.
+# The address of the client whose handshake the current task performs, for the log
 remote_address: Final[ContextVar[str]] = ContextVar("remote_address", default="unknown address")
 
 # A certificate as `getpeercert` returns it.
@@ -30,7 +30,7 @@ Certificate = Mapping[str, Any]
 
 
 class Checks(NamedTuple):
-    """The certificates that a port accepts, of those that its authorities have signed."""
+    """Further conditions that a port imposes on certificates signed by its CAs."""
 
     # If not empty, the certificate needs one of these common names.
     common_names: frozenset[str] = frozenset()
@@ -40,9 +40,9 @@ class Checks(NamedTuple):
     revoked: frozenset[int] = frozenset()
 
     def refusal(self, certificate: Certificate, serials: frozenset[int]) -> str:
-        """Return why a certificate is refused; "" if it is accepted.
+        """Return why a certificate is rejected, or "" if it is accepted.
 
-        `serials` has the numbers of all certificates that the other side has sent.
+        `serials` contains the serial numbers of the whole chain that the remote side sent.
         """
         revoked = serials & self.revoked
         if revoked:
@@ -61,7 +61,7 @@ class CheckedContext(ssl.SSLContext):
     checks: Checks
     # "client" or "peer", for the log; "" for outgoing connections, whose caller logs the error.
     port: str
-    # The latest refusals, and when each may be logged again.
+    # Recent rejections, and when each may be logged again
     _logged: dict[str, float]
 
     def __new__(cls, protocol: int, checks: Checks, port: str = "") -> "CheckedContext":
@@ -74,7 +74,7 @@ class CheckedContext(ssl.SSLContext):
     def wrap_bio(
         self, incoming: ssl.MemoryBIO, outgoing: ssl.MemoryBIO, *args: Any, **options: Any
     ) -> ssl.SSLObject:
-        """Start a connection. asyncio and uvloop call this method for each one."""
+        """Wrap a new connection. asyncio and uvloop call this method for each one."""
         connection = super().wrap_bio(incoming, outgoing, *args, **options)
         assert isinstance(connection, _Connection), "it has the class of this context"
         connection.outgoing, connection.remote = outgoing, remote_address.get()
@@ -92,7 +92,7 @@ class CheckedContext(ssl.SSLContext):
             )
 
     def _is_news(self, text: str) -> bool:
-        """Whether to log a refusal. A refused member tries again several times a second."""
+        """Return whether to log a rejection. A rejected member retries several times a second."""
         now = time.monotonic()
         self._logged = {it: until for it, until in self._logged.items() if until > now}
         if text in self._logged or len(self._logged) >= _MAX_LOGGED:
@@ -102,13 +102,13 @@ class CheckedContext(ssl.SSLContext):
 
 
 class _Connection(ssl.SSLObject):
-    """The TLS side of one connection."""
+    """The TLS state of one connection."""
 
-    # What the event loop sends after each step of the handshake.
+    # The buffer that the event loop sends after each handshake step
     outgoing: ssl.MemoryBIO
     # The address of the other side.
     remote: str
-    # Why this server refuses the client, once the client has been told.
+    # The error with which this server rejected the client, once the alert has been sent
     _refusal: ssl.SSLError | None = None
 
     def do_handshake(self) -> None:
@@ -124,15 +124,16 @@ class _Connection(ssl.SSLObject):
         except ssl.SSLError as error:
             context.log_refusal(error, self.remote)
             if context.port and self.outgoing.pending:
-                # After an error, event loops drop the alert that tells the client the reason. So
-                # wait for more data: the client closes, or the time for handshakes ends.
+                # Event loops drop the alert that explains the failure to the client if we raise
+                # now. Ask for more data instead, until the client closes or the handshake times
+                # out.
                 self._refusal = error
                 raise ssl.SSLWantReadError(ssl.SSL_ERROR_WANT_READ, "refused") from error
             raise
         if any(context.checks) and (certificate := self.getpeercert()):
             refusal = context.checks.refusal(certificate, _serials(self))
             if refusal:
-                # etcd also says this about the certificate of a server.
+                # etcd uses this wording for server certificates too.
                 text = f"client certificate authentication failed: {refusal}"
                 failure = ssl.SSLCertVerificationError(ssl.SSL_ERROR_SSL, text)
                 context.log_refusal(failure, self.remote)
@@ -140,9 +141,9 @@ class _Connection(ssl.SSLObject):
 
 
 def common_name_in(certificate: Certificate) -> str:
-    """Return the common name in a certificate; "" if there is none.
+    """Return a certificate's common name, or "" if it has none.
 
-    If there are several, the last one counts, as in Go. Active Directory lists the groups of a user
+    If there are several, the last one is used, as in Go. Active Directory lists a user's groups
     before the user.
     """
     names = [
@@ -168,11 +169,11 @@ def is_valid_for(certificate: Certificate, host: str) -> bool:
 
 
 def read_revoked(content: bytes) -> frozenset[int]:
-    """Return the serial numbers in lists of revoked certificates (CRL): PEM, or one in DER.
+    """Return the serial numbers in certificate revocation lists: PEM, or a single one in DER.
 
-    Raises ValueError. As in etcd, the list counts after its end, and for all authorities.
+    Raises ValueError. As in etcd, a list applies to all CAs and stays in effect after it expires.
     """
-    # Imported here, because few servers have such a list, and the library loads slowly.
+    # Imported lazily, because it is slow to load and few servers use a CRL.
     from cryptography import x509
 
     lists = [block for block in read_blocks(content) if b"-----BEGIN X509 CRL" in block]
@@ -182,13 +183,13 @@ def read_revoked(content: bytes) -> frozenset[int]:
 
 def _serials(connection: ssl.SSLObject) -> frozenset[int]:
     """Return the serial numbers of all certificates that the other side has sent."""
-    # Only Python 3.13 has a public method for them.
+    # The public method for this requires Python 3.13.
     chain = connection._sslobj.get_unverified_chain() or ()  # type: ignore[attr-defined]
     return frozenset(int(certificate.get_info()["serialNumber"], 16) for certificate in chain)
 
 
 def _reason(error: ssl.SSLError) -> str:
-    """Return what is wrong, in the words of OpenSSL, or of `Checks.refusal`."""
+    """Describe an error, using the wording of OpenSSL or `Checks.refusal`."""
     if hasattr(error, "verify_message"):
         return f"certificate verify failed: {error.verify_message}"
     if isinstance(error, ssl.SSLCertVerificationError) or not error.reason:
@@ -197,7 +198,7 @@ def _reason(error: ssl.SSLError) -> str:
 
 
 def _refusing_side(error: ssl.SSLError, reason: str, other: str) -> str:
-    """Return who has refused whom."""
+    """Describe which side rejected the other."""
     if "alert" in reason:
         is_certificate = "certificate" in reason or "unknown ca" in reason
         return f"{other} refuses {'the certificate of ' if is_certificate else ''}this member"

@@ -1,4 +1,4 @@
-"""TLS contexts for clients, which follow the changes of their certificate files."""
+"""Client TLS contexts that reload their certificate files when they change."""
 
 import logging
 import os
@@ -12,7 +12,7 @@ from pyetcd.certificates.pem import load_cert_chain, load_verify_locations
 
 log = logging.getLogger(__name__)
 
-# What programs can change in a context
+# The context attributes that a program may change
 _SETTINGS: Final = (
     *("options", "verify_flags", "verify_mode", "check_hostname", "hostname_checks_common_name"),
     *("minimum_version", "maximum_version", "keylog_filename"),
@@ -21,14 +21,14 @@ _SETTINGS: Final = (
 
 @cache
 def system_context() -> ssl.SSLContext:
-    """Return a context that trusts the authorities of the system. Loading them is slow."""
+    """Return a context that trusts the system's CAs. It is cached because loading them is slow."""
     return client_context()
 
 
 def client_context(ca_file: str | None = None) -> ssl.SSLContext:
-    """Return a context for a client that trusts an authority, or those of the system.
+    """Return a client context that trusts the CAs in `ca_file`, or else the system's.
 
-    Raises OSError if the file is unreadable or has no certificates.
+    Raises OSError if the file is unreadable or contains no certificates.
     """
     context = RenewingContext()
     verify_as_go_does(context)
@@ -37,13 +37,13 @@ def client_context(ca_file: str | None = None) -> ssl.SSLContext:
     else:
         context.load_default_certs(ssl.Purpose.SERVER_AUTH)
     if path := os.environ.get("SSLKEYLOGFILE"):
-        # As in `ssl.create_default_context`, to analyze recorded connections
+        # As in `ssl.create_default_context`, this allows decrypting captured traffic.
         context.keylog_filename = path
     return context
 
 
 def _recorded(method: Callable[..., None]) -> Any:
-    """Return a method whose calls a `RenewingContext` can repeat."""
+    """Wrap a method so that `RenewingContext` records its calls for replay."""
 
     def call(self: "RenewingContext", *args: Any, **options: Any) -> None:
         method(self, *args, **options)
@@ -54,9 +54,9 @@ def _recorded(method: Callable[..., None]) -> Any:
 
 
 class RenewingContext(ssl.SSLContext):
-    """A context for clients, whose new connections use changed certificate files.
+    """A client context that picks up changed certificate files for new connections.
 
-    While the changed files do not fit together, the old ones stay in use.
+    As long as the changed files are inconsistent, the old ones stay in use.
     """
 
     load_cert_chain = _recorded(load_cert_chain)
@@ -66,7 +66,7 @@ class RenewingContext(ssl.SSLContext):
     set_ciphers = _recorded(ssl.SSLContext.set_ciphers)
 
     calls: list[tuple[Any, tuple[Any, ...], dict[str, Any]]]
-    # That of the files in use; None if they must be read again
+    # The state of the files in use, or None if they must be reloaded
     state: "list[FileState] | None"
     # Replaces this context after the first change
     renewed: ssl.SSLContext | None
@@ -80,11 +80,11 @@ class RenewingContext(ssl.SSLContext):
         return context
 
     def wrap_bio(self, *args: Any, **options: Any) -> ssl.SSLObject:
-        """Start a connection of asyncio or uvloop."""
+        """Wrap a new asyncio or uvloop connection."""
         return ssl.SSLContext.wrap_bio(self._newest(), *args, **options)
 
     def wrap_socket(self, *args: Any, **options: Any) -> ssl.SSLSocket:
-        """Start a connection."""
+        """Wrap a new socket connection."""
         return ssl.SSLContext.wrap_socket(self._newest(), *args, **options)
 
     def read_state(self) -> "list[FileState]":
@@ -97,7 +97,7 @@ class RenewingContext(ssl.SSLContext):
         return [file_state(path) for path in paths if isinstance(path, str | os.PathLike)]
 
     def _newest(self) -> ssl.SSLContext:
-        """Return a context with the present files, or with the last ones that were usable."""
+        """Return a context for the current files, or for the last ones that were usable."""
         state = self.read_state()
         if state != self.state:
             try:
@@ -105,7 +105,7 @@ class RenewingContext(ssl.SSLContext):
                 for method, args, options in self.calls:
                     method(renewed, *args, **options)
             except (OSError, EncryptedKey) as error:
-                # Perhaps only some of the files are new. The next connection tries again.
+                # Only some of the files may have been replaced so far. The next connection retries.
                 if str(error) != self._logged_error:
                     log.warning("cannot use the new certificates, keeping the old ones: %s", error)
                 self._logged_error = str(error)
@@ -113,7 +113,7 @@ class RenewingContext(ssl.SSLContext):
                 self.renewed, self.state, self._logged_error = renewed, state, ""
         if self.renewed is None:
             return self
-        # The order matters: without verification, the name cannot be checked.
+        # Clear this first, because verification cannot be disabled while it is set.
         self.renewed.check_hostname = False
         for name in _SETTINGS:
             setattr(self.renewed, name, getattr(self, name))
@@ -122,22 +122,22 @@ class RenewingContext(ssl.SSLContext):
 
 def verify_as_go_does(context: ssl.SSLContext) -> None:
     """Accept the certificates that Go accepts, and no others."""
-    # Each certificate in the authority file is trusted, even without its own authority.
+    # Trust every certificate in the CA file, even if its own issuer is missing.
     context.verify_flags |= ssl.VerifyFlags.VERIFY_X509_PARTIAL_CHAIN
-    # Since Python 3.13, the default refuses authorities that `openssl req -x509` makes.
+    # Since Python 3.13, the default rejects CAs created with `openssl req -x509`.
     context.verify_flags &= ~ssl.VerifyFlags.VERIFY_X509_STRICT
-    # The name of a server is only in its alternative names (RFC 9110, section 4.3.4). Otherwise, a
-    # user whose common name is that of a server could pose as the server.
+    # Match servers only by their subject alternative names (RFC 9110, section 4.3.4). Otherwise, a
+    # user whose common name equals a server's name could impersonate that server.
     context.hostname_checks_common_name = False
 
 
 def context_for(url: str) -> ssl.SSLContext | bool:
-    """Return aiohttp's argument `ssl` for a URL, without a client certificate."""
+    """Return aiohttp's `ssl` argument for a URL, without a client certificate."""
     return system_context() if url.startswith("https:") else True
 
 
 class EncryptedKey(Exception):
-    """The key has a passphrase."""
+    """The private key is protected by a passphrase."""
 
 
 def refuse_passphrase() -> str:

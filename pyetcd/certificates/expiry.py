@@ -1,23 +1,23 @@
-"""Reads when certificates expire, and words the warnings about it."""
+"""Reads certificate expiry dates and formats warnings about them."""
 
 from datetime import datetime, timedelta
 from typing import Final, NamedTuple
 
 from pyetcd.certificates.pem import read_pem
 
-# How long before its end the log warns of a certificate.
+# How long before a certificate expires the log starts warning about it
 WARNING: Final = timedelta(days=30)
 
 
 class Expiry(NamedTuple):
-    """The end of a file's first certificate to expire."""
+    """The earliest expiry among the certificates in a file."""
 
     at: datetime
-    # Which of the certificates in the file: "certificate 2 of 3"
+    # Identifies the certificate within the file, such as "certificate 2 of 3"
     which: str
 
     def warning(self, now: datetime) -> str:
-        """Return a text if the certificate has expired, or expires soon; otherwise ""."""
+        """Return a warning if the certificate has expired or expires soon, and "" otherwise."""
         date = f"{self.at:%Y-%m-%d %H:%M} UTC"
         remaining = self.at - now
         if remaining <= timedelta():
@@ -29,8 +29,8 @@ class Expiry(NamedTuple):
 
 
 def read_expiry(path: str) -> Expiry:
-    """Return when the first certificate in a PEM file expires. Raises OSError or ValueError."""
-    # Imported here, because only members with TLS need the library, and it loads slowly.
+    """Return the earliest expiry in a PEM file. Raises OSError or ValueError."""
+    # Imported lazily, because it is slow to load and only members with TLS need it.
     from cryptography import x509
 
     ends = [

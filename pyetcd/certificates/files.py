@@ -1,4 +1,4 @@
-"""The certificate flags of one port: files, versions of TLS and ciphers."""
+"""The TLS settings of one port: files, protocol versions and ciphers."""
 
 import os
 import ssl
@@ -6,7 +6,7 @@ from typing import Any, Final, NamedTuple
 
 from pyetcd.certificates.self_signed import SelfSigned
 
-# The cipher suites of TLS 1.2 in Go, and their names in OpenSSL; "" if that lacks them
+# Maps Go's TLS 1.2 cipher suites to their OpenSSL names, or to "" if OpenSSL lacks them.
 CIPHERS: Final = {
     "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256": "ECDHE-RSA-AES128-GCM-SHA256",
     "TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384": "ECDHE-RSA-AES256-GCM-SHA384",
@@ -24,7 +24,7 @@ CIPHERS: Final = {
     "TLS_RSA_WITH_AES_256_GCM_SHA384": "AES256-GCM-SHA384",
     "TLS_RSA_WITH_AES_128_CBC_SHA": "AES128-SHA",
     "TLS_RSA_WITH_AES_256_CBC_SHA": "AES256-SHA",
-    # Insecure by Go's list
+    # Go classifies the following as insecure.
     "TLS_ECDHE_RSA_WITH_AES_128_CBC_SHA256": "ECDHE-RSA-AES128-SHA256",
     "TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA256": "ECDHE-ECDSA-AES128-SHA256",
     "TLS_RSA_WITH_AES_128_CBC_SHA256": "AES128-SHA256",
@@ -49,7 +49,7 @@ class TlsProtocol(NamedTuple):
 
     lowest: ssl.TLSVersion = ssl.TLSVersion.TLSv1_2
     highest: ssl.TLSVersion = ssl.TLSVersion.TLSv1_3
-    # For TLS 1.2, as OpenSSL names them, separated by colons; "" for its default.
+    # Colon-separated OpenSSL cipher names for TLS 1.2, or "" for OpenSSL's default
     ciphers: str = ""
 
 
@@ -62,7 +62,7 @@ class TlsFiles(NamedTuple):
 
     cert_file: str = ""
     key_file: str = ""
-    # The old flag for `trusted_ca_file` together with `client_cert_auth`.
+    # The deprecated equivalent of `trusted_ca_file` combined with `client_cert_auth`
     ca_file: str = ""
     trusted_ca_file: str = ""
     client_cert_auth: bool = False
@@ -72,36 +72,36 @@ class TlsFiles(NamedTuple):
     # For outgoing connections, instead of `cert_file` and `key_file`.
     client_cert_file: str = ""
     client_key_file: str = ""
-    # List of revoked certificates.
+    # The certificate revocation list
     crl_file: str = ""
     # If not empty, the other side's certificate needs one of these names.
     allowed_names: frozenset[str] = frozenset()
     allowed_hosts: frozenset[str] = frozenset()
-    # If set, the certificate is created at the start.
+    # If set, a self-signed certificate is generated at startup.
     self_signed: SelfSigned | None = None
-    # Accept every certificate of a server.
+    # Accept any server certificate.
     skips_verification: bool = False
-    # Choose HTTP/1.1 if the client offers HTTP/2, too.
+    # Prefer HTTP/1.1 if the client offers both it and HTTP/2.
     prefers_http1: bool = False
 
     @property
     def is_empty(self) -> bool:
-        """Whether there is no certificate for a server."""
+        """Whether no server certificate is configured."""
         return not self.cert_file and not self.key_file
 
     @property
     def demands_client_certificates(self) -> bool:
-        """Whether clients need a certificate. As in etcd, an authority for them is enough."""
+        """Whether clients need a certificate. As in etcd, configuring a CA implies this."""
         return self.names_users or self.trusted_ca_file != ""
 
     @property
     def names_users(self) -> bool:
-        """Whether the common name in a client's certificate is the name of a user."""
+        """Whether the common name of a client certificate identifies a user."""
         return self.client_cert_auth or self.ca_file != ""
 
     @property
     def port(self) -> str:
-        """The port in log lines."""
+        """The name of the port in log messages."""
         return "peer" if self.prefix else "client"
 
     @property
@@ -123,7 +123,7 @@ class TlsFiles(NamedTuple):
         return [(f"--{self.prefix}{name}", path) for name, path in pairs if path]
 
     def with_certificates(self) -> list[tuple[str, str]]:
-        """Return the flag and the path of every file for certificates."""
+        """Return the flag and the path of every file that contains certificates."""
         return [pair for pair in self.named() if pair[0].endswith(("cert-file", "ca-file"))]
 
     def with_absolute_paths(self) -> "TlsFiles":

@@ -1,8 +1,8 @@
-"""Reads PEM files as people join and save them.
+"""Reads PEM files that were concatenated or saved carelessly.
 
-OpenSSL finds a certificate or key only if its first and last line have nothing else. Files lose
-that if `cat` joins them without a line end, or if an editor, a shell of Windows or a variable of a
-container has changed them.
+OpenSSL only recognizes a certificate or key whose BEGIN and END markers are on lines of their own.
+That breaks when `cat` joins files that lack a trailing newline, or when a file has passed through
+an editor, a Windows shell or a container's environment variable.
 """
 
 import os
@@ -21,7 +21,7 @@ _WHOLE_LINE: Final = re.compile(rb"^-----(?:BEGIN|END) [A-Z0-9 ]+-----\s*?$", re
 
 
 def read_blocks(content: bytes) -> list[bytes]:
-    """Return each certificate, key or list as OpenSSL reads it; none if one of them is cut off."""
+    """Return every PEM block in normalized form, or none if any of them is truncated."""
     if content.startswith((b"\xff\xfe", b"\xfe\xff")):
         content = content.decode("utf-16", "replace").encode()
     blocks = []
@@ -32,7 +32,7 @@ def read_blocks(content: bytes) -> list[bytes]:
 
 
 def read_pem(path: Path) -> bytes:
-    """Return only the blocks of a file, or all of it if there are none. Raises OSError."""
+    """Return a file's normalized PEM blocks, or its raw content if it has none. Raises OSError."""
     content = read_file(path)
     return b"".join(read_blocks(content)) or content
 
@@ -40,7 +40,7 @@ def read_pem(path: Path) -> bytes:
 def load_cert_chain(
     context: ssl.SSLContext, certfile: Path, keyfile: Path | None = None, password: Any = None
 ) -> None:
-    """Do what the method of a context does, also with such files."""
+    """Like `SSLContext.load_cert_chain`, but tolerant of badly formatted PEM files."""
     with _readable(certfile) as certificate, _readable(keyfile) as key:
         ssl.SSLContext.load_cert_chain(context, certificate or "", key, password)
 
@@ -48,23 +48,23 @@ def load_cert_chain(
 def load_verify_locations(
     context: ssl.SSLContext, cafile: Path | None = None, capath: Any = None, cadata: Any = None
 ) -> None:
-    """Do what the method of a context does, also with such files."""
+    """Like `SSLContext.load_verify_locations`, but tolerant of badly formatted PEM files."""
     with _readable(cafile) as authorities:
         ssl.SSLContext.load_verify_locations(context, authorities, capath, cadata)
 
 
 @contextmanager
 def _readable(path: Path | None) -> Iterator[Path | None]:
-    """Return the path of a file that OpenSSL can read; usually the same. Raises OSError."""
+    """Yield `path`, or that of a normalized copy if OpenSSL needs one. Raises OSError."""
     content = b"" if path is None else read_file(path)
     blocks = read_blocks(content)
     if len(_WHOLE_LINE.findall(content)) == 2 * len(blocks) or sys.platform == "win32":
         yield path
         return
-    # Imported here, because it loads slowly, and most files are good.
+    # Imported lazily, because it is slow to load and most files are well-formed.
     from tempfile import TemporaryFile
 
-    # It has no name, so nobody else finds the key in it.
+    # The file is anonymous, so other programs cannot find the key.
     with TemporaryFile() as copy:
         copy.write(b"".join(blocks))
         copy.seek(0)

@@ -1,6 +1,6 @@
-"""Creates the certificates of `-auto-tls` and `-peer-auto-tls`.
+"""Generates the certificates for `--auto-tls` and `--peer-auto-tls`.
 
-They encrypt connections, but prove nothing: everybody can create such a certificate.
+They provide encryption but no authentication, because anyone can generate such a certificate.
 """
 
 import os
@@ -14,16 +14,16 @@ if TYPE_CHECKING:
 
 
 class SelfSigned(NamedTuple):
-    """A certificate to create."""
+    """The parameters of a certificate to generate."""
 
-    # In its subject alternative names.
+    # The subject alternative names
     hosts: tuple[str, ...]
     years: int
 
 
 def create_if_needed(wanted: SelfSigned, cert_file: Path, key_file: Path) -> None:
-    """Write a certificate and its key, unless there are valid ones. Raises OSError."""
-    # Imported here, because few members need the library, and it loads slowly.
+    """Generate a certificate and its key, unless valid ones exist. Raises OSError."""
+    # Imported lazily, because it is slow to load and few members need it.
     from cryptography import x509
     from cryptography.hazmat.primitives import hashes
     from cryptography.hazmat.primitives.asymmetric import ec
@@ -53,7 +53,7 @@ def create_if_needed(wanted: SelfSigned, cert_file: Path, key_file: Path) -> Non
     )
     cert_file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     content = key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
-    # Only the user of the server may read the key.
+    # Only the server's own user may read the key.
     with open(os.open(key_file, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb") as file:
         file.write(content)
     cert_file.write_bytes(certificate.public_bytes(Encoding.PEM))

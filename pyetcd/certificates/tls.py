@@ -1,8 +1,8 @@
-"""Makes TLS contexts from the certificate files of the flags, and replaces them when files change.
+"""Builds TLS contexts from the configured certificate files, and reloads them on changes.
 
 `Certificates` has one context for incoming and one for outgoing connections. New connections use
-changed files within a second, and open connections continue. If changed files are unusable, the old
-contexts stay in use and the log names the reason.
+changed files within a second, and established ones are unaffected. If the changed files are
+unusable, the old contexts stay in use and the reason is logged.
 """
 
 import asyncio
@@ -24,10 +24,10 @@ log = logging.getLogger(__name__)
 
 # Interval for checking the files for changes.
 RENEW_SECONDS: Final = 1.0
-# Interval for warnings of certificates that expire soon.
+# Interval between warnings about certificates that expire soon.
 REMIND_SECONDS: Final = 86400.0
 
-# The ID of the extension with the subject alternative names, as certificates contain it.
+# The DER-encoded OID of the subject alternative name extension
 _ALTERNATIVE_NAMES: Final = bytes.fromhex("0603551d11")
 
 # OpenSSL's reasons for refusing a weak certificate.
@@ -39,12 +39,12 @@ _WEAKNESSES: Final = {
 
 
 class TlsError(Exception):
-    """Unusable certificates. The text is one line with the flag and the reason."""
+    """The certificates are unusable. The one-line message names the flag and the reason."""
 
 
 def common_name(transport: asyncio.BaseTransport) -> str:
-    """Return the user that a client's certificate names; "" without `-client-cert-auth`."""
-    # Only contexts of this module have the attribute, and those of the simulation.
+    """Return the user named by a client's certificate, or "" without `--client-cert-auth`."""
+    # Only this module's contexts and the simulator's have this attribute.
     if not getattr(transport.get_extra_info("sslcontext"), "names_users", False):
         return ""
     return common_name_in(transport.get_extra_info("peercert") or {})
@@ -54,7 +54,7 @@ class _NewestContext(ssl.SSLContext):
     """A context that uses the newest certificates for each connection.
 
     OpenSSL resumes a TLS 1.2 session without verifying the client's certificate again, but only in
-    the context that created it. So a session ends when its files are replaced.
+    the context that created it. Replacing the files therefore invalidates existing sessions.
     """
 
     newest: ssl.SSLContext
@@ -67,27 +67,27 @@ class _NewestContext(ssl.SSLContext):
         return context
 
     def wrap_bio(self, *args: Any, **options: Any) -> ssl.SSLObject:
-        """Start a connection. asyncio and uvloop call this method for each one."""
+        """Wrap a new connection. asyncio and uvloop call this method for each one."""
         return self.newest.wrap_bio(*args, **options)
 
 
 class Certificates:
-    """The contexts of one port, which follow the changes of its files.
+    """The TLS contexts of one port, which are reloaded when its files change.
 
     Invariants:
-      1. `server` is None if there is no certificate for a server.
-      2. A context is only replaced if all files are valid together.
+    1. `server` is None if no server certificate is configured.
+    2. A context is replaced only if all files are valid and consistent with each other.
     """
 
     def __init__(self, files: TlsFiles) -> None:
-        """Read the files. Raises TlsError, or OSError if it cannot create them."""
+        """Load the files. Raises TlsError, or OSError if generating them fails."""
         if files.self_signed is not None:
             create_if_needed(files.self_signed, Path(files.cert_file), Path(files.key_file))
         self._files = files
         self._timer: asyncio.TimerHandle | None = None
         # The last error that was logged, so that it is logged only once.
         self._logged_error = ""
-        # For outgoing connections, by the protocol that they offer; "" for none.
+        # Contexts for outgoing connections, keyed by the ALPN protocol they offer, or "" for none
         self._clients: dict[str, ssl.SSLContext] = {}
         # When the certificates in use expire, by path.
         self.expiries: dict[str, Expiry] = {}
@@ -95,16 +95,16 @@ class Certificates:
         # Listeners keep this object, so it stays the same when certificates are replaced.
         self.server = None if files.is_empty else _NewestContext(files)
         self._state = _state_of(files)
-        # Without files, there is nothing to check. Loading the authorities of the system would take
-        # a third of a member's start.
+        # Without files, there is nothing to validate, and loading the system's CAs would take a
+        # third of a member's startup time.
         if files.named():
             self._load()
 
     def client(self, protocol: str = "") -> ssl.SSLContext:
-        """Return the context for a new outgoing connection. It can offer a protocol, such as h2.
+        """Return the context for a new outgoing connection, optionally offering a protocol.
 
-        A connection with a protocol can carry the requests of many clients, so its certificate may
-        name no user. Raises TlsError otherwise.
+        With a protocol such as h2, the connection may carry the requests of many clients, so its
+        certificate must not name a user. Raises TlsError if it does.
         """
         if protocol not in self._clients:
             context = _client_context(self._files)
@@ -115,7 +115,7 @@ class Certificates:
         return self._clients[protocol]
 
     def start(self) -> None:
-        """Start checking the files for changes, in this event loop."""
+        """Start polling the files for changes in the running event loop."""
         if self._files.named():
             loop = asyncio.get_running_loop()
             self._reminded_at = loop.time()
@@ -135,8 +135,8 @@ class Certificates:
         try:
             self._load()
         except TlsError as error:
-            # The state stays the old one, so that the next check reads the files again. They may be
-            # incomplete only for a moment.
+            # Keep the old state so that the next check retries, because the files may be incomplete
+            # only briefly.
             if str(error) != self._logged_error:
                 self._logged_error = str(error)
                 log.warning("cannot use the new certificates, keeping the old ones: %s", error)
@@ -175,7 +175,7 @@ class Certificates:
                 log.warning("%s %s: cannot read when it expires: %s", flag, path, error)
 
     def _remind(self) -> None:
-        """Warn of certificates that have expired, or expire soon."""
+        """Warn about certificates that have expired or will expire soon."""
         now = datetime.now(UTC)
         advice = "replace the file, no restart is needed"
         if self._files.self_signed is not None:
@@ -198,10 +198,10 @@ class Certificates:
 
 
 def accept_weak(context: ssl.SSLContext) -> None:
-    """Accept certificates with short keys and old hashes, as etcd does.
+    """Accept certificates with short keys and outdated hashes, as etcd does.
 
-    Old clusters have such certificates on all members and clients, and can replace them only one
-    after another.
+    Old clusters have such certificates on every member and client, and can only replace them one at
+    a time.
     """
     ciphers = ":".join(cipher["name"] for cipher in context.get_ciphers())
     context.set_ciphers(f"{ciphers}:@SECLEVEL=0")
@@ -213,8 +213,8 @@ def weakness_of(path: str) -> str:
     Returns "" if OpenSSL accepts it, and for a file without a certificate, such as a key.
     """
     try:
-        # This always fails, because the file has no key. But a weak certificate fails first, with
-        # another error.
+        # This always fails because the file has no key, but a weak certificate fails earlier with a
+        # different error.
         load_cert_chain(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), path, path)
     except ssl.SSLError as error:
         return _WEAKNESSES.get(error.reason or "", "")
@@ -228,7 +228,7 @@ def _refuse_common_name(files: TlsFiles) -> None:
     path = files.client_cert_file or files.cert_file
     if not path or files.self_signed is not None:
         return
-    # Imported here, because only proxies need it, and it loads slowly.
+    # Imported lazily, because it is slow to load and only proxies need it.
     from cryptography import x509
 
     certificate = x509.load_pem_x509_certificate(read_pem(path))
@@ -273,8 +273,8 @@ def _server_context(files: TlsFiles) -> ssl.SSLContext:
     _load(context, files, ssl.Purpose.CLIENT_AUTH)
     _load_pair(context, files.prefix, files.cert_file, files.key_file)
     if not files.prefix:
-        # The first protocol that the client offers too is chosen. As in etcd, that is HTTP/2 for a
-        # proxy that offers both, because it may forward gRPC.
+        # The first of these that the client also offers is chosen. As in etcd, a proxy that offers
+        # both gets HTTP/2, because it may be forwarding gRPC.
         protocols = ["h2", "http/1.1"]
         context.set_alpn_protocols(protocols[::-1] if files.prefers_http1 else protocols)
     if files.demands_client_certificates:
@@ -286,7 +286,7 @@ def _server_context(files: TlsFiles) -> ssl.SSLContext:
 
 
 def _client_context(files: TlsFiles) -> ssl.SSLContext:
-    # Without conditions, this is an ordinary context. etcd also checks both sides of a connection.
+    # With no checks configured, this is an ordinary context. etcd also checks in both directions.
     context = CheckedContext(ssl.PROTOCOL_TLS_CLIENT, _read_checks(files))
     _load(context, files, ssl.Purpose.SERVER_AUTH)
     if files.client_cert_file:
@@ -295,7 +295,7 @@ def _client_context(files: TlsFiles) -> ssl.SSLContext:
     elif not files.is_empty:
         _load_pair(context, files.prefix, files.cert_file, files.key_file)
     if files.self_signed is not None or files.skips_verification:
-        # With a created certificate, the others have one, too, which nobody can verify.
+        # If our certificate is self-signed, so are those of the peers, and they cannot be verified.
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE
     return context

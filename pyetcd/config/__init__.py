@@ -1,11 +1,12 @@
 """Flags and environment variables of a member or proxy: `parse` returns a `Config`.
 
-`flags.py` is the table of all flags; begin there. `command_line.py` reads single flags with it, and
-`config_file.py` a file with settings. `config.py` checks them together, with `security.py`,
-`discovery.py` and `logging.py`. The help and docs/configuration.md are made from the same table.
+Start with `flags.py`, the table of all flags. `command_line.py` parses individual flags, and
+`config_file.py` parses configuration files. `config.py` validates combinations of flags, with
+`security.py`, `discovery.py` and `logging.py`. The help and docs/configuration.md are generated
+from the same table.
 
-Nothing here writes files or uses sockets or the log, so every mistake in the flags is found before
-a start has any effect.
+Nothing here writes files, opens sockets or logs, so every configuration error is detected before
+startup has any side effects.
 """
 
 from pyetcd.config.command_line import ConfigError, Note, ShowAndExit

@@ -27,7 +27,7 @@ class BackupConfig(NamedTuple):
 
 
 def read_backups(settings: Settings, data_dir: Path) -> BackupConfig | None:
-    """Return the flags; None without `--backup-dir`. Raises ConfigError."""
+    """Return the backup settings, or None without `--backup-dir`. Raises ConfigError."""
     text = settings.text("backup-dir")
     if not text:
         return None

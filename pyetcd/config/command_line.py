@@ -1,10 +1,10 @@
-"""Reads the command line and the environment, with the syntax of Go's flag package.
+"""Parses the command line and the environment, using the syntax of Go's flag package.
 
-Flags have one or two dashes, and a space or an equals sign before the value. A repeated flag
-replaces the earlier one, and the command line has priority over the environment. click and argparse
-cannot parse this: they read `-name` as `-n -a -m -e`.
+A flag has one or two dashes, and its value follows a space or an equals sign. A repeated flag
+overrides the earlier one, and the command line takes precedence over the environment. click and
+argparse cannot parse this syntax, because they read `-name` as `-n -a -m -e`.
 
-The flags configure the log, so nothing can be logged here. `Settings.notes` collects the log lines.
+Logging is not configured until the flags are parsed, so `Settings.notes` collects the log lines.
 """
 
 import ipaddress
@@ -54,7 +54,7 @@ _TRUE: Final = frozenset(("1", "t", "true", "y", "yes", "on"))
 _FALSE: Final = frozenset(("0", "f", "false", "n", "no", "off"))
 _DIGITS: Final = re.compile("[0-9][0-9a-zA-Z_]*")
 _MAX_NUMBER: Final = 2**64 - 1
-# By `Flag.unit`
+# Keyed by `Flag.unit`
 _UNIT_PARSERS: Final[dict[str, Callable[[str], int] | None]] = {
     "": None,
     "bytes": parse_size,
@@ -64,7 +64,7 @@ _UNIT_PARSERS: Final[dict[str, Callable[[str], int] | None]] = {
 }
 
 
-# Flags that have no effect unless one of the first ones is set.
+# The flags in each value have no effect unless one of the flags in its key is set.
 _DEPENDENT: Final = {
     ("discovery",): "discovery-fallback discovery-proxy",
     ("discovery-srv",): "discovery-srv-name insecure-discovery",
@@ -84,7 +84,7 @@ _DEPENDENT: Final = {
 
 
 class ConfigError(Exception):
-    """A mistake in the flags. The text is one line: what is wrong, and what to write instead."""
+    """A configuration error. The one-line message says what is wrong and how to fix it."""
 
     def __init__(self, line: str, *, exit_status: int = 1) -> None:
         super().__init__(one_line(without_credentials(line)))
@@ -92,7 +92,7 @@ class ConfigError(Exception):
 
 
 class ShowAndExit(Exception):
-    """The command line asks for the help or the version. Print the text and exit."""
+    """The user asked for the help or the version. The caller should print `text` and exit."""
 
     def __init__(self, text: str) -> None:
         super().__init__(text)
@@ -111,14 +111,14 @@ class Note(NamedTuple):
 class Settings:
     """The value of every flag."""
 
-    # A value for each row of the table.
+    # One value for each flag in the table
     values: dict[str, Value]
     # Flags that the command line or the environment set.
     explicit: set[str] = field(default_factory=set)
     notes: list[Note] = field(default_factory=list)
-    # Whether they come from `-config-file`.
+    # Whether the settings come from `--config-file`
     is_file: bool = False
-    # The rows of the table, by their names.
+    # The flag table, keyed by name
     flags: Mapping[str, Flag] = field(default_factory=lambda: FLAGS)
 
     def text(self, name: str) -> str:
@@ -152,21 +152,21 @@ class Settings:
         return value
 
     def words(self, name: str) -> frozenset[str]:
-        """Return the words of a flag that has several, separated by commas."""
+        """Return the items of a flag whose value is a comma-separated list."""
         words = (word.strip() for word in self.text(name).split(","))
         return frozenset(word for word in words if word)
 
     def newer(self, name: str, old: str) -> str:
-        """Return the name of a flag, or its old name if only that is set."""
+        """Return the flag's current name, or its deprecated name if only that one is set."""
         if old in self.explicit and name in self.explicit:
             self.note(logging.WARNING, f"--{old} has no effect together with --{name}")
         return old if old in self.explicit and name not in self.explicit else name
 
     def set(self, row: Flag, text: str) -> None:
-        """Set a flag. Raises ValueError, which says what to write.
+        """Set a flag. Raises ValueError with a description of the valid values.
 
-        Without a text, the flag keeps its value, because scripts pass unset variables. But a switch
-        may protect something, so it needs its value.
+        An empty value is ignored, because scripts often pass unset variables. A switch still
+        requires a value, since it may control a security feature.
         """
         if row.kind not in (Kind.TEXT, Kind.SWITCH, Kind.IGNORED) and not _unquoted(text).strip():
             return
@@ -176,22 +176,22 @@ class Settings:
         self.explicit.add(row.name)
 
     def note(self, level: int, text: str, *, logger: str = __name__) -> None:
-        """Add a line to log later, unless it is there already."""
+        """Queue a line to be logged later, ignoring duplicates."""
         note = Note(logger, level, text)
         if note not in self.notes:
             self.notes.append(note)
 
     def warn(self, text: str) -> None:
-        """Add a warning to log later, unless it is there already."""
+        """Queue a warning to be logged later, ignoring duplicates."""
         self.note(logging.WARNING, text, logger="pyetcd.cli")
 
     def _is_changed(self, name: str) -> bool:
-        """Return whether a flag has another value than its default."""
+        """Return whether a flag differs from its default."""
         row = self.flags.get(name)
         return row is not None and self.values[name] != _value(row, row.default)
 
     def check_support(self) -> None:
-        """Add a note for each flag without effect. Raises ConfigError for unsupported ones."""
+        """Warn about flags that have no effect, and raise ConfigError for unsupported ones."""
         for name in sorted(self.explicit):
             row = self.flags[name]
             if row.kind is Kind.IGNORED:
@@ -210,9 +210,9 @@ class Settings:
 
 
 def read(argv: Sequence[str], environ: Mapping[str, str]) -> Settings:
-    """Read flags (without the program's name) and `ETCD_` variables.
+    """Parse the arguments (without the program name) and the `ETCD_` variables.
 
-    Raises ConfigError, and ShowAndExit for `-help` and `-version`.
+    Raises ConfigError, or ShowAndExit for `--help` and `--version`.
     """
     settings = _defaults()
     _read_arguments(argv, settings)
@@ -234,9 +234,9 @@ def read(argv: Sequence[str], environ: Mapping[str, str]) -> Settings:
 
 
 def read_command(argv: Sequence[str], section: Section, verb: str = "start") -> Settings:
-    """Read the words after the name of a command. Those of etcd need the word `start`.
+    """Parse the arguments of a subcommand. etcd's subcommands require the verb `start`.
 
-    Raises ConfigError, and ShowAndExit for the help.
+    Raises ConfigError, or ShowAndExit for the help.
     """
     words = list(argv)
     if verb and verb in words:
@@ -256,8 +256,8 @@ def _defaults(flags: Mapping[str, Flag] = FLAGS) -> Settings:
 
 
 def version_text() -> str:
-    """Return the output of `-version`. Scripts read its first line, which is the same as etcd's."""
-    # Members start faster without these modules.
+    """Return the output of `--version`. Scripts parse the first line, which matches etcd's."""
+    # Imported lazily to speed up startup.
     from pyetcd.system.build import commit
 
     sha = commit()
@@ -271,7 +271,7 @@ def version_text() -> str:
 
 
 def help_text() -> str:
-    """Return the output of `-help`."""
+    """Return the output of `--help`."""
     lines = [
         "usage: pyetcd [flags]",
         "       run a member of an etcd cluster, or a proxy",
@@ -314,7 +314,7 @@ def _help_lines(section: Section) -> list[str]:
 def _read_arguments(
     argv: Sequence[str], settings: Settings, help_text: Callable[[], str] = help_text
 ) -> None:
-    """Set the flags of the command line. A later flag replaces an earlier one."""
+    """Apply the command-line flags. A later flag overrides an earlier one."""
     words = iter(argv)
     for word in words:
         if len(word) < 2 or not word.startswith("-"):
@@ -348,8 +348,8 @@ def _read_arguments(
 
 
 def _read_file(path: str, flags: set[str], environ: Mapping[str, str]) -> Settings:
-    """Return the settings of a file. As in etcd, it replaces all flags and variables."""
-    # Imported here, so that a member without such a file starts faster.
+    """Load a configuration file. As in etcd, it overrides all flags and variables."""
+    # Imported lazily to speed up startup when there is no configuration file.
     from pyetcd.config.config_file import MAX_FILE_BYTES, FileError, parse_file
 
     settings = _defaults()
@@ -385,7 +385,7 @@ def _read_file(path: str, flags: set[str], environ: Mapping[str, str]) -> Settin
 
 
 def _read_environment(environ: Mapping[str, str], settings: Settings) -> None:
-    """Set the flags that only the environment gives. Empty variables are ignored, as in etcd."""
+    """Apply the variables that no flag overrides. Empty ones are ignored, as in etcd."""
     by_variable = {row.environment: row for row in FLAGS.values()}
     for variable, text in sorted(environ.items()):
         if not variable.startswith("ETCD_"):
@@ -415,14 +415,14 @@ def _read_environment(environ: Mapping[str, str], settings: Settings) -> None:
 
 
 def _unquoted(text: str) -> str:
-    """Remove the quotes around a value. docker and compose keep those of their files."""
+    """Strip surrounding quotes, which Docker and Compose pass through from their env files."""
     inner = text.strip()[1:-1]
     is_quoted = text.strip() in (f'"{inner}"', f"'{inner}'") and not set(inner) & set("\"'")
     return inner if is_quoted else text
 
 
 def _value(row: Flag, text: str) -> Value:
-    """Convert a text to the value of a flag. Raises ValueError, which says what to write."""
+    """Parse a flag's value. Raises ValueError with a description of the valid values."""
     text = _unquoted(text)
     if row.kind is not Kind.TEXT:
         text = text.strip()
@@ -460,10 +460,10 @@ def _value(row: Flag, text: str) -> Value:
 
 
 def parse_seconds(text: str) -> float:
-    """Return the seconds of a duration such as 1h30m or 7d. Raises ValueError."""
+    """Parse a duration such as 1h30m or 7d into seconds. Raises ValueError."""
     if (total := nanoseconds(text)) is not None:
         return total / SECOND
-    # Go's notation also has signs, and a plain 0.
+    # Go's syntax also allows a sign and a plain 0.
     seconds = to_seconds(text.lower())
     if seconds < 0:
         raise ValueError("expected a non-negative duration, such as 10m")
@@ -471,9 +471,9 @@ def parse_seconds(text: str) -> float:
 
 
 def parse_number(text: str, with_unit: Callable[[str], int] | None = None) -> int:
-    """Return a whole number in Go's notation, such as 10_000 or 0x0a. Raises ValueError.
+    """Parse an integer in Go's syntax, such as 10_000 or 0x0a. Raises ValueError.
 
-    `with_unit` parses any other text.
+    Any other input is passed to `with_unit`.
     """
     # Go reads 012 as an octal number, too.
     digits = re.sub("^0(?=[0-9_])", "0o", text)
@@ -496,7 +496,7 @@ def _address(text: str) -> str:
     try:
         host, port = address(parse_urls([f"http://{text.strip()}"])[0])
         parsed = ipaddress.ip_address(host)
-    except ValueError:  # UrlError is one
+    except ValueError:  # includes UrlError
         raise ValueError("expected IP:PORT, such as 127.0.0.1:2379") from None
     return f"[{parsed}]:{port}" if parsed.version == 6 else f"{parsed}:{port}"
 
@@ -508,8 +508,8 @@ def _unknown(name: str, flags: Iterable[str]) -> str:
 
 
 def _closest(word: str, known: Iterable[str], *, similarity: float = 0.6) -> str:
-    """Return the most similar known word; "" if none is similar."""
-    # Imported here, so that a correct command line starts faster.
+    """Return the most similar known word, or "" if none is close."""
+    # Imported lazily, because only an invalid command line needs it.
     from difflib import get_close_matches
 
     return next(iter(get_close_matches(word, list(known), n=1, cutoff=similarity)), "")

@@ -1,8 +1,8 @@
 """The configuration of a member or proxy, and the rules that involve several flags.
 
-`parse` finds all mistakes that do not depend on the disk or the network. `pyetcd.bootstrap` checks
-later whether `-initial-cluster` contains this member, because etcd ignores that flag if there is a
-log.
+`parse` detects every error that does not depend on the disk or the network. `pyetcd.bootstrap`
+checks later that `--initial-cluster` contains this member, because etcd ignores that flag once a
+WAL exists.
 """
 
 import logging
@@ -55,34 +55,34 @@ from pyetcd.system.log_outputs import Rotation
 MAX_ELECTION_MILLISECONDS: Final = 50_000
 # Otherwise one lost heartbeat could cause an election.
 MIN_HEARTBEATS_PER_ELECTION: Final = 5
-# The budget of connections is at least this many times --max-request-bytes.
+# The connection budget is at least this many times --max-request-bytes.
 _CONNECTION_QUOTA_REQUESTS: Final = 16
-# What a quota of 0 means.
+# The quota that applies if the flag is 0
 DEFAULT_QUOTA_BYTES: Final = 2 * 1024**3
-# A member keeps each write in one piece, also in snapshots and in messages to other members.
+# A write is never split, even in snapshots and in messages to other members.
 MAX_REQUEST_BYTES: Final = 60 * 1024**2
 DEFAULT_HISTORY_BYTES: Final = 512 * 1024**2
 DEFAULT_TOKEN_SECONDS: Final = 300
 # More frequent progress notifications would flood clients.
 MIN_PROGRESS_SECONDS: Final = 0.1
-# Some scripts need characters that `isprintable` excludes.
+# `isprintable` would be too strict, because it excludes characters that some languages need.
 _NOT_IN_NAME: Final = re.compile(r"[,=\x00-\x1f\x7f-\x9f\ud800-\udfff]")
-# Hosts that mean all addresses of the machine.
+# Hosts that stand for all of the machine's addresses
 _WILDCARDS: Final = ("", "0.0.0.0", "::")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ProxyConfig:
-    """The `-proxy` flags."""
+    """The `--proxy` flags."""
 
     enabled: bool
     # Forward only GET.
     readonly: bool
-    # How long a member that has failed gets no requests.
+    # How long a member is avoided after a failure
     failure_wait_seconds: float
-    # Between two updates of the member list.
+    # The interval between refreshes of the member list
     refresh_seconds: float
-    # 0 is no limit.
+    # For these timeouts, 0 means no limit.
     dial_timeout_seconds: float
     write_timeout_seconds: float
     read_timeout_seconds: float
@@ -90,21 +90,21 @@ class ProxyConfig:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Config:
-    """All flags of a member or proxy, as `parse` has checked them.
+    """The validated configuration of a member or proxy, as returned by `parse`.
 
     Invariants:
-      1. All URLs are canonical. Each tuple of URLs is sorted, and not empty except where noted.
-      2. heartbeat_milliseconds > 0, and election_milliseconds is at least five times as long.
-      3. If a port uses https, its certificate and key are set.
+    1. All URLs are canonical. Each tuple of URLs is sorted, and not empty except where noted.
+    2. heartbeat_milliseconds > 0, and election_milliseconds is at least five times as long.
+    3. If a port uses https, its certificate and key are set.
     """
 
     name: str
     data_dir: Path
-    # Directory for the log; None if it is in data_dir.
+    # The WAL directory, or None if it is inside data_dir
     dedicated_wal_dir: Path | None
     # Log entries between two snapshots; > 0.
     snapshot_count: int
-    # Log entries before a snapshot that stay in memory.
+    # The number of log entries kept in memory after a snapshot
     catch_up_entries: int
     heartbeat_milliseconds: int
     election_milliseconds: int
@@ -115,11 +115,11 @@ class Config:
     # Number of files to keep; 0 keeps all.
     max_snapshots: int
     max_wals: int
-    # None without `-backup-dir`.
+    # None without `--backup-dir`.
     backups: BackupConfig | None = None
     # Origins whose web pages may use this server; "*" allows all.
     cors: frozenset[str]
-    # Host names that clients without TLS may use; empty and "*" allow all.
+    # Host names that clients may use without TLS. An empty set or "*" allows all.
     host_whitelist: frozenset[str]
 
     initial_advertise_peer_urls: Urls
@@ -136,36 +136,36 @@ class Config:
     # If one of these two is set, it replaces `initial_cluster`; "" if not set.
     discovery_url: str
     discovery_srv: str
-    # After etcd-server in the names of the SRV records; usually empty
+    # The suffix after etcd-server in the SRV record names; usually empty
     discovery_srv_name: str
-    # None without `-discovery-endpoints`.
+    # None without `--discovery-endpoints`.
     discovery_v3: DiscoveryV3 | None
     # URL of an HTTP proxy for the discovery service; "" if there is none.
     discovery_proxy: str
-    # Start a proxy if the cluster of the discovery token is complete, instead of exiting.
+    # Whether to run as a proxy instead of exiting if the discovered cluster is already full
     falls_back_to_proxy: bool
     proxy: ProxyConfig
     force_new_cluster: bool
 
     enable_v2: bool
-    # "off", "read" or "edit": whether there is a web page, and whether it offers changes.
+    # The mode of the web UI: "off", "read" or "edit"
     ui: str
     # Limits of the v3 API.
     max_request_bytes: int
     max_txn_operations: int
-    # Negative without a limit.
+    # A negative value means no limit.
     quota_bytes: int
     connection_quota_bytes: int
-    # Only one of them limits the history, besides its budget; 0 is no limit.
+    # At most one of these limits the history, in addition to its budget. 0 means no limit.
     history_bytes: int
     history_revisions: int
     history_seconds: float
-    # Between two progress notifications of a watch without events.
+    # The interval between progress notifications on an idle watch
     watch_progress_seconds: float
-    # A request that waits longer, and a change that takes longer to apply, are logged as slow.
+    # The thresholds for logging a slow request and a slow apply
     slow_request_seconds: float
     slow_apply_seconds: float
-    # None for tokens whose digests are part of the replicated state.
+    # None for simple tokens, whose digests are part of the replicated state
     jwt: JwtConfig | None
     token_seconds: int
     bcrypt_cost: int
@@ -175,7 +175,7 @@ class Config:
 
     # By etcd package, for `pyetcd.system.logs.setup`; "*" means all others.
     log_package_levels: Mapping[str, int]
-    # For `pyetcd.system.log_outputs`.
+    # Passed to `pyetcd.system.log_outputs`
     log_outputs: tuple[str, ...]
     log_as_json: bool
     log_rotation: Rotation | None
@@ -184,7 +184,7 @@ class Config:
     explicit: frozenset[str]
     # Lines to log as soon as the log is set up.
     notes: tuple[Note, ...]
-    # Whether flags set these quotas to other values than 0; if not, a memory limit can lower them.
+    # Whether each quota was explicitly set to a nonzero value. If not, a memory limit can lower it.
     is_quota_given: bool = False
     is_connection_quota_given: bool = False
 
@@ -195,17 +195,17 @@ class Config:
 
     @property
     def is_in_memory(self) -> bool:
-        """Whether the member keeps its data in memory, and not in `data_dir`."""
+        """Whether the member keeps its data in memory rather than in `data_dir`."""
         return str(self.data_dir) == IN_MEMORY
 
     @property
     def member_dir(self) -> Path:
-        """Directory for the log and the snapshots."""
+        """The directory for the WAL and the snapshots."""
         return self.data_dir / "member"
 
     @property
     def wal_dir(self) -> Path:
-        """Directory for the log."""
+        """The directory for the WAL."""
         return self.dedicated_wal_dir or self.member_dir / "wal"
 
     @property
@@ -215,12 +215,12 @@ class Config:
 
     @property
     def request_timeout_seconds(self) -> float:
-        """Time limit of a request: 5 s for the disk and the queue, and two election timeouts."""
+        """The request timeout: 5 s for disk and queueing, plus two election timeouts."""
         return 5 + 2 * self.election_ticks * self.heartbeat_milliseconds / 1000
 
     @property
     def limits(self) -> dict[str, int]:
-        """Some limits by the names of their flags, which etcd logs when it starts."""
+        """The limits that etcd logs at startup, keyed by flag name."""
         return {
             "snapshot-catchup-entries": self.catch_up_entries,
             "quota-backend-bytes": self.quota_bytes,
@@ -228,7 +228,7 @@ class Config:
         }
 
     def start_lines(self, *, initial: bool) -> list[str]:
-        """Return the log lines of etcd about the flags; `initial` is for a member without a log."""
+        """Return etcd's startup log lines. `initial` means that the member has no WAL yet."""
         lines = [f"name = {self.name}", f"data dir = {self.data_dir}"]
         lines.append(f"member dir = {self.member_dir}")
         if self.dedicated_wal_dir is not None:
@@ -245,9 +245,9 @@ class Config:
 
 
 def parse(argv: Sequence[str], environ: Mapping[str, str]) -> Config:
-    """Read and check the flags in `argv` (without the program's name) and the environment.
+    """Parse and validate the flags in `argv` (without the program name) and the environment.
 
-    Raises ConfigError, and ShowAndExit for `-help` and `-version`.
+    Raises ConfigError, or ShowAndExit for `--help` and `--version`.
     """
     settings = read(argv, environ)
     check_one_way_to_bootstrap(settings)
@@ -324,7 +324,7 @@ def parse(argv: Sequence[str], environ: Mapping[str, str]) -> Config:
             settings.newer("warning-apply-duration", "experimental-warning-apply-duration")
         ),
         jwt=read_jwt(settings),
-        # As in etcd, 0 is the default.
+        # As in etcd, 0 selects the default.
         token_seconds=settings.number("auth-token-ttl") or DEFAULT_TOKEN_SECONDS,
         bcrypt_cost=_bcrypt_cost(settings),
         client_tls=client_tls,
@@ -351,7 +351,7 @@ def _proxy(settings: Settings) -> ProxyConfig:
 
 
 def _history(settings: Settings) -> tuple[int, int, float]:
-    """Return the limit of the v3 API's history, which is in bytes, revisions or seconds."""
+    """Return the v3 history limit as (bytes, revisions, seconds). At most one is nonzero."""
     text = settings.text("auto-compaction-retention")
     if not text:
         return DEFAULT_HISTORY_BYTES, 0, 0
@@ -359,14 +359,14 @@ def _history(settings: Settings) -> tuple[int, int, float]:
         if settings.text("auto-compaction-mode") == "revision":
             if text.isdecimal():
                 return 0, parse_number(text), 0
-            # etcd counts the nanoseconds of the duration.
+            # etcd takes the duration's nanoseconds as the number of revisions.
             revisions = int(parse_seconds(text) * 1e9)
             settings.warn(
                 f"--auto-compaction-retention {text} keeps {revisions} revisions, because"
                 " --auto-compaction-mode is revision; set it to periodic to retain that much time"
             )
             return 0, revisions, 0
-        # As in etcd, a number without a unit counts hours.
+        # As in etcd, a number without a unit means hours.
         return 0, 0, parse_seconds(f"{text}h" if text.isdecimal() else text)
     except ValueError as error:
         raise ConfigError(f"--auto-compaction-retention {text}: {error}") from None
@@ -374,7 +374,7 @@ def _history(settings: Settings) -> tuple[int, int, float]:
 
 def _bcrypt_cost(settings: Settings) -> int:
     cost = settings.number("bcrypt-cost")
-    if 4 <= cost <= 31:  # the limits of bcrypt
+    if 4 <= cost <= 31:  # the range that bcrypt supports
         return cost
     default = FLAGS["bcrypt-cost"].default
     settings.warn(f"--bcrypt-cost {cost}: using {default} instead; expected a number from 4 to 31")
@@ -397,7 +397,7 @@ def _is_given(settings: Settings, name: str) -> bool:
 
 
 def _connection_quota_bytes(settings: Settings, request_bytes: int) -> int:
-    """Return the budget of clients, in which the largest request always fits. 0 is the default."""
+    """Return the connection budget, raised if necessary to fit the largest request."""
     name = "quota-connection-bytes"
     default, least = int(FLAGS[name].default), _CONNECTION_QUOTA_REQUESTS * request_bytes
     given = settings.number(name) or default
@@ -409,7 +409,7 @@ def _connection_quota_bytes(settings: Settings, request_bytes: int) -> int:
 
 
 def _seconds_or_default(settings: Settings, name: str) -> float:
-    """Return a duration whose flag also has an old name. As in etcd, 0 is the default."""
+    """Return a duration flag that has a deprecated alias. As in etcd, 0 selects the default."""
     seconds = settings.seconds(settings.newer(name, f"experimental-{name}"))
     return seconds or parse_seconds(FLAGS[name].default)
 
@@ -442,10 +442,10 @@ def _time_advice(heartbeat: int, election: int) -> str:
 
 
 def _urls(settings: Settings, name: str, old: str, bind_default: str = "") -> Urls:
-    """Return the URLs of a flag, or of its old form from etcd 0.4.
+    """Return the URLs of a flag, or of its deprecated form from etcd 0.4.
 
-    `bind_default` is the old flag for the advertised address. If only that is set, a member listens
-    on its port on all interfaces, as in etcd.
+    `bind_default` names the deprecated flag for the advertised address. If only that is set, the
+    member listens on its port on all interfaces, as in etcd.
     """
     urls = settings.urls(name)
     if settings.text(old):
@@ -489,7 +489,7 @@ def _advertise_client_urls(settings: Settings) -> Urls:
 
 
 def _check_listeners(peer_urls: Urls, client_urls: Urls, metrics_urls: Urls) -> None:
-    """Refuse two listeners on one address here, because the error of `bind` would be less clear."""
+    """Reject two listeners on the same address with a clearer error than `bind` would give."""
     seen: dict[tuple[str, int], tuple[str, bool]] = {}
     for name, urls in (
         ("listen-peer-urls", peer_urls),
@@ -499,9 +499,10 @@ def _check_listeners(peer_urls: Urls, client_urls: Urls, metrics_urls: Urls) -> 
         for url in urls:
             host, port = address(url)
             host_port = ("" if host in _WILDCARDS else host, port)
-            # One port for clients can serve http and https; the URLs are sorted.
+            # One client port can serve both http and https. The URLs are sorted, so http comes
+            # first.
             is_second_scheme = seen.get(host_port) == (name, False) and is_secure(url)
-            if host_port in seen and (port != 0 or is_unix(url)):  # port 0 is any free one
+            if host_port in seen and (port != 0 or is_unix(url)):  # 0 picks any free port
                 if not is_second_scheme or name == "listen-peer-urls":
                     raise ConfigError(f"--{name} {url}: duplicate address; use a different port")
             seen[host_port] = name, is_secure(url)
@@ -551,7 +552,7 @@ def _data_dir(settings: Settings, name: str) -> Path:
 
 
 def _path(text: str) -> Path:
-    """Return a path without `..`, which fails if the directory before it does not exist."""
+    """Normalize a path, because `..` would fail if the directory before it does not exist."""
     return Path(os.path.normpath(text))
 
 
@@ -566,7 +567,7 @@ def _snapshot_count(settings: Settings) -> int:
 
 
 def _origin(text: str) -> str:
-    """Return an origin as browsers send it: in lower case, without a path or the usual port."""
+    """Return an origin as browsers send it: lowercase, without a path or the default port."""
     try:
         parts = urlsplit(text.lower())
     except ValueError as error:

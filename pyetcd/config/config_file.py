@@ -1,10 +1,10 @@
-"""Reads the file of `-config-file`: YAML with the names of flags, as etcd has it.
+"""Parses the YAML file of `--config-file`, whose keys are flag names, as in etcd.
 
     name: infra0
     client-transport-security:
       cert-file: server.pem
 
-Every value is a text here, because the table of flags knows the types.
+All values are kept as strings here, because the flag table determines their types.
 """
 
 import re
@@ -18,16 +18,16 @@ import yaml
 
 from pyetcd.config.flags import FLAGS, Flag, Kind, flag_named
 
-# Sections of the file -> what comes before the names of their settings in a flag.
+# Maps each section of the file to the prefix that turns its settings into flag names.
 _SECTIONS: Final = {
     "client-transport-security": "",
     "peer-transport-security": "peer-",
     "discovery-config": "discovery-",
     "socket-options": "socket-",
 }
-# The sections whose unknown settings are refused, because a misspelled one could open a port.
+# In these sections, unknown settings are errors, because a typo could leave a port unprotected.
 _SECURITY: Final = ("client-transport-security", "peer-transport-security")
-# Settings whose names differ from the rest of their flags.
+# Settings whose flag name is not simply the section's prefix plus the setting's name
 _NAMES: Final = {
     "allowed-cn": "client-cert-allowed-cn",
     "allowed-hostname": "client-cert-allowed-hostname",
@@ -42,26 +42,26 @@ _EMPTY: Final = ("", "~", "null", "Null", "NULL")
 # Numbers such as 1e4 and 1.5e9
 _YAML_NUMBER: Final = re.compile(r"[1-9][0-9_]*(\.[0-9]+)?([eE]\+?[0-9]{1,2})?")
 MAX_FILE_BYTES: Final = 16 << 20
-# A small file can have billions of values, because aliases can contain aliases.
+# Nested aliases can expand a small file to billions of values.
 _MAX_VALUES: Final = 1_000_000
-# So many unknown settings are logged one by one.
+# At most this many unknown settings are logged individually.
 _MAX_UNKNOWN: Final = 20
-# This loader keeps all values as texts, such as `off` and `1h`. In C, it is ten times as fast.
+# This loader keeps all values, such as `off` and `1h`, as strings. The C version is 10x faster.
 _LOADER: Final = getattr(yaml, "CBaseLoader", yaml.BaseLoader)
 
 
 class FileError(ValueError):
-    """A mistake in the file. The text says where, and what to write."""
+    """An error in the file. The message says where it is and how to fix it."""
 
 
 class Setting(NamedTuple):
-    """One value of the file."""
+    """One setting from the file."""
 
-    # As in the file, such as `peer-transport-security: cert-file`.
+    # Its location in the file, such as `peer-transport-security: cert-file`
     where: str
-    # None for what is ignored.
+    # None if the setting is ignored
     flag: Flag | None
-    # What to write instead if it is ignored
+    # The value, or advice for the user if the setting is ignored
     text: str
 
 
@@ -69,10 +69,10 @@ def parse_file(content: bytes) -> Iterator[Setting]:
     """Yield the settings of a file that have a value. Raises FileError."""
     if len(content) > MAX_FILE_BYTES:
         raise FileError(f"it is larger than {MAX_FILE_BYTES >> 20} MiB; check the path")
-    # People copy blanks from web pages that do not break the line.
+    # Text copied from web pages often contains no-break spaces.
     content = content.replace("\N{NO-BREAK SPACE}".encode(), b" ")
     try:
-        # As in etcd, the first document counts.
+        # As in etcd, only the first document is used.
         documents = yaml.compose_all(content, Loader=_LOADER)
         root = next(documents, None)
         has_more = root is not None and next(documents, None) is not None
@@ -103,18 +103,18 @@ def parse_file(content: bytes) -> Iterator[Setting]:
 
 
 def _size(node: yaml.Node, sizes: dict[int, int]) -> int:
-    """Return how many values a node has if each alias counts anew. Raises FileError."""
+    """Return the number of values in a node with all aliases expanded. Raises FileError."""
     if isinstance(node, yaml.ScalarNode):
         return 1
     if id(node) not in sizes:
-        sizes[id(node)] = _MAX_VALUES  # if it contains itself
+        sizes[id(node)] = _MAX_VALUES  # in case it contains itself
         children = chain(*node.value) if isinstance(node, yaml.MappingNode) else node.value
         sizes[id(node)] = 1 + sum(_size(child, sizes) for child in children)
     return sizes[id(node)]
 
 
 def _pairs(mapping: yaml.MappingNode) -> dict[str, yaml.Node]:
-    """Return the names and values of a mapping, with those of merge keys. Raises FileError."""
+    """Return the names and values of a mapping, resolving merge keys. Raises FileError."""
     found: dict[str, yaml.Node] = {}
     for key, value in mapping.value:
         if not isinstance(key, yaml.ScalarNode):
@@ -122,7 +122,7 @@ def _pairs(mapping: yaml.MappingNode) -> dict[str, yaml.Node]:
         if key.value != "<<":
             found[key.value] = value
             continue
-        # As in etcd, they replace earlier settings. The first of several mappings has priority.
+        # As in etcd, merged settings override earlier ones, and the first of several mappings wins.
         sources = value.value[::-1] if isinstance(value, yaml.SequenceNode) else [value]
         for source in sources:
             if not isinstance(source, yaml.MappingNode):
@@ -133,12 +133,12 @@ def _pairs(mapping: yaml.MappingNode) -> dict[str, yaml.Node]:
 
 
 def _name_of(key: str) -> str:
-    """Return the name of a setting or section in its usual spelling."""
+    """Normalize the name of a setting or section."""
     return key.strip().lower().replace("_", "-")
 
 
 def _check_repeated(mapping: yaml.MappingNode, section: str) -> None:
-    """Refuse two values for one rule that protects a port, because only the last would count."""
+    """Reject a repeated security setting, because only the last value would take effect."""
     seen: set[str] = set()
     for key, _ in mapping.value:
         name = _name_of(key.value)
@@ -165,7 +165,7 @@ def _settings(mapping: yaml.MappingNode, section: str, prefix: str) -> Iterator[
             elif value.value not in _EMPTY:
                 raise FileError(f"{where} needs settings below it, such as cert-file: FILE")
             continue
-        # Many files have names such as `peer-client-cert-auth` in the section of the members.
+        # Many files repeat the prefix inside the peer section, as in `peer-client-cert-auth`.
         name = prefix + name.removeprefix(prefix)
         flag = flag_named(_NAMES.get(name, name))
         if value.value in _EMPTY:
@@ -181,7 +181,7 @@ def _settings(mapping: yaml.MappingNode, section: str, prefix: str) -> Iterator[
 
 
 def _text(value: yaml.Node, where: str, flag: Flag) -> str:
-    """Return a value as a flag has it. Lists become words with commas between them."""
+    """Convert a value to flag syntax. A list becomes a comma-separated string."""
     words = value.value if isinstance(value, yaml.SequenceNode) else [value]
     if not all(isinstance(word, yaml.ScalarNode) for word in words):
         raise FileError(f"{where} needs one value, not settings below it")
@@ -196,7 +196,7 @@ def _text(value: yaml.Node, where: str, flag: Flag) -> str:
 def _syntax_error(error: yaml.YAMLError, content: bytes) -> str:
     if isinstance(error, yaml.MarkedYAMLError) and error.problem_mark is not None:
         lines = content.splitlines()
-        # An error at the end can be on the line after the last one.
+        # An error at the end of the file may be reported one line past the last.
         line = min(error.problem_mark.line + 1, len(lines))
         advice = "; use spaces instead of tabs" if b"\t" in lines[line - 1] else ""
         return f"line {line} is not valid YAML: {error.problem}{advice}"
@@ -204,6 +204,6 @@ def _syntax_error(error: yaml.YAMLError, content: bytes) -> str:
 
 
 def advice_for(key: str) -> str:
-    """Return what to write instead of an unknown setting."""
+    """Suggest a replacement for an unknown setting."""
     close = get_close_matches(key.lower(), [*FLAGS, *_SECTIONS], n=1)
     return f"did you mean {close[0]}?" if close else "see pyetcd --help for the names"

@@ -11,7 +11,7 @@ _TOKEN_EXAMPLE: Final = "set --discovery-endpoints http://HOST:2379 --discovery-
 
 
 class DiscoveryV3(NamedTuple):
-    """A cluster of etcd 3 through whose keys the members find each other."""
+    """The settings for discovering members through the keys of another etcd 3 cluster."""
 
     endpoints: tuple[str, ...]
     token: str
@@ -20,13 +20,13 @@ class DiscoveryV3(NamedTuple):
     ca_file: str
     cert_file: str
     key_file: str
-    # Whether endpoints without a scheme are https.
+    # Whether endpoints without a scheme use https
     uses_tls: bool
     skips_verification: bool
 
 
 def read_discovery_v3(settings: Settings) -> DiscoveryV3 | None:
-    """Return the flags of v3 discovery; None without them. Raises ConfigError."""
+    """Return the v3 discovery settings, or None if it is not used. Raises ConfigError."""
     endpoints, token = settings.words("discovery-endpoints"), settings.text("discovery-token")
     if not endpoints and not token:
         return None
@@ -67,7 +67,7 @@ def read_discovery_v3(settings: Settings) -> DiscoveryV3 | None:
 
 
 def check_one_way_to_bootstrap(settings: Settings) -> None:
-    """Refuse several flags that name the members."""
+    """Raise ConfigError if more than one bootstrap method is configured."""
     given = [
         f"--{name}"
         for name in ("initial-cluster", "discovery", "discovery-srv", "discovery-endpoints")
@@ -82,7 +82,7 @@ def check_one_way_to_bootstrap(settings: Settings) -> None:
 
 
 def check_discovery(settings: Settings) -> None:
-    """Refuse an invalid discovery URL, and discovery together with a running cluster."""
+    """Reject an invalid discovery URL, and discovery when joining an existing cluster."""
     text = settings.text("discovery")
     if not text:
         return
@@ -101,7 +101,7 @@ def check_discovery(settings: Settings) -> None:
 
 
 def _refuse_auto(settings: Settings, name: str) -> None:
-    """Refuse a token, which is used up when a member has to find its cluster again."""
+    """Reject discovery in auto mode, because a member cannot reuse the token to rejoin."""
     if settings.text("initial-cluster-state") == AUTO:
         raise ConfigError(
             f"--initial-cluster-state auto needs the member list at every start, but --{name}"
@@ -122,7 +122,7 @@ def _check_http_url(name: str, text: str, *, example: str) -> None:
 
 
 def read_discovery_proxy(settings: Settings) -> str:
-    """Return the URL of the HTTP proxy. A host and port without a scheme means http, as in etcd."""
+    """Return the URL of the HTTP proxy. As in etcd, the scheme defaults to http."""
     text = settings.text("discovery-proxy")
     if text:
         text = text if text.startswith("http") and "://" in text else f"http://{text}"
@@ -131,10 +131,10 @@ def read_discovery_proxy(settings: Settings) -> str:
 
 
 def read_token(settings: Settings) -> str:
-    """Return the text that is mixed into all IDs: as in etcd, the discovery URL or token.
+    """Return the token from which all IDs are derived. As in etcd, discovery overrides it.
 
-    Its credentials are removed, because the token is stored and logged. Members that use different
-    credentials also need the same IDs.
+    Credentials are removed from a discovery URL, because the token is stored and logged, and
+    because members that use different credentials must still derive the same IDs.
     """
     found = without_credentials(settings.text("discovery")) or settings.text("discovery-token")
     return found or settings.text("initial-cluster-token")

@@ -1,10 +1,10 @@
-"""The table of flags: every flag of etcd 2.3.8 to 3.7, what pyetcd does with it, and `-ui`.
+"""The flag table: every flag of etcd 2.3.8 to 3.7, how pyetcd treats it, and pyetcd's own.
 
-The parser, the environment variables, `-help` and docs/configuration.md are made from these rows.
-`pyetcd.config.config` has the rules that involve several flags.
+The parser, the environment variables, `--help` and docs/configuration.md are all derived from this
+table. `pyetcd.config.config` has the rules that involve several flags.
 
-A flag that protects data or connections works, or its values are refused. Other flags without a
-meaning for pyetcd are accepted and logged.
+A flag that protects data or connections is either implemented or rejected. Other flags that do not
+apply to pyetcd are accepted with a warning.
 """
 
 import re
@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 DEFAULT_NAME: Final = "default"
 DEFAULT_PEER_URLS: Final = "http://localhost:2380,http://localhost:7001"
 DEFAULT_CLIENT_URLS: Final = "http://localhost:2379,http://localhost:4001"
-# The value of -initial-cluster-state for members that replace themselves
+# The value of --initial-cluster-state that lets a member replace itself automatically
 AUTO: Final = "auto"
 
 
@@ -24,15 +24,15 @@ class Kind(Enum):
 
     TEXT = auto()
     NUMBER = auto()
-    # A number, or a negative one for no limit.
+    # A number, where a negative value means no limit
     LIMIT = auto()
     # A number with its unit, such as 10m.
     DURATION = auto()
     # true or false
     SWITCH = auto()
-    # Separated by commas, also of unix sockets.
+    # Comma-separated URLs, which may include unix sockets
     URLS = auto()
-    # A text with commas. If the flag is repeated, all words count.
+    # A comma-separated list. Repeating the flag appends to it.
     WORDS = auto()
     # One of `Flag.choices`.
     CHOICE = auto()
@@ -55,17 +55,17 @@ class Support(Enum):
 class Flag(NamedTuple):
     """One row of the table."""
 
-    # Without dashes.
+    # The name without leading dashes
     name: str
     kind: Kind
-    # As a user would type it; "" if there is none.
+    # The default as a user would type it, or "" if there is none
     default: str
-    # What the value means, with its unit and its consequences. If the flag does not work: why, or
-    # what to use instead. Lower case, no full stop at the end.
+    # What the value means, including its unit and consequences. For an unsupported flag, the reason
+    # or the alternative. Starts in lowercase and has no final period.
     about: str
     support: Support = Support.WORKS
     choices: tuple[str, ...] = ()
-    # What a plain NUMBER or LIMIT counts, if values such as 64MiB or 5s are accepted too.
+    # The unit of a plain NUMBER or LIMIT, if values such as 64MiB or 5s are also accepted
     unit: str = ""
 
     @property
@@ -77,12 +77,12 @@ class Flag(NamedTuple):
 
     @property
     def is_switch(self) -> bool:
-        """Whether the flag needs an equals sign before its value, so the next word is not it."""
+        """Whether a value must follow an equals sign rather than be the next argument."""
         return self.kind in (Kind.SWITCH, Kind.IGNORED)
 
     @property
     def description(self) -> str:
-        """The text of the help and of docs/configuration.md."""
+        """The description shown in the help and in docs/configuration.md."""
         match self.support:
             case Support.WORKS:
                 return f"{self.about[0].upper()}{self.about[1:]}."
@@ -103,11 +103,11 @@ class Section(NamedTuple):
 
 
 def read_rows(text: str) -> tuple[Flag, ...]:
-    """Return the flags that a text describes, as in the tables below.
+    """Parse flag definitions in the format of the tables below.
 
-    A line has the name, the kind and the default value of a flag. The indented lines after it are
-    `Flag.about`. A flag of kind CHOICE has its choices there, such as `read|edit`. The unit of a
-    number follows its kind: `NUMBER/bytes`, `/milliseconds`, `/seconds` or `/years`.
+    An unindented line gives a flag's name, kind and default value, and the indented lines after it
+    become `Flag.about`. A CHOICE flag lists its choices in place of the kind, such as `read|edit`.
+    A number's unit follows its kind: `NUMBER/bytes`, `/milliseconds`, `/seconds` or `/years`.
     """
     rows = []
     for part in re.split(r"\n(?=\S)", text.strip()):
@@ -382,7 +382,7 @@ experimental-watch-progress-notify-interval DURATION 10m
 
 
 def useless_rows(support: Support, flags: Mapping[str, str]) -> tuple[Flag, ...]:
-    """Return rows for flags that do nothing, given as `NAME=DEFAULT NAME=DEFAULT` by reason."""
+    """Return rows for unimplemented flags, given as {reason: "NAME=DEFAULT NAME=DEFAULT"}."""
     rows = []
     for about, words in flags.items():
         for word in words.split():
@@ -508,11 +508,11 @@ SECTIONS: Final = (
     Section("legacy", _OLD, "These flags come from etcd 0.4.", in_help=False),
 )
 
-# The flags for the log of the command `pyetcd`
+# The flags that configure the log of the `pyetcd` command
 LOG_FLAGS: Final = frozenset(row.name for row in _LOGGING if "log" in row.name) | {"debug"}
 FLAGS: Final = {row.name: row for section in SECTIONS for row in section.flags}
 
 
 def flag_named(name: str, flags: Mapping[str, Flag] = FLAGS) -> Flag | None:
-    """Return a flag, also if its name has capitals or underscores."""
+    """Look up a flag, accepting uppercase letters and underscores in its name."""
     return flags.get(name) or flags.get(name.lower().replace("_", "-"))

@@ -51,7 +51,7 @@ _OWN_TLS: Final = (
     " client-cert-allowed-hostname auto-tls self-signed-cert-validity tls-min-version"
     " tls-max-version debug"
 )
-# Flags that `read_tls_files` reads, too.
+# Flags that `read_tls_files` reads but the proxy does not offer
 _UNNAMED_TLS: Final = ("ca-file", "client-cert-auth", "cipher-suites")
 
 _GRPC_PROXY_ONLY: Final = read_rows("""
@@ -116,7 +116,7 @@ class Discovery(NamedTuple):
     """The SRV records that list the members."""
 
     domain: str
-    # After etcd-client in the name of the records; usually empty
+    # The suffix after etcd-client in the record names; usually empty
     service_name: str
     allows_http: bool
 
@@ -139,11 +139,10 @@ class GrpcProxyConfig(NamedTuple):
     endpoints: Urls
     # Replaces `endpoints` if set.
     discovery: Discovery | None
-    # 0 is never.
+    # 0 disables syncing.
     sync_seconds: float
-    # May be empty.
     metrics_urls: Urls
-    # For clients, and for connections to members.
+    # The TLS settings for client connections, and for connections to members
     client_tls: TlsFiles
     member_tls: TlsFiles
     is_debug: bool
@@ -151,7 +150,7 @@ class GrpcProxyConfig(NamedTuple):
 
 
 def parse_gateway(argv: Sequence[str]) -> GatewayConfig:
-    """Read the words after `gateway`. Raises ConfigError, and ShowAndExit for the help."""
+    """Parse the arguments after `gateway`. Raises ConfigError, or ShowAndExit for the help."""
     settings = read_command(argv, GATEWAY)
     listen = _url(settings, "listen-addr", settings.text("listen-addr"), "http")
     endpoints = _endpoints(settings, listen, "http")
@@ -161,7 +160,7 @@ def parse_gateway(argv: Sequence[str]) -> GatewayConfig:
 
 
 def parse_grpc_proxy(argv: Sequence[str]) -> GrpcProxyConfig:
-    """Read the words after `grpc-proxy`. Raises ConfigError, and ShowAndExit for the help."""
+    """Parse the arguments after `grpc-proxy`. Raises ConfigError, or ShowAndExit for the help."""
     settings = read_command(argv, GRPC_PROXY)
     for name in _UNNAMED_TLS:
         settings.values[name] = False if FLAGS[name].kind is Kind.SWITCH else ""

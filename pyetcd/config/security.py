@@ -13,10 +13,10 @@ from pyetcd.parsers.urls import Urls, address, is_secure, is_unix
 from pyetcd.system import logs
 from raft.transport.network import HOST_OF_SOCKETS
 
-# The value of `-data-dir` for a member without a disk.
+# The value of `--data-dir` for a member without a disk
 IN_MEMORY: Final = "memory:"
 _TLS_VERSIONS: Final = {"TLS1.2": ssl.TLSVersion.TLSv1_2, "TLS1.3": ssl.TLSVersion.TLSv1_3}
-# The algorithms for signed tokens, by their names in capitals.
+# The JWT signing algorithms, keyed by their uppercase names
 _SIGN_METHODS: Final = {
     name.upper(): name
     for name in (
@@ -29,24 +29,24 @@ MAX_CERTIFICATE_YEARS: Final = 100
 
 
 class JwtConfig(NamedTuple):
-    """The options of `-auth-token jwt`."""
+    """The options of `--auth-token jwt`."""
 
     # As in RFC 7518, such as HS256.
     algorithm: str
     # The secret or the private key. None if this member issues no tokens.
     key_file: Path | None
     ttl_seconds: int
-    # The public key; None if it comes from the private one.
+    # The public key, or None if it is derived from the private key
     public_key_file: Path | None = None
 
     @property
     def has_secret(self) -> bool:
-        """Whether tokens are signed with a secret, and not with a pair of keys."""
+        """Whether tokens are signed with a shared secret rather than a key pair."""
         return self.algorithm.startswith("HS")
 
 
 def read_jwt(settings: Settings) -> JwtConfig | None:
-    """Return the options of signed tokens; None for simple ones. Raises ConfigError."""
+    """Return the JWT options, or None for simple tokens. Raises ConfigError."""
     text = settings.text("auth-token")
     if text in ("", "simple"):
         return None
@@ -87,7 +87,7 @@ def read_tls_files(
 ) -> TlsFiles:
     """Return the certificate files for the URLs of one port. `prefix` is `peer-` or empty.
 
-    `metrics_urls` have the same certificate.
+    `metrics_urls` are served with the same certificate.
     """
     urls = listen_urls + metrics_urls
     files = _files(settings, prefix)
@@ -136,7 +136,7 @@ def _files(settings: Settings, prefix: str) -> TlsFiles:
 def _check_no_certificate(
     settings: Settings, files: TlsFiles, listen_urls: Urls, metrics_urls: Urls
 ) -> None:
-    """Refuse the URLs and flags that need a certificate, because there is none."""
+    """Reject URLs and flags that require a certificate when none is configured."""
     for url in filter(is_secure, metrics_urls):
         raise ConfigError(
             "client TLS key/cert (--cert-file, --key-file) must be provided for metrics secure"
@@ -148,7 +148,7 @@ def _check_no_certificate(
             f" --{files.prefix}cert-file and --{files.prefix}key-file"
         )
     if files.client_cert_auth:
-        # etcd accepts every client in this case, although the flag should prevent that.
+        # etcd accepts every client in this case, even though the flag is meant to prevent that.
         raise ConfigError(
             f"--{files.prefix}client-cert-auth without https: use https URLs in"
             f" --listen-{files.port}-urls, and set --{files.prefix}cert-file and"
@@ -159,7 +159,7 @@ def _check_no_certificate(
 
 
 def _check_authorities(settings: Settings, files: TlsFiles) -> None:
-    """Say which certificates the port accepts, if that is a surprise."""
+    """Warn or fail if the port would accept different certificates than the user expects."""
     prefix = files.prefix
     if files.client_cert_auth and not files.trusted_ca_file and not files.ca_file:
         line = (
@@ -196,7 +196,7 @@ def _note_plain_urls(settings: Settings, files: TlsFiles, urls: Urls) -> None:
 
 
 def _with_auto_tls(settings: Settings, files: TlsFiles, urls: Urls, data_dir: Path) -> TlsFiles:
-    """Return files for a certificate that pyetcd creates, if `-auto-tls` asks for one."""
+    """Return settings for a generated certificate if `--auto-tls` asks for one."""
     flag = f"{files.prefix}auto-tls"
     if not settings.switch(flag):
         return files
@@ -235,7 +235,7 @@ def _with_auto_tls(settings: Settings, files: TlsFiles, urls: Urls, data_dir: Pa
 
 
 def _check_client_certificates(files: TlsFiles) -> None:
-    """Refuse conditions for certificates that would protect nothing."""
+    """Reject client certificate settings that are inconsistent or would have no effect."""
     if bool(files.client_cert_file) != bool(files.client_key_file):
         raise ConfigError(
             f"--{files.prefix}client-cert-file and --{files.prefix}client-key-file must be set"
@@ -257,7 +257,7 @@ def _check_client_certificates(files: TlsFiles) -> None:
 
 
 def _tls_protocol(settings: Settings) -> TlsProtocol:
-    """Return the limits for TLS. Raises ConfigError if they allow no connection."""
+    """Return the TLS versions and ciphers. Raises ConfigError if no connection is possible."""
     lowest = _TLS_VERSIONS[settings.text("tls-min-version") or "TLS1.2"]
     highest = _TLS_VERSIONS[settings.text("tls-max-version") or "TLS1.3"]
     suites = [word.strip() for word in settings.text("cipher-suites").split(",") if word.strip()]

@@ -1,1 +1,1 @@
-"""Parsers of what users write: URLs, durations and moments."""
+"""Parsers for user input: URLs, sizes, durations and points in time."""

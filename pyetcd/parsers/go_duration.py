@@ -3,7 +3,7 @@
 import re
 from typing import Final
 
-# So many digits have no effect on the result, and a float has room for them.
+# The digits are limited so that they fit in a float. More would not affect the result.
 _PART: Final = re.compile(r"([0-9]{1,15}\.?[0-9]{0,15}|\.[0-9]{1,15})(ns|us|µs|μs|ms|s|m|h)")
 _SECOND: Final = 1_000_000_000
 _UNIT_SECONDS: Final = {
@@ -19,7 +19,7 @@ _UNIT_SECONDS: Final = {
 
 
 def to_seconds(text: str) -> float:
-    """Return the seconds of a duration. Raises ValueError, with an example."""
+    """Parse a duration into seconds. Raises ValueError with an example of valid input."""
     digits = text[1:] if text.startswith(("-", "+")) else text
     parts = _PART.findall(digits)
     if digits != "0" and (not parts or "".join(map("".join, parts)) != digits):

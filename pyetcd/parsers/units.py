@@ -41,7 +41,7 @@ _TIME_EXAMPLES: Final = {
 
 
 def parse_size(text: str) -> int:
-    """Return the bytes of a size with a unit, rounded up. Raises ValueError with valid forms."""
+    """Parse a size with a unit into bytes, rounding up. Raises ValueError if it is invalid."""
     found = _AMOUNT.fullmatch(text)
     if found and _AMBIGUOUS_SIZE.fullmatch(found[3]):
         stem = text[: found.start(3)].strip() + found[3][0].upper()

@@ -1,8 +1,8 @@
-"""Checks URLs of members: a scheme, a host and a port, without a path.
+"""Validates member URLs: a scheme, a host and a port, without a path.
 
-A URL is a `str` in canonical form, and several URLs are a sorted tuple, because member IDs are
-hashes of these strings. The rules and messages are those of etcd 2.3.8. In addition, impossible
-hosts and ports are errors here; etcd only finds them when it uses them.
+A URL is a `str` in canonical form, and a list of URLs is a sorted tuple, because member IDs are
+hashes of these strings. The rules and messages are those of etcd 2.3.8, except that invalid hosts
+and ports are rejected here, whereas etcd only notices them on first use.
 """
 
 import re
@@ -12,26 +12,26 @@ from typing import Final, TypeAlias
 
 # Sorted and canonical, as `parse_urls` returns them.
 Urls: TypeAlias = tuple[str, ...]
-# The peer URLs of each member, by its name, as in `-initial-cluster`.
+# The peer URLs of each member by name, as in `--initial-cluster`
 UrlsMap: TypeAlias = dict[str, Urls]
 
 MAX_PORT: Final = 65535
-# Other requests wait while a member checks a list.
+# The limit exists because validating a list blocks other requests.
 MAX_URLS: Final = 500
 
 _SCHEME: Final = re.compile(r"([A-Za-z][A-Za-z0-9+.-]*):(.*)", re.DOTALL)
-# Characters that a host cannot have. Users paste blanks and control characters by mistake.
+# Characters that are invalid in a host. Users paste spaces and control characters by mistake.
 _NOT_IN_HOST: Final = re.compile(r"[\x00-\x20\x7f%\\^`{|}]")
 _CREDENTIALS: Final = re.compile(r"//[^/?#]*@")
 _LAST_SLASH: Final = re.compile(r"(?<=[^/])/(?=\s*(?:,|$))")
 _ZONE: Final = re.compile(r"^(https?://\[[^]/]*)%25")
 _ASCII_DIGITS: Final = re.compile(r"[0-9]{1,5}")
-# A DNS name or an IPv4 address. Underscores are allowed, because names of containers have them.
+# A DNS name or an IPv4 address. Underscores are allowed because container names contain them.
 _HOST_NAME: Final = re.compile(r"(?=.{0,254}\Z)(?:[A-Za-z0-9_-]{1,63}\.)*[A-Za-z0-9_-]{1,63}\.?")
 
 
 class UrlError(ValueError):
-    """An invalid URL. The message is one line and quotes it."""
+    """An invalid URL. The one-line message includes the URL."""
 
 
 def parse_urls(texts: Iterable[str], *, allow_unix: bool = False) -> Urls:
@@ -51,21 +51,21 @@ def parse_urls(texts: Iterable[str], *, allow_unix: bool = False) -> Urls:
 
 
 def parse_url_list(text: str) -> Urls:
-    """Parse URLs separated by commas, as flags have them, also of unix sockets.
+    """Parse a flag's comma-separated list of URLs, which may include unix sockets.
 
-    Lists may end with a comma, and URLs with the slash that browsers add.
+    The list may end with a comma, and each URL with the trailing slash that browsers add.
     """
     words = (word for word in without_slashes(text).split(",") if word.strip())
     return parse_urls(words, allow_unix=True)
 
 
 def without_slashes(text: str) -> str:
-    """Remove a slash at the end of each URL in a list."""
+    """Remove the trailing slash from each URL in a comma-separated list."""
     return _LAST_SLASH.sub("", text)
 
 
 def parse_urls_map(text: str) -> UrlsMap:
-    """Parse `NAME=URL,NAME=URL`, where a repeated name has several URLs, also of unix sockets.
+    """Parse `NAME=URL,NAME=URL`. A name may be repeated, and URLs may be unix sockets.
 
     Raises UrlError for an invalid URL, and for a name without one.
     """
@@ -82,12 +82,12 @@ def parse_urls_map(text: str) -> UrlsMap:
 
 
 def format_urls_map(urls_map: Mapping[str, Iterable[str]]) -> str:
-    """Return the text for `-initial-cluster`, sorted."""
+    """Format a map as a sorted value for `--initial-cluster`."""
     return ",".join(sorted(f"{name}={url}" for name, urls in urls_map.items() for url in urls))
 
 
 def duplicate_url(urls_map: Mapping[str, Iterable[str]]) -> str | None:
-    """Return a URL that is in the map twice, within one name or across names; None if none is."""
+    """Return a URL that occurs twice in the map, under any names, or None."""
     seen: set[str] = set()
     for _, urls in sorted(urls_map.items()):
         for url in urls:
@@ -98,9 +98,9 @@ def duplicate_url(urls_map: Mapping[str, Iterable[str]]) -> str | None:
 
 
 def address(url: str) -> tuple[str, int]:
-    """Return the host and the port of a URL from `parse_urls`. An IPv6 host has no brackets.
+    """Return the host and port of a URL from `parse_urls`. An IPv6 host has no brackets.
 
-    For a unix socket, this is its path and 0. The path has a slash, and a host has none.
+    For a unix socket, return its path and 0. A path always contains a slash, and a host never does.
     """
     if is_unix(url):
         path = url.partition("://")[2]
@@ -127,7 +127,7 @@ def is_unix(url: str) -> bool:
 
 
 def two_schemes(listening: Urls, advertised: Urls) -> tuple[str, str] | None:
-    """Return a URL of each list with the same address but different schemes; None if there is none.
+    """Return a listen URL and an advertised URL that differ only in TLS, or None.
 
     Clients could not connect to such an address.
     """
@@ -143,7 +143,7 @@ def two_schemes(listening: Urls, advertised: Urls) -> tuple[str, str] | None:
 
 
 def is_loopback(url: str) -> bool:
-    """Return whether only the same machine can reach a URL from `parse_urls`."""
+    """Return whether a URL from `parse_urls` is reachable only from the local machine."""
     if is_unix(url):
         return True
     host = address(url)[0]
@@ -151,7 +151,7 @@ def is_loopback(url: str) -> bool:
 
 
 def without_credentials(text: str) -> str:
-    """Remove users and passwords from all URLs in a text, so that it can be logged."""
+    """Remove user names and passwords from all URLs in a string, so that it can be logged."""
     return _CREDENTIALS.sub("//", text)
 
 
@@ -212,7 +212,7 @@ def _canonical_host(host: str, zone: str, text: str, *, is_bracketed: bool) -> s
 
 
 def _split_host_port(text: str) -> tuple[str, str] | None:
-    """Split `host:port` or `[host]:port`; None for other texts."""
+    """Split `host:port` or `[host]:port`, or return None for anything else."""
     if text.startswith("["):
         host, bracket, port = text[1:].partition("]")
         if not bracket or not port.startswith(":"):

@@ -1,1 +1,1 @@
-"""The process and its system: signals, limits, logs, sockets and the installation."""
+"""Operating system interfaces: signals, limits, logs, sockets and installation checks."""

@@ -1,4 +1,4 @@
-"""Tells the builds of two commits apart."""
+"""Identifies the commit from which this installation was built."""
 
 import subprocess
 from importlib import metadata

@@ -1,7 +1,8 @@
-"""Keeps the pauses of Python's garbage collector short in a member's process.
+"""Keeps garbage collection pauses short in a member's process.
 
-Most objects live as long as a request. The rest is the store, which has no reference cycles, so old
-objects are collected rarely. All requests wait for a collection, which visits every young object.
+Most objects live only as long as a request. The rest belong to the store, which has no reference
+cycles, so the oldest generation is rarely collected. A collection visits every young object and
+blocks all requests while it runs.
 """
 
 import asyncio
@@ -10,11 +11,12 @@ from collections.abc import Callable
 from itertools import cycle
 from typing import Final
 
-# With a lower first threshold, the objects of a few hundred concurrent requests would trigger a
-# collection for each batch. The second one limits a collection to twice the first.
+# With a lower first threshold, a few hundred concurrent requests would trigger a collection for
+# every batch. The second threshold limits a collection to twice as many objects as the first.
 THRESHOLDS: Final = (20_000, 0, 100_000)
 CHECK_SECONDS: Final = 0.1
-# Not fewer, because cycles that survive two collections stay in memory for a long time.
+# Collecting more often would promote short-lived cycles: any that survive two collections stay in
+# memory for a long time.
 ENTRIES_PER_COLLECTION: Final = 2_500
 
 

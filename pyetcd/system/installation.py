@@ -1,6 +1,6 @@
-"""Refuses to run if packages of other authors were installed over this one.
+"""Refuses to run if an unrelated package was installed over this one.
 
-On PyPI, `pyetcd` and `raft` are libraries of others, which use the same directories.
+On PyPI, `pyetcd` and `raft` are third-party libraries that install into the same directories.
 """
 
 import os
@@ -8,8 +8,8 @@ from importlib.util import find_spec
 
 
 def _check() -> None:
-    """Raise ImportError with the commands that repair the installation."""
-    # Without pathlib, because pyetcdctl starts faster without it.
+    """Raise ImportError with repair instructions if a conflicting package is installed."""
+    # Avoid importing pathlib, which would slow down pyetcdctl's startup.
     directory = os.path.dirname(os.path.dirname(__file__))
     # The client can be installed alone, and then does not need `raft`.
     raft = os.path.exists(os.path.join(directory, "..", "raft")) and find_spec("raft")
@@ -27,7 +27,7 @@ def _check() -> None:
 
 
 def _is_another_library(path: str) -> bool:
-    """Read the beginning of `raft`. Packed programs and small images have no sources to read."""
+    """Check the start of `raft`'s source, which frozen programs and small images may lack."""
     try:
         with open(path, "rb") as file:
             return path.endswith(".py") and b"Raft consensus" not in file.read(100)

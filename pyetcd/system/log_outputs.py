@@ -1,4 +1,4 @@
-"""Where the log goes: streams, files with rotation, and the journal of systemd."""
+"""Log destinations: streams, files with rotation, and the systemd journal."""
 
 import errno
 import logging
@@ -18,10 +18,10 @@ from pyetcd.system.logs import NOTICE, JsonHandler, LineHandler
 JOURNAL: Final = "systemd/journal"
 JOURNAL_SOCKET: Final = "/run/systemd/journal/socket"
 STREAMS: Final = ("stderr", "stdout")
-# Longer texts are cut off, because the socket takes no message above 200 kB.
+# Longer messages are truncated, because the socket rejects datagrams above 200 kB.
 _MAX_JOURNAL_BYTES: Final = 100_000
 _DAY_SECONDS: Final = 24 * 3600
-# The priorities of syslog, and the least level of each.
+# Each syslog priority and the lowest log level that maps to it
 _PRIORITIES: Final = (
     (2, logging.CRITICAL),
     (3, logging.ERROR),
@@ -32,7 +32,7 @@ _PRIORITIES: Final = (
 
 
 class Rotation(NamedTuple):
-    """The limits of a log file, with the names of `-log-rotation-config-json`."""
+    """Log rotation settings, named as in `--log-rotation-config-json`."""
 
     # In MiB.
     maxsize: int = 100
@@ -40,7 +40,7 @@ class Rotation(NamedTuple):
     maxage: int = 0
     # Number of old files to keep; 0 keeps all.
     maxbackups: int = 0
-    # Whether the names of old files have the local time instead of UTC.
+    # Whether rotated files are named by local time instead of UTC.
     localtime: bool = False
     # Whether old files are compressed.
     compress: bool = False
@@ -49,7 +49,7 @@ class Rotation(NamedTuple):
 def open_outputs(
     outputs: tuple[str, ...], *, as_json: bool = False, rotation: Rotation | None = None
 ) -> Iterator[LineHandler]:
-    """Open the streams and files of `-log-outputs`. Raises OSError."""
+    """Open the streams and files of `--log-outputs`. Raises OSError."""
     create = JsonHandler if as_json else LineHandler
     for output in outputs:
         if output == JOURNAL:
@@ -61,34 +61,34 @@ def open_outputs(
 
 
 class LogFile:
-    """A log file that starts again when it is full, or when another program has moved it."""
+    """A log file that is rotated when full, and reopened if another program moves it."""
 
     def __init__(self, path: Path, rotation: Rotation | None = None) -> None:
-        """Open the file, and continue after its content. Raises OSError."""
+        """Open the file for appending. Raises OSError."""
         self._path = path
         self._rotation = rotation
         self._open()
 
     def write(self, text: str) -> int:
-        """Append some lines."""
+        """Append text, rotating or reopening the file first if necessary."""
         data = text.encode("utf-8", "backslashreplace")
         try:
             self._begin_file_if_due(len(data))
         except OSError:
-            pass  # The old file takes the lines, and the next write tries again.
+            pass  # Keep using the old file; the next write tries again.
         self._size += len(data)
         self._file.write(data)
         return len(text)
 
     def flush(self) -> None:
-        """Do nothing, because each write reaches the kernel at once."""
+        """Do nothing, because writes are unbuffered."""
 
     def close(self) -> None:
         """Close the file."""
         self._file.close()
 
     def _begin_file_if_due(self, size: int) -> None:
-        """Begin a new file if the old one has moved, or has no room for `size` bytes."""
+        """Open a new file if the current one was moved or cannot fit `size` more bytes."""
         old, rotation = self._file, self._rotation
         if self._has_moved():
             self._open()
@@ -102,7 +102,7 @@ class LogFile:
         self._inode, self._size = found.st_ino, found.st_size
 
     def _has_moved(self) -> bool:
-        """Return whether the path leads to another file, as after `logrotate`."""
+        """Return whether the path now refers to a different file, as after `logrotate`."""
         try:
             return os.stat(self._path).st_ino != self._inode
         except OSError:
@@ -116,12 +116,12 @@ class LogFile:
         full = self._file
         self._open()
         full.close()
-        # In a thread, because compression takes seconds.
+        # Use a thread, because compression takes seconds.
         threading.Thread(target=self._clean, args=(rotation, old), daemon=True).start()
 
     def _clean(self, rotation: Rotation, newest: Path) -> None:
-        """Compress the newest old file, and delete those that are not kept."""
-        # Imported here, so that a member starts faster.
+        """Compress the file that was just rotated, and delete those beyond the limits."""
+        # Imported lazily to speed up startup.
         import gzip
         import shutil
 
@@ -152,7 +152,7 @@ class JournalHandler(LineHandler):
     """Sends each record to the journal, which adds the time."""
 
     def __init__(self, path: str = JOURNAL_SOCKET) -> None:
-        """Connect with the journal. Raises OSError."""
+        """Connect to the journal. Raises OSError."""
         super().__init__(sys.stderr)
         if sys.platform == "win32":
             raise FileNotFoundError(errno.ENOENT, "Windows has no journal", path)
@@ -164,7 +164,7 @@ class JournalHandler(LineHandler):
             raise OSError(error.errno, error.strerror, path) from None
 
     def emit(self, record: logging.LogRecord) -> None:
-        """Send one record. No error reaches the caller, as in `LineHandler`."""
+        """Send one record. As in `LineHandler`, errors never reach the caller."""
         try:
             message = self._message(record)
         except Exception:
@@ -173,7 +173,7 @@ class JournalHandler(LineHandler):
         try:
             self._socket.send(message)
         except OSError:
-            pass  # there is no other log for this error
+            pass  # there is nowhere else to log this error
 
     def _message(self, record: logging.LogRecord) -> bytes:
         text = self.line(record).partition(" | ")[2].rstrip("\n").encode(errors="backslashreplace")
@@ -182,7 +182,7 @@ class JournalHandler(LineHandler):
         priority = next((it for it, level in _PRIORITIES if record.levelno >= level), 7)
         name = Path(sys.argv[0]).name
         head = b"PRIORITY=%d\nSYSLOG_IDENTIFIER=%b\n" % (priority, os.fsencode(name))
-        # With its length, because the text can have several lines.
+        # Use the length-prefixed encoding, because the message may span several lines.
         return head + b"MESSAGE\n%b%b\n" % (len(text).to_bytes(8, "little"), text)
 
     def close(self) -> None:

@@ -18,8 +18,8 @@ TRACE: Final = 5
 # Between info and warning, as in etcd: normal, but important.
 NOTICE: Final = 25
 
-# Of each level: its letter in the log of etcd 2, its name in that of etcd 3, and all spellings that
-# both accept, in capitals.
+# For each level: its letter in etcd 2's log, its name in etcd 3's, and every spelling that either
+# accepts, in uppercase.
 _LEVELS: Final = {
     logging.CRITICAL: ("C", "fatal", "CRITICAL C DPANIC PANIC FATAL"),
     logging.ERROR: ("E", "error", "ERROR E 0"),
@@ -31,8 +31,8 @@ _LEVELS: Final = {
 }
 _OTHER_LEVEL: Final = ("?", "info", "")
 
-# Python logger -> etcd package, for log lines and `-log-package-levels`. A logger without a row of
-# its own uses the row of its nearest parent.
+# Maps Python loggers to etcd packages, for log lines and `--log-package-levels`. A logger without
+# an entry uses that of its nearest ancestor.
 PACKAGES: Final = {
     "pyetcd": "etcdmain",
     "pyetcd.v2.api": "etcdhttp",
@@ -53,25 +53,25 @@ PACKAGES: Final = {
     "raft.storage.wal": "wal",
 }
 
-# Libraries whose warnings go to the same log. Their info lines, one for each request, do not.
+# Libraries whose warnings go to the same log. Their per-request info lines are suppressed.
 LIBRARIES: Final = ("aiohttp", "asyncio")
 
 
 class LevelsError(ValueError):
-    """An invalid value of `-log-package-levels`. The message is etcd's."""
+    """An invalid value for `--log-package-levels`. The message matches etcd's."""
 
 
 class LogOutput(Protocol):
-    """What a handler writes to."""
+    """A stream or file to which a handler writes log lines."""
 
     def write(self, text: str, /) -> int:
-        """Write some lines."""
+        """Write one or more lines."""
 
     def flush(self) -> None:
-        """Let others read what was written."""
+        """Flush any buffered output."""
 
     def close(self) -> None:
-        """Release the file."""
+        """Close the output."""
 
 
 class LineHandler(logging.Handler):
@@ -82,11 +82,11 @@ class LineHandler(logging.Handler):
         self._stream = stream
 
     def emit(self, record: logging.LogRecord) -> None:
-        """Write one record. No error reaches the caller, because it cannot handle any."""
+        """Write one record. Errors are swallowed, because the caller could not handle them."""
         try:
             line = self.line(record)
         except Exception:
-            self.handleError(record)  # shows the log call whose arguments do not fit its text
+            self.handleError(record)  # reports a log call whose arguments don't match its format
             return
         try:
             self._stream.write(line)
@@ -95,13 +95,13 @@ class LineHandler(logging.Handler):
             pass  # the stream is closed, so this error cannot be logged either
 
     def close(self) -> None:
-        """Close the stream, except those of the process."""
+        """Close the stream, unless it is stdout or stderr."""
         if self._stream not in (sys.stdout, sys.stderr):
             self._stream.close()
         super().close()
 
     def line(self, record: logging.LogRecord) -> str:
-        """Return the text for a record, with a newline at its end."""
+        """Format a record, including the trailing newline."""
         second = int(record.created)
         stamp = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(second))
         microseconds = int((record.created - second) * 1_000_000)
@@ -111,17 +111,17 @@ class LineHandler(logging.Handler):
             text += f" {_encode(fields)}"
         if record.exc_info:
             for part in logging.Formatter().formatException(record.exc_info).split("\n"):
-                # Indented, so that the text of an error cannot imitate a log line.
+                # Indent it, so that an exception message cannot imitate a log line.
                 text += "\n    " + one_line(part)
         letter = _LEVELS.get(record.levelno, _OTHER_LEVEL)[0]
         return f"{stamp}.{microseconds:06d} {letter} | {package_of(record.name)}: {text}\n"
 
 
 class JsonHandler(LineHandler):
-    """Writes each record as one line of JSON, with the names of etcd 3."""
+    """Writes each record as one line of JSON, with etcd 3's field names."""
 
     def line(self, record: logging.LogRecord) -> str:
-        """Return the JSON for a record, with a newline at its end."""
+        """Format a record as JSON, including the trailing newline."""
         time_utc = datetime.fromtimestamp(record.created, UTC).replace(tzinfo=None)
         values = {
             "level": _LEVELS.get(record.levelno, _OTHER_LEVEL)[1],
@@ -141,10 +141,10 @@ def setup(
     *,
     handlers: Iterable[LineHandler] = (),
 ) -> None:
-    """Write the log of pyetcd and raft to the handlers, or else to a stream.
+    """Send the logs of pyetcd and raft to `handlers`, or to `stream` if there are none.
 
-    The default is standard error. `package_levels` is as `parse_package_levels` returns it. Another
-    call replaces the handlers and the levels of the last one.
+    The default stream is standard error. `package_levels` comes from `parse_package_levels`.
+    Calling this again replaces the previous handlers and levels.
     """
     handlers = list(handlers) or [LineHandler(sys.stderr if stream is None else stream)]
     levels = package_levels or {}
@@ -170,7 +170,7 @@ def _encode(values: Mapping[str, object]) -> str:
 
 
 def one_line(text: str) -> str:
-    """Escape line ends and other control characters."""
+    """Escape line breaks and other control characters."""
     if text.isprintable():
         return text
     return "".join(c if c.isprintable() else c.encode("unicode_escape").decode() for c in text)

@@ -12,14 +12,14 @@ _NO_LIMIT: Final = 1 << 62
 # The parameters of glibc's mallopt
 _M_TRIM_THRESHOLD: Final = -1
 _M_MMAP_THRESHOLD: Final = -3
-# From this memory limit on, a member's headroom is at least twice what glibc may keep.
+# At or above this memory limit, a member's headroom is at least twice what glibc may retain.
 _ROOMY_LIMIT_BYTES: Final = 512 << 20
 
 
 def container_limit(root: Path = Path("/")) -> int | None:
-    """Return the lowest memory limit of this process's cgroup and its ancestors; None without one.
+    """Return the lowest memory limit of this process's cgroup and its ancestors, if any.
 
-    `root` contains `proc` and `sys`.
+    `root` is the directory that contains `proc` and `sys`.
     """
     limits = []
     for path in _limit_files(root):
@@ -44,8 +44,8 @@ def _limit_files(root: Path) -> Iterator[Path]:
             mount, names = "sys/fs/cgroup/memory", ["memory.limit_in_bytes"]
         else:
             continue
-        # Without a cgroup namespace, a container sees the host's path, but has only its own group
-        # mounted. That one is the last ancestor here.
+        # Without a cgroup namespace, a container sees the host's path but has only its own group
+        # mounted, at the root. That root is the last ancestor tried here.
         path = PurePosixPath(group.lstrip("/"))
         if ".." not in path.parts:
             for ancestor in (path, *path.parents):
@@ -65,8 +65,8 @@ def anonymous_memory() -> int:
 def keep_large_buffers(limit: int | None = None) -> None:
     """Let glibc reuse the buffers of large messages, instead of faulting in new pages for each.
 
-    That leaves tens of megabytes of free holes in the heap. If the memory `limit` has no room for
-    them, glibc instead returns each large buffer to the kernel as soon as it is freed.
+    That leaves tens of megabytes of free holes in the heap. If the memory `limit` is too low for
+    that, glibc instead returns each large buffer to the kernel as soon as it is freed.
     """
     has_room = limit is None or limit >= _ROOMY_LIMIT_BYTES
     # Above the largest request. A higher value would leave a hole whenever a dictionary grows.
@@ -87,4 +87,4 @@ def _call_glibc(function: str, *arguments: int) -> None:
 
             getattr(ctypes.CDLL(None), function)(*arguments)
         except (ImportError, OSError, AttributeError):
-            pass  # another C library
+            pass  # not glibc

@@ -16,20 +16,20 @@ try:
 except ImportError:
     pass  # on Windows
 
-# The usual limit of Linux, if a sandbox does not tell it. On Windows, `select` of Python can wait
-# for 512 sockets.
+# The fallback if a sandbox hides the limit: Linux's default, or on Windows the 512 sockets that
+# Python's `select` supports.
 _USUAL_DESCRIPTORS: Final = 512 if sys.platform == "win32" else 1024
-# More is not possible on macOS if the maximum is "unlimited".
+# The highest limit that macOS accepts when the hard limit is "unlimited"
 _MACOS_DESCRIPTORS: Final = 10_240
 _UNLIMITED: Final = 2**64 - 1
-# `timeout` sends its signal twice at once: to the process, and to its group.
+# `timeout` sends its signal twice in quick succession: to the process and to its group.
 _REPEAT_SECONDS: Final = 1.0
 
 
 def open_standard_streams() -> None:
-    """Open /dev/null in place of standard streams that were closed, as `pyetcd <&- >&-` does.
+    """Open /dev/null in place of any standard stream that is closed, as by `pyetcd <&- >&-`.
 
-    Otherwise the next socket or file would get the descriptor of such a stream, and its output.
+    Otherwise, the next socket or file would reuse that descriptor and receive the stream's output.
     """
     for descriptor, name in enumerate(("stdin", "stdout", "stderr")):
         try:
@@ -43,9 +43,10 @@ def open_standard_streams() -> None:
 
 
 def name_process() -> None:
-    """Give the process the name of the command, such as `etcd`, for `pgrep` and `killall`.
+    """Rename the process after its command, such as `etcd`, for `pgrep` and `killall`.
 
-    Its command line then begins like that of a compiled program, and not with the interpreter.
+    Its command line then starts with the command rather than the interpreter, like a compiled
+    program's.
     """
     command = os.path.abspath(sys.argv[0])
     if command.endswith("/__main__.py"):
@@ -54,17 +55,17 @@ def name_process() -> None:
     try:
         with open("/proc/self/comm", "wb", buffering=0) as file:
             file.write(os.fsencode(name[:15]))
-        # The kernel has replaced a name that was found in PATH by the whole path.
+        # For a command found in PATH, the kernel has substituted the full path, so undo that.
         first = name if directory in os.get_exec_path() else sys.argv[0]
         _replace_arguments([first, *sys.argv[1:]])
     except (OSError, ValueError, IndexError):
-        pass  # other systems than Linux have no such files, and sandboxes protect or shorten them
+        pass  # these files exist only on Linux, and sandboxes may protect or truncate them
 
 
 def _replace_arguments(words: list[str]) -> None:
     """Replace what /proc/PID/cmdline and `ps` show, as PostgreSQL and nginx do."""
     with open("/proc/self/stat", "rb") as file:
-        # The second field is a name in parentheses, which can have blanks.
+        # The second field is a name in parentheses, which may contain spaces.
         fields = file.read().rpartition(b")")[2].split()
     start, end = int(fields[45]), int(fields[46])  # 0 if they are hidden
     line = b"\0".join(map(os.fsencode, words))
@@ -75,23 +76,22 @@ def _replace_arguments(words: list[str]) -> None:
 
 
 def end_on_signals() -> None:
-    """Let SIGTERM and SIGINT end this process at once, also if it is PID 1 of a container."""
+    """Make SIGTERM and SIGINT terminate this process immediately, even as a container's PID 1."""
     is_init = os.getpid() == 1
     for signum in (signal.SIGTERM, signal.SIGINT):
         # The kernel drops signals for PID 1 that have no handler.
         signal.signal(signum, _exit if is_init else signal.SIG_DFL)
     if is_init and sys.platform != "win32":
-        # Orphaned processes of `docker exec` become children of PID 1. The kernel then removes them
-        # when they end.
+        # PID 1 inherits the orphans of `docker exec`. Ignoring SIGCHLD makes the kernel reap them
+        # when they exit.
         signal.signal(signal.SIGCHLD, signal.SIG_IGN)
 
 
 @contextmanager
 def interrupted_by_signals() -> Iterator[None]:
-    """Let SIGTERM and SIGHUP interrupt a block like Ctrl-C, so that it removes unfinished files.
+    """Make SIGTERM and SIGHUP act like Ctrl-C inside the block, so that it can clean up.
 
-    After the block, the signal ends the process. In other threads than the main one, this does
-    nothing.
+    After the block, the signal terminates the process. This has no effect outside the main thread.
     """
     received: dict[int, float] = {}
 
@@ -100,7 +100,7 @@ def interrupted_by_signals() -> Iterator[None]:
         if before is not None and received[signum] - before < _REPEAT_SECONDS:
             return
         on_interrupt = signal.getsignal(signal.SIGINT)
-        # Shells let background processes ignore SIGINT, but these must end after SIGTERM, too.
+        # Shells make background processes ignore SIGINT, but those must still exit on SIGTERM.
         if not callable(on_interrupt):
             raise KeyboardInterrupt
         on_interrupt(signal.SIGINT, frame)
@@ -110,7 +110,7 @@ def interrupted_by_signals() -> Iterator[None]:
         signals.append(signal.SIGHUP)
     if threading.current_thread() is not threading.main_thread():
         signals = []
-    # A program can have a handler of its own, and `nohup` lets it ignore SIGHUP.
+    # Leave alone any signal that the program handles itself or ignores, as under `nohup`.
     signals = [it for it in signals if signal.getsignal(it) is signal.SIG_DFL]
     for signum in signals:
         signal.signal(signum, interrupt)
@@ -135,12 +135,12 @@ def descriptor_limit() -> int:
 
 
 def memory_limit() -> int:
-    """Return how much virtual memory this process can have; 2^64 - 1 if there is no limit."""
+    """Return this process's virtual memory limit, or 2^64 - 1 if it is unlimited."""
     return _soft_limit("RLIMIT_AS", _UNLIMITED)
 
 
 def _soft_limit(name: str, default: int) -> int:
-    """Return a limit of this process, or `default` on Windows or if a sandbox does not tell it."""
+    """Return a soft resource limit, or `default` on Windows or if a sandbox hides it."""
     if sys.platform == "win32":
         return default
     try:
@@ -151,7 +151,7 @@ def _soft_limit(name: str, default: int) -> int:
 
 
 def raise_descriptor_limit() -> None:
-    """Raise the limit for open files to the maximum, because each connection needs a descriptor.
+    """Raise the open file limit to the maximum, because each connection needs a descriptor.
 
     The usual limit of 1024 only protects programs that call `select`.
     """
@@ -162,7 +162,7 @@ def raise_descriptor_limit() -> None:
         try:
             resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
         except (OSError, ValueError):
-            # On macOS, the maximum is usually "unlimited", which it does not accept as a limit.
+            # On macOS, the hard limit is usually "unlimited", which is not valid as a soft limit.
             resource.setrlimit(resource.RLIMIT_NOFILE, (max(usual, _MACOS_DESCRIPTORS), most))
     except (OSError, ValueError):
         pass  # a sandbox may forbid this, and the old limit also works
@@ -180,7 +180,7 @@ def notify_service_manager(state: str) -> None:
             sender.settimeout(1)
             sender.sendto(state.encode(), address)
     except OSError as error:
-        # Imported late, because pyetcdctl, which never comes here, starts faster without it.
+        # Imported lazily to speed up pyetcdctl, which never gets here.
         import logging
 
         log = logging.getLogger(__name__)

@@ -1,11 +1,11 @@
-"""Options that improve a connection. It also works without them."""
+"""Sets optional socket options on a best-effort basis."""
 
 import socket
 import sys
 from collections.abc import Mapping
 from typing import Final
 
-# Python lacks this name if it was built for an old C library, as those of conda-forge and uv are.
+# Python lacks this constant if it was built against an old C library, as by conda-forge and uv.
 _NUMBERS: Final = {"TCP_NOTSENT_LOWAT": 25} if sys.platform == "linux" else {}
 
 

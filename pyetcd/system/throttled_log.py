@@ -1,4 +1,4 @@
-"""Logs events that clients can cause at any rate."""
+"""Rate-limited logging for events that clients can trigger at will."""
 
 import logging
 from collections.abc import Callable
@@ -8,7 +8,7 @@ INTERVAL_SECONDS: Final = 10.0
 
 
 class ThrottledLog:
-    """Logs each kind of warning at most once per interval, and counts the others."""
+    """Logs each kind of warning at most once per interval, and counts the suppressed ones."""
 
     def __init__(self, logger: logging.Logger, clock: Callable[[], float]) -> None:
         self._logger = logger

@@ -1,7 +1,7 @@
-"""Tells systemd that a process works, so that systemd can replace one that hangs.
+"""Sends keep-alives to the systemd watchdog, so that systemd can restart a hung process.
 
-The unit sets `WatchdogSec=`. A member sends a sign of life only if the event loop runs, and if the
-thread that writes the log has answered since the last one.
+The unit enables this with `WatchdogSec=`. A member sends a keep-alive only if its event loop is
+running and its WAL writer thread has responded since the previous one.
 """
 
 import asyncio
@@ -12,12 +12,13 @@ from typing import Final
 
 from pyetcd.system.process import notify_service_manager
 
-# A write to the disk can take at least three quarters of the limit, without an end of the process.
+# Keep-alives per timeout. A disk write can thus take at least three quarters of the timeout before
+# the process is killed.
 _SIGNS: Final = 4
 
 
 def watchdog_seconds(environ: Mapping[str, str]) -> float:
-    """Return after what time without a sign of life systemd ends this process; 0 for never."""
+    """Return the systemd watchdog timeout for this process in seconds, or 0 if disabled."""
     text = environ.get("WATCHDOG_USEC", "")
     is_for_other = environ.get("WATCHDOG_PID", str(os.getpid())) != str(os.getpid())
     return int(text) / 1e6 if text.isdecimal() and not is_for_other else 0.0
@@ -26,11 +27,11 @@ def watchdog_seconds(environ: Mapping[str, str]) -> float:
 async def send_signs_of_life(
     environ: Mapping[str, str], wait_for_disk: Callable[[], Awaitable[None]] | None
 ) -> None:
-    """Send signs of life until this is cancelled. `wait_for_disk` returns if the disk answers."""
+    """Send keep-alives until cancelled, each after `wait_for_disk` shows the disk responds."""
     seconds = watchdog_seconds(environ)
     if not seconds:
         return
-    # Systemd ends the process with SIGABRT. Then stderr shows what each thread was doing.
+    # systemd kills a hung process with SIGABRT, so dump every thread's stack to stderr on that.
     faulthandler.enable()
     while True:
         if wait_for_disk is not None:

@@ -1,8 +1,8 @@
-"""The web page at `/ui/`.
+"""The web UI at `/ui/`.
 
-`static` has the files for the browser: plain HTML, CSS and ES modules. Begin with `static/app.js`.
-`files.py` serves them, and `live.py` sends what a member does. Everything else comes from the API
-that clients use, with the rights of the user.
+`static` contains the browser's files: plain HTML, CSS and ES modules. Start with `static/app.js`.
+`files.py` serves them, and `live.py` streams a member's activity. Everything else comes from the
+regular client API, with the user's own permissions.
 """
 
 from pyetcd.ui.files import Files, greet

@@ -1,4 +1,4 @@
-"""Serves the files of the page, with headers that keep foreign code out of it."""
+"""Serves the web UI's files, with security headers that block code injection."""
 
 import json
 import pkgutil
@@ -8,7 +8,7 @@ from typing import Final
 
 from pyetcd.http import Request, not_found, redirect
 
-# Has no "..", so no request leaves the directory.
+# The pattern cannot match "..", so requests cannot escape the directory.
 _FILE_NAME: Final = r"(?:[a-z0-9_-]+/)*[a-z0-9_-]+\.([a-z0-9]+)"
 _MEDIA_TYPES: Final = {
     "css": b"text/css; charset=utf-8",
@@ -16,7 +16,7 @@ _MEDIA_TYPES: Final = {
     "js": b"text/javascript; charset=utf-8",
     "svg": b"image/svg+xml",
 }
-# `no-cache` lets the browser ask each time, so that a new version never mixes with old files.
+# `no-cache` makes the browser revalidate each time, so files of different versions never mix.
 _HEAD: Final = (
     b"Content-Type: %b\r\n"
     b"Cache-Control: no-cache\r\n"
@@ -34,7 +34,7 @@ _POLICY: Final = (
 
 
 class Files:
-    """Serves the files, and `settings.js`, which tells the page about its server."""
+    """Serves the static files, and `settings.js`, which describes the server to the UI."""
 
     def __init__(
         self,
@@ -45,7 +45,7 @@ class Files:
     ) -> None:
         """`member_urls` returns the client URLs of all members.
 
-        Without `can_edit`, the page offers no changes. With `has_buttons`, the server is
+        Without `can_edit`, the UI is read-only. With `has_buttons`, the server is
         `scripts/local_cluster.py`, which can stop and start members.
         """
         self._member_urls = member_urls
@@ -67,7 +67,7 @@ class Files:
         request.respond(200, _HEAD % _MEDIA_TYPES["js"], "".join(lines).encode())
 
     def file(self, request: Request) -> None:
-        """Serve a file of `static`."""
+        """Serve a file from `static`."""
         name = request.path.removeprefix(b"/ui/").decode("ascii", "replace") or "index.html"
         found = re.fullmatch(_FILE_NAME, name)
         media_type = _MEDIA_TYPES.get(found[1]) if found else None
@@ -75,7 +75,7 @@ class Files:
             not_found(request)
             return
         try:
-            # Unlike a path, this also works in programs that are packed into one file.
+            # Unlike a file path, this also works in programs that are bundled into one executable.
             body = pkgutil.get_data("pyetcd.ui", f"static/{name}")
         except OSError:
             body = None
@@ -89,15 +89,15 @@ class Files:
 
 
 def _source(url: str) -> str:
-    """Return what allows the page to connect to a member.
+    """Return the CSP source expression that lets the UI connect to a member.
 
-    A policy cannot name IPv6 addresses, so it allows all URLs with their scheme.
+    A policy cannot name an IPv6 address, so in that case it allows the URL's whole scheme.
     """
     return url.partition("//")[0] if "[" in url else url
 
 
 def greet(request: Request) -> None:
-    """Answer a path that no route knows: lead browsers from `/` to the page."""
+    """Handle a path that matches no route, redirecting browsers from `/` to the web UI."""
     accepts = request.header(b"accept") or b""
     if request.path == b"/" and request.method == b"GET" and b"text/html" in accepts:
         request.respond(302, b"Location: /ui/\r\nVary: Accept\r\n")

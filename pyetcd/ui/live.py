@@ -1,7 +1,8 @@
-"""The state of a member, sent to open pages ten times per second.
+"""Streams a member's state to the web UI ten times per second.
 
-`GET /ui/live` answers with server-sent events. Each event is the JSON of the member's state and of
-what it has received since the last event. If no page is open, nothing is counted.
+`GET /ui/live` responds with server-sent events. Each event is a JSON object with the member's state
+and the messages that it has received since the previous event. Nothing is counted while no page is
+open.
 """
 
 import json
@@ -17,10 +18,10 @@ from pyetcd.version import VERSION
 from raft import Durations, Envelope, Leadership, PreVoteResponse, VoteResponse
 
 INTERVAL_SECONDS: Final = 0.1
-# So that strangers cannot slow the member down.
+# Limits the streams, so that unauthenticated clients cannot slow the member down.
 MAX_PAGES: Final = 32
 
-# The browser connects again after a second.
+# Tells the browser to reconnect after one second.
 _FIRST_LINE: Final = b"retry: 1000\n\n"
 _HEAD: Final = b"Content-Type: text/event-stream\r\nCache-Control: no-store\r\n"
 
@@ -34,11 +35,11 @@ class Live:
         self._pages: set[StreamedResponse] = set()
         # Received messages, by sender and type.
         self._messages: Counter[tuple[int, str]] = Counter()
-        # Answers to requests for votes, and changes of the role, in their order.
+        # Vote responses and role changes, in the order in which they occurred
         self._steps: list[dict[str, object]] = []
 
     def on_envelopes(self, envelopes: list[Envelope]) -> None:
-        """Count received messages, and note votes."""
+        """Count received messages, and record votes."""
         for envelope in envelopes:
             message = envelope.message
             self._messages[envelope.sender, type(message).__name__] += 1
@@ -51,7 +52,7 @@ class Live:
                 )
 
     def on_leadership(self, leadership: Leadership) -> None:
-        """Note a new role, term or leader."""
+        """Record a new role, term or leader."""
         self._add_step(
             role=leadership.role, term=leadership.term, leader=_member(leadership.leader)
         )
@@ -60,7 +61,7 @@ class Live:
         self._steps.append({"milliseconds": _milliseconds(), **step})
 
     def open(self, request: Request) -> None:
-        """Start the stream of one page."""
+        """Start the event stream for one page."""
         if len(self._pages) >= MAX_PAGES:
             error(request, 503, b"too many pages are open; close some of them")
             return
@@ -74,7 +75,7 @@ class Live:
             self._send()
 
     def _send(self) -> None:
-        """Send the state to all pages, now and after each interval, until the last one leaves."""
+        """Send the state to all pages now and at every interval, until none is left."""
         if not self._pages:
             self._server.observer = None
             return
@@ -127,7 +128,7 @@ class Live:
 
 
 def _member(member_id: int) -> str:
-    """Return an ID as the API writes it; "" for 0, which is no member."""
+    """Format a member ID as the API does, or return "" for 0, which means no member."""
     return f"{member_id:x}" if member_id else ""
 
 

@@ -20,10 +20,10 @@ _STANDARD_TAG: Final = "tag:yaml.org,2002:"
 _JSON_START: Final = re.compile(r"\s*[{\[]")
 _JSON_SPACE: Final = re.compile(r"[ \t\r\n]*")
 _JSON_SCALARS: Final = json.JSONDecoder(parse_int=str, parse_float=str, parse_constant=str)
-# Comments that look like a value (color: #ff0000), or like its end (title: Issue #42)
+# YAML comments that were probably meant as a value (color: #ff0000) or its end (title: Issue #42)
 _LOST_VALUE: Final = re.compile(r"[ \t]+(#+[^\s#]\S{,200})")
 _LOST_END: Final = re.compile(r"[ \t]+(#(?:[0-9]+|[0-9a-fA-F]{3}|[0-9a-fA-F]{6,8}))\b")
-# Lines that often explain a syntax error in or just after them
+# Common mistakes that explain a syntax error on the same or the next line
 _MISTAKES: Final = {
     r"\s*```": "is a Markdown fence",
     r"\s*/[/*] ": "is a comment, which only YAML allows, and only after #",
@@ -53,7 +53,7 @@ class Node(NamedTuple):
 def parse(data: bytes, warn: Callable[[str], None] = lambda _: None) -> Steps[Node | None]:
     """Return the document in a file, or None if it is empty. Raises InvalidFile.
 
-    `warn` receives what the file may have meant differently.
+    `warn` is called for constructs that probably don't mean what the author intended.
     """
     text = _decoded(data)
     try:
@@ -107,7 +107,7 @@ def _decoded(data: bytes) -> str:
 
 
 def _likely_cause(text: str, line: int) -> str:
-    """Return what to append to a syntax error, whose own message rarely names the mistake."""
+    """Return a hint to append to a syntax error, whose own message rarely names the mistake."""
     lines = text.split("\n", line)
     for number in (line, line - 1, 1):
         for pattern, cause in _MISTAKES.items() if 0 < number <= len(lines) else ():

@@ -39,7 +39,7 @@ class KeyFileReader:
         self.kvs: list[KeyValue] = []
         # Whether the file is the output of `get`, either with --keys-only or for empty values
         self.lacks_values = False
-        # What the file may have meant differently
+        # Warnings about constructs that probably don't mean what the author intended
         self.warnings: list[str] = []
 
     def read(self) -> list[KeyValue]:

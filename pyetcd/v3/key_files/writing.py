@@ -8,7 +8,7 @@ from typing import Final
 
 from pyetcd.v3.messages.kv import KeyValue
 
-# Everything else needs escapes in YAML.
+# The characters that YAML allows without escaping
 _PLAIN_LINES: Final = re.compile(
     "[\t\n\x20-\x7e\xa0-\u2027\u202a-\ud7ff\ue000-\ufefe\uff00-\ufffd\U00010000-\U0010ffff]*"
 )
@@ -19,7 +19,7 @@ _MAX_PLAIN_NAME: Final = 250
 
 
 def to_text(kvs: Iterable[KeyValue], *, as_yaml: bool) -> str:
-    """Return the content of a file."""
+    """Serialize keys as YAML or JSON."""
     described = [(kv, *_describe(kv)) for kv in kvs]
     taken = {name for kv, name, _ in described if _text(kv.key) is not None}
     content = {}
@@ -62,7 +62,7 @@ def _base64(data: bytes) -> str:
 
 
 def _quoted(value: object) -> str:
-    # JSON is YAML, except for some characters.
+    # JSON is valid YAML once a few more characters are escaped.
     text = json.dumps(value, ensure_ascii=False)
     return _ESCAPED.sub(lambda found: f"\\u{ord(found[0]):04x}", text)
 
@@ -73,13 +73,13 @@ def _yaml_name(name: str) -> str:
 
 
 def _yaml(value: str | dict[str, str]) -> str:
-    """Return a value as YAML: a text with several lines as it is, and others in quotation marks."""
+    """Format a value as YAML: a block scalar for multiline text, otherwise a quoted string."""
     if isinstance(value, dict) or "\n" not in value.strip():
         return _quoted(value)
     if not _PLAIN_LINES.fullmatch(value) or _BLANK_END.search(value):
         return _quoted(value)
     end = "+" if value.endswith("\n\n") else "" if value.endswith("\n") else "-"
-    # Without a number, blanks at the beginning would count as indentation.
+    # Without an indentation indicator, leading spaces would be taken as indentation.
     indentation = "2" if value[0].isspace() else ""
     lines = value.removesuffix("\n").split("\n")
     return f"|{indentation}{end}\n" + "\n".join(line and f"  {line}" for line in lines)

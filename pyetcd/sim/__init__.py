@@ -8,18 +8,18 @@ them, and check everything that they decode.
     outcome = simulate_world(world)
     assert outcome.verdict is Verdict.PASSED, outcome.problem
 
-    application.py                                connects everything; begin here
+    application.py                                connects everything; start here
     member.py, node.py, loop.py                   a member and its environment
     clients.py, watchers.py, auth_admin.py        send requests to the v2 API
-    requests.py, wire.py                          requests and responses, and their bytes
+    requests.py, wire.py                          requests, responses and their encoding
     request_checker.py, history.py, rights.py,
     ttl_checker.py                                check the responses
     v3_load.py, v3_process.py                     start the v3 clients, stall and disconnect them
     v3_clients.py, v3_watchers.py, v3_users.py,
     v3_writer.py, v3_downloads.py                 send requests to the v3 API
-    v3_bystanders.py                              a greedy client, and those who must not suffer
+    v3_bystanders.py                              a greedy client and well-behaved ones
     v3_channel.py, v3_member_channel.py           their calls, retries and watch streams
-    v3_protocols.py, http2_client.py              gRPC and JSON as bytes
+    v3_protocols.py, http2_client.py              the gRPC and JSON wire formats
     v3_history.py, v3_rights.py                   check the responses
     verdicts.py                                   checks the health verdict against the truth
     link.py                                       TCP with delay, bandwidth and buffers

@@ -1,13 +1,13 @@
-"""What acts again and again, after random pauses."""
+"""The base class for simulated clients that act repeatedly, with random pauses."""
 
 from raft.sim import World
 
 
 class Actor:
-    """Acts in a world until it is stopped. `_act` calls `_rest` when it is done."""
+    """Acts repeatedly until it is stopped. `_act` must call `_rest` to schedule the next action."""
 
     def __init__(self, world: World, name: str, mean_us: float) -> None:
-        """`mean_us` is the mean time between two acts."""
+        """`mean_us` is the mean pause between two actions."""
         self._world = world
         self._random = world.stream(name)
         self._mean_us = mean_us

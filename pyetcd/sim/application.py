@@ -1,27 +1,27 @@
-"""A cluster of pyetcd as an application of `raft.sim`: members, clients and operators.
+"""A pyetcd cluster as an application of `raft.sim`: members, clients and operators.
 
-The rules that it checks, besides those of raft:
+It checks these properties in addition to Raft's:
 
-1. Each answer to a write contains exactly the event at its index, and an error is true for the
-   state at its index (`request_checker.py`, `history.py`). In the v3 API, each transaction that
-   writes creates one revision, the same on all members (`v3_history.py`).
-2. Writes, quorum reads and errors are linearizable. Local reads of one member never go back in
+1. Each response to a write contains exactly the event at its index, and each error is correct for
+   the state at its index (`request_checker.py`, `history.py`). In the v3 API, each transaction that
+   writes creates one revision, which is the same on all members (`v3_history.py`).
+2. Writes, quorum reads and errors are linearizable. Local reads from one member never go back in
    time.
-3. Each request was permitted by the users and roles at its time, and each refused one was not
-   (`rights.py`, `v3_rights.py`).
-4. A watcher gets every matching event once and in order, also if it reads slowly or resumes on
-   another member (`watchers.py`, `v3_watchers.py`).
-5. No key and no lease expires before its TTL. While there is a leader, they expire soon after it
+3. Each accepted request was permitted by the users and roles at that time, and each rejected one
+   was not (`rights.py`, `v3_rights.py`).
+4. A watcher receives every matching event exactly once and in order, even if it reads slowly or
+   resumes on another member (`watchers.py`, `v3_watchers.py`).
+5. No key or lease expires before its TTL. While there is a leader, it expires soon afterwards
    (`ttl_checker.py`).
-6. A running member answers within the request timeout. After its start, it shows no state that is
-   older than what was committed then.
-7. What a v3 client decodes is right, however it stalls, retries or disconnects. A stream is a
+6. A running member responds within the request timeout. After starting, it never serves state older
+   than what was committed at that moment.
+7. Whatever a v3 client decodes is correct, however it stalls, retries or disconnects. A stream is a
    gapless prefix of whole messages, and complete if its status is OK (`v3_protocols.py`,
    `v3_downloads.py`). A watch can resume from the revision in any header (`v3_watchers.py`). A key
-   that is written once has version 1, and a write whose error is retried is never applied
-   (`v3_writer.py`).
-8. A greedy client causes no errors or long waits for well-behaved ones, even on its own
-   connection (`v3_bystanders.py`).
+   that is written once has version 1, and a write that fails with a retryable error is never
+   applied (`v3_writer.py`).
+8. A greedy client causes no errors or long waits for well-behaved ones, even on its own connection
+   (`v3_bystanders.py`).
 9. At the end, all members have identical snapshots, and no watcher or proposal is left over.
 """
 
@@ -62,7 +62,7 @@ _OUTAGE_US: Final = 9 * SECOND
 
 
 class Etcd:
-    """`raft.sim.Application`."""
+    """Implements `raft.sim.Application`."""
 
     def __init__(self, load: Load, world: RaftWorld) -> None:
         self.checker = RequestChecker(world)
@@ -79,7 +79,7 @@ class Etcd:
         self._clients: list[AuthAdmin | Client | V2Watcher] = []
         self._is_calm = False
 
-    # ------------------------------------------------------------------ what raft.sim asks for
+    # ------------------------------------------------------------------- raft.sim.Application
 
     def first_entries(self, voters: tuple[int, ...]) -> list[LogEntry]:
         for voter in voters:
@@ -122,7 +122,7 @@ class Etcd:
             LostDisks(world, cluster, self.members).plan(self.load.disk_loss_seconds)
 
     def heal(self) -> None:
-        """Stop the faults of wall clocks, members and clients."""
+        """Stop injecting faults into wall clocks, members and clients."""
         self._v3_load.heal()
         self._is_calm = True
 
@@ -169,7 +169,7 @@ class Etcd:
             member.state.auth.check()
             if list(member.capture()) != state:
                 raise Unsafe(f"the snapshots of {server_id:x} and {leader.server_id:x} differ")
-            # The history has one v3 watcher.
+            # `V3History` keeps one v3 watcher of its own.
             if member.state.store.watcher_count or member.v3_state.store.watcher_count > 1:
                 raise Unsafe(f"{server_id:x} still has watchers, but all clients have left")
             if member.server.pending.count:
@@ -198,7 +198,7 @@ class Etcd:
         """Add a member, remove one, or change its URL."""
         members = self.members[process.server_id].server.cluster.in_order()
         if not members:
-            return  # it has just joined, and knows no members yet
+            return  # it has just joined and does not know any members yet
         if self.load.learners and rng.random() < 0.5:
             self._change_learners(process, members)
             return
@@ -215,7 +215,7 @@ class Etcd:
                 self._ask(process, "PUT", f"/{member.id:x}", f'{{"peerURLs":["{url}"]}}')
 
     def _change_learners(self, process: Process, members: list[Member]) -> None:
-        """Promote the learner; add one if there is none."""
+        """Promote the learner, or add one if there is none."""
         server = self.members[process.server_id].server
         learner = next((it.id for it in members if it.is_learner), 0)
         url = peer_url(next(self._machines))
@@ -237,7 +237,7 @@ class Etcd:
         self._remove(process, server_id)
 
     def _remove(self, process: Process, server_id: int) -> None:
-        """Remove a member, if the others have a quorum without damaged disks."""
+        """Remove a member, provided that a quorum of the others has intact disks."""
         configuration = self.world.facts.configuration
         servers = self._cluster.servers
         stay = [it for it in configuration.voters if it != server_id]
@@ -267,11 +267,11 @@ class Etcd:
             self.world.clock.after(delay, partial(self._cluster.join, member.id))
 
     def retire(self, server_id: int) -> None:
-        """End a member that was removed."""
+        """Shut down a member that was removed."""
         self.world.count("members retired")
         self._cluster.servers[server_id].retire()
 
-    # ---------------------------------------------------------------------------------- inside
+    # --------------------------------------------------------------------------------- helpers
 
     def _some_member(self) -> SimulatedMember | None:
         running = self._cluster.running()
@@ -282,7 +282,7 @@ class Etcd:
         self.world.clock.after(round(delay * SECOND), self._pause_followers)
 
     def _pause_followers(self) -> None:
-        """Let writes time out although they are in the leader's log, and can be committed later."""
+        """Pause all followers, so that writes time out but may still be committed later."""
         if self._is_calm:
             return
         self.world.trace("all followers pause")
@@ -309,7 +309,7 @@ class Etcd:
 
 
 class Probe:
-    """Checks that a member answers a write and a quorum read."""
+    """Checks that a member responds to a write and a quorum read."""
 
     def __init__(self, world: RaftWorld, checker: RequestChecker, member: SimulatedMember) -> None:
         self.process = member.process
@@ -328,7 +328,7 @@ class Probe:
 
     @property
     def is_answered(self) -> bool:
-        """Whether both requests were answered."""
+        """Whether both requests have received a response."""
         return self._answered == 2
 
     def _check_answer(self, entry: Entry, answer: Answer) -> None:
@@ -337,5 +337,5 @@ class Probe:
 
 
 def simulate_world(world: World, say: Say | None = None) -> Outcome:
-    """Run one world; return its outcome."""
+    """Run one simulated world and return its outcome."""
     return simulate(world.options, say, partial(Etcd, world.load))

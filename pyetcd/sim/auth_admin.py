@@ -13,7 +13,7 @@ from raft.sim import MILLISECOND, SECOND, Unsafe, World
 
 ROOT: Final[Credential] = ("root", "toor")
 USERS: Final = ("alice", "bob")
-# Each user has one of them. Clients try both.
+# Each user has one of these passwords, and clients try both.
 PASSWORDS: Final = ("p1", "p2")
 
 # At first, guests have access to all keys except the private ones.
@@ -27,7 +27,7 @@ class AuthAdmin(Actor):
     def __init__(
         self, world: World, checker: RequestChecker, find: Find, mean_seconds: float
     ) -> None:
-        """`mean_seconds` is the time between two changes. `find` returns a running member."""
+        """`mean_seconds` is the mean time between changes. `find` returns a running member."""
         super().__init__(world, "accountant", mean_seconds * SECOND)
         self._checker = checker
         self._find = find

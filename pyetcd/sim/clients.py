@@ -1,4 +1,4 @@
-"""Clients that read and write keys. Each uses one member until that fails."""
+"""Clients that read and write keys. Each sticks to one member until that member fails."""
 
 from collections.abc import Callable
 from functools import partial
@@ -13,7 +13,7 @@ from pyetcd.sim.requests import KeyRequest
 from pyetcd.sim.wire import Answer, Call, Credential
 from raft.sim import MILLISECOND, SECOND, Unsafe, World
 
-# How long a response can take after the request timeout.
+# The grace period for a response beyond the request timeout
 _PATIENCE_US: Final = 1 * SECOND
 
 # The kinds of keys; see `Client.draw`.
@@ -38,7 +38,7 @@ class Client(Actor):
         find: Find,
         credentials: tuple[Credential | None, ...],
     ) -> None:
-        """`find` returns a running member. `credentials` are for private keys."""
+        """`find` returns a running member. `credentials` are used for the private keys."""
         super().__init__(world, f"client {number}", world.options.think_us)
         self._checker = checker
         self._number = number
@@ -102,9 +102,9 @@ class Client(Actor):
     def _give_up(
         self, call: Call, session: Session, attempt: int, asked: int, rights_index: int
     ) -> None:
-        """Continue after a timeout. Raises Unsafe if the member ran all the time.
+        """Move on after a timeout. Raises Unsafe if the member was running the whole time.
 
-        If permissions have changed, the member checks them again, and the response can take longer.
+        If permissions have changed, the member checks them again, so the response may take longer.
         """
         if attempt != self._attempt or call.is_over:
             return
@@ -115,7 +115,7 @@ class Client(Actor):
         call.hang_up()
         self._lost(attempt)
 
-    # ---------------------------------------------------------------------------- what is asked
+    # ------------------------------------------------------------------------- request generation
 
     def draw(self) -> KeyRequest:
         """Return a random request."""

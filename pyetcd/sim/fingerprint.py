@@ -1,6 +1,6 @@
-"""Hashes the whole state of a member, to compare members at equal indexes.
+"""Hashes a member's entire state, so that members can be compared at the same index.
 
-It only hashes new events of the history, so that it can run after every batch of entries.
+The event history is hashed incrementally, so that this can run after every batch of entries.
 """
 
 from collections import deque
@@ -13,7 +13,7 @@ from pyetcd.v2.store import Event
 from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.messages.rpc import RangeRequest
 
-# As in the store.
+# The same limit as in the v2 store
 _HISTORY_EVENTS = 1000
 
 
@@ -29,13 +29,13 @@ class Fingerprint:
         self._sum = 0
 
     def restored(self) -> None:
-        """Start again, because a snapshot has replaced the state."""
+        """Reset the hash, because a snapshot has replaced the state."""
         self._last_index = 0
         self._history.clear()
         self._sum = 0
 
     def take(self) -> int:
-        """Return the hash."""
+        """Return the hash of the current state."""
         store = self._state.store
         for event in store.history(self._last_index + 1):
             if len(self._history) == _HISTORY_EVENTS:

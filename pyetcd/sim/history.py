@@ -1,8 +1,8 @@
 """All committed events, and the value of every key at every index.
 
-The events come from the member that applies an entry first. `raft.sim` checks that the other
-members reach the same state. Each event must be consistent with the previous state of its key;
-these rules do not use the code of the store.
+Events are taken from whichever member applies an entry first, and `raft.sim` checks that the others
+reach the same state. Each event must be consistent with the previous state of its key. These checks
+are independent of the store's code.
 """
 
 from bisect import bisect_right
@@ -58,7 +58,7 @@ class History:
         return self._present
 
     def learn(self, store: Store, rights: Rights | None) -> None:
-        """Add the new events of a member; `rights` if its last entry has changed them."""
+        """Add a member's new events. Pass `rights` if its last entry changed the permissions."""
         if store.index <= self.last_index:
             return
         for event in store.history(self.last_index + 1):
@@ -76,7 +76,7 @@ class History:
             self._rights.append((store.index, rights))
 
     def version(self, key: str, etcd_index: int) -> Version | None:
-        """Return the key at this index; None for a directory or a missing key."""
+        """Return a key's version at this index, or None for a directory or a missing key."""
         versions = self._versions.get(key, [])
         position = bisect_right(versions, etcd_index, key=lambda it: it[0])
         return versions[position - 1][1] if position else None
@@ -96,13 +96,13 @@ class History:
         return self._rights[position - 1][1]
 
     def rights_between(self, first: int, last: int) -> Iterator[Rights]:
-        """Yield all permissions between two indexes."""
+        """Yield every set of permissions that was in effect between two indexes."""
         yield self.rights(first)
         for index, rights in self._rights:
             if first < index <= last:
                 yield rights
 
-    # ---------------------------------------------------------------------------------- inside
+    # --------------------------------------------------------------------------------- helpers
 
     def _take(self, event: Event) -> None:
         problem = self._contradiction(event)
@@ -129,7 +129,7 @@ class History:
             self._present[key] = version
 
     def _contradiction(self, event: Event) -> str:
-        """Return a contradiction between the event and the previous state, or ""."""
+        """Describe how the event contradicts the previous state, or return "" if it doesn't."""
         index, node, before = event.etcd_index, event.node, self._present.get(event.key)
         shown = event.prev_node
         if shown is not None and shown.value is not None:

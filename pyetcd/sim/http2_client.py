@@ -15,7 +15,7 @@ from pyetcd.sim.link import Capacity, Link
 from raft.sim import Unsafe, World
 
 CANCEL: Final = 8
-# In place of the code of RST_STREAM
+# Used instead of an RST_STREAM code when the connection is lost
 LOST: Final = -1
 
 Headers: TypeAlias = dict[bytes, bytes]
@@ -28,9 +28,9 @@ class _Stream:
     on_reset: Callable[[int], None]
     # Headers and trailers
     headers: Headers = field(default_factory=dict)
-    # Received since the last WINDOW_UPDATE
+    # Bytes received since the last WINDOW_UPDATE
     used_bytes: int = 0
-    # Otherwise, its window is never enlarged.
+    # If False, the client never sends window updates for this stream.
     is_read: bool = True
 
 
@@ -88,7 +88,7 @@ class Http2Client(Link):
         self._streams[stream_id].is_read = False
 
     def cancel(self, stream_id: bytes) -> None:
-        """Reset a stream, unless it is over."""
+        """Reset a stream, unless it is already closed."""
         if self._streams.pop(stream_id, None) is not None:
             self.send(frame(frames.RST_STREAM, 0, stream_id, number(CANCEL)))
 
@@ -114,7 +114,7 @@ class Http2Client(Link):
     def _on_frame(self, kind: int, flags: int, stream_id: bytes, payload: bytes) -> None:
         stream = self._streams.get(stream_id)
         if kind == frames.HEADERS:
-            # Also for cancelled streams, because the block can change the table.
+            # Decode even for cancelled streams, because the block may change the dynamic table.
             headers = self._decoder.decode(payload)
             if stream is not None:
                 stream.headers |= headers
@@ -141,7 +141,7 @@ class Http2Client(Link):
             raise Unsafe(f"a member rejects a valid connection: {payload[8:]!r}")
 
     def _replenish(self, stream_id: bytes, used: int, window: int) -> int:
-        """Give back a window once a quarter of it is used, as Go does. Return what stays used."""
+        """Send WINDOW_UPDATE once a quarter is used, as Go does. Return the bytes in use."""
         if used > window:
             raise Unsafe(f"a member sends {used} bytes into a window of {window}")
         if 4 * used < window:

@@ -9,7 +9,7 @@ from typing import Any, Final, NamedTuple
 
 from raft.sim import SECOND, Process, World
 
-# Certificates name the users of the v3 API.
+# v3 clients authenticate with the common name of their certificate.
 _CONTEXT: Final = SimpleNamespace(names_users=True)
 _EOF: Final = b""
 
@@ -20,8 +20,8 @@ class Capacity(NamedTuple):
     bytes_per_second: int = 1 << 40
     # The most that one read returns.
     segment_bytes: int = 1 << 30
-    # What the kernels accept before the recipient has read it. It is also the high-water mark of
-    # the member's transport.
+    # How much unread data the kernels buffer. This is also the high-water mark of the member's
+    # transport.
     buffer_bytes: int = 1 << 30
 
 
@@ -48,12 +48,12 @@ class _Pipe:
         self._send()
 
     def end(self) -> None:
-        """Send the end of the stream after all data."""
+        """Send EOF after all pending data."""
         self._is_ending = True
         self._send()
 
     def read(self) -> bytes:
-        """Take the next segment that has arrived, which makes room for more."""
+        """Return the next segment that has arrived, freeing buffer space for more."""
         data = self.arrived.popleft()
         self._unread_bytes -= len(data)
         self._send()
@@ -82,9 +82,9 @@ class _Pipe:
 
 
 class Link(asyncio.Transport):
-    """The member uses it as an asyncio transport. Subclasses implement the client's protocol.
+    """A connection that the member sees as an asyncio transport. Subclasses are the client.
 
-    Bytes that the kernel has accepted arrive even if the member's process has ended meanwhile.
+    Bytes that the kernel has accepted are delivered even if the member's process has exited since.
     """
 
     # Set by `connect`.
@@ -92,7 +92,7 @@ class Link(asyncio.Transport):
     _protocol: asyncio.Protocol
 
     def __init__(self, world: World, delay_us: int, capacity: Capacity, user: str) -> None:
-        """The client has a certificate with the name `user`."""
+        """`user` is the common name in the client's certificate."""
         super().__init__()
         self.world = world
         self.delay_us = delay_us
@@ -126,7 +126,7 @@ class Link(asyncio.Transport):
         raise NotImplementedError
 
     def on_lost(self) -> None:
-        """Handle the end of the connection, unless the client has called `hang_up`."""
+        """Handle the loss of the connection. Not called after the client's own `hang_up`."""
         raise NotImplementedError
 
     def send(self, data: bytes) -> None:
@@ -135,7 +135,7 @@ class Link(asyncio.Transport):
             self._up.write(data)
 
     def stall(self, *, is_stalled: bool) -> None:
-        """Stop reading, or continue."""
+        """Pause or resume reading."""
         self._is_stalled = is_stalled
         self._read_as_client()
 
@@ -148,7 +148,7 @@ class Link(asyncio.Transport):
             self._up.end()
 
     def cut(self, *, reset: bool = True) -> None:
-        """Break the connection, which both ends notice."""
+        """Break the connection in a way that both ends notice."""
         if not self.is_over:
             self.hang_up(reset=reset)
             self.on_lost()

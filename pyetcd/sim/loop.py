@@ -1,6 +1,6 @@
 """The event loop of a simulated process, in virtual time.
 
-It has the timers and callbacks that the server uses. Everything else raises NotImplementedError.
+It implements the timers and callbacks that the server uses. All else raises NotImplementedError.
 """
 
 import asyncio
@@ -16,7 +16,7 @@ Ts = TypeVarTuple("Ts")
 
 
 class ProcessLoop(asyncio.AbstractEventLoop):
-    """An event loop that runs, pauses and ends with its process."""
+    """An event loop that runs, pauses and stops with its process."""
 
     def __init__(self, world: World, process: Process) -> None:
         self._world = world
@@ -39,7 +39,7 @@ class ProcessLoop(asyncio.AbstractEventLoop):
             if not handle.cancelled():
                 callback(*args)
 
-        # Rounded up, because a timer that fires too early would be set again and again.
+        # Round up, because a timer that fires too early would be rescheduled endlessly.
         self._process.later(max(ceil(delay * SECOND), 0), fire)
         return handle
 
@@ -52,7 +52,7 @@ class ProcessLoop(asyncio.AbstractEventLoop):
         return self.call_later(0, callback, *args, context=context)
 
     def call_exception_handler(self, context: dict[str, Any]) -> None:
-        """End the run, because the exception is a bug."""
+        """Abort the run, because an unhandled exception is a bug."""
         raise context["exception"]
 
     def get_debug(self) -> bool:
@@ -64,7 +64,7 @@ class ProcessLoop(asyncio.AbstractEventLoop):
 
 @contextmanager
 def running(loop: ProcessLoop) -> Iterator[None]:
-    """Let `asyncio.get_running_loop()` return this loop."""
+    """Make `asyncio.get_running_loop()` return this loop inside the block."""
     before = asyncio._get_running_loop()
     asyncio._set_running_loop(loop)
     try:

@@ -1,4 +1,4 @@
-"""Members lose their disks, and come back with `-initial-cluster-state auto`."""
+"""Makes members lose their disks and rejoin with `--initial-cluster-state=auto`."""
 
 from functools import partial
 from itertools import count
@@ -9,14 +9,14 @@ from pyetcd.server.replacement import ReplaceRequest
 from pyetcd.sim.member import SimulatedMember
 from raft.sim import MILLISECOND, SECOND, SimulatedCluster, World
 
-# How often a member without data asks for the place of its old self.
+# How often a member without data asks to replace its previous member ID
 _ASK_US: Final = 100 * MILLISECOND
 # Higher than the IDs of all other members.
 _FIRST_ID: Final = 0xD000
 
 
 class LostDisks:
-    """Destroys the disks of members at random times, as long as a majority keeps its data."""
+    """Destroys members' disks at random times, as long as a quorum keeps its data."""
 
     def __init__(
         self, world: World, cluster: SimulatedCluster, members: dict[int, SimulatedMember]
@@ -28,7 +28,7 @@ class LostDisks:
         self._ids = count(_FIRST_ID)
 
     def plan(self, seconds: float) -> None:
-        """Destroy a disk later, and others after it; `seconds` is the mean time between them."""
+        """Schedule recurring disk losses, with a mean of `seconds` between them."""
         delay = self._random.expovariate(1 / seconds)
         self._world.clock.after(round(delay * SECOND), partial(self._lose_one, seconds))
 
@@ -55,15 +55,15 @@ class LostDisks:
         self.plan(seconds)
 
     def _has_published(self, member: int) -> bool:
-        """Tell whether the others know what a member understands.
+        """Return whether the others know which command version a member supports.
 
-        Two members that were lost before that would wait for each other. The user removes one.
+        Two members lost before that point would wait for each other until an operator removes one.
         """
         known = (self._members[it.server_id].server.cluster for it in self._cluster.running())
         return any(member in it.members and it.members[member].command_version for it in known)
 
     def _come_back(self, lost: int, new_id: int) -> None:
-        """Ask any member for the place of the lost one, until the new one is added."""
+        """Keep asking random members to replace the lost one until the new one has been added."""
         if new_id in self._cluster.servers:
             return
         if running := self._cluster.running():

@@ -40,7 +40,7 @@ CLUSTER_ID: Final = 0xC1
 _EPOCH: Final = 1_453_748_462_000_000_000
 _NANOSECONDS: Final = 1_000_000_000
 _HASHING_US: Final = 3 * MILLISECOND
-# What an answer or a change takes, on average
+# The mean time that it takes to send a response or apply a change
 _WORK_SECONDS: Final = 0.001
 # How the names of the commands on users and roles end, in both APIs
 _AUTH_NAMES: Final = ("Auth", "Password", "Permission", "Role", "Token", "User")
@@ -72,11 +72,11 @@ class SimulatedMember:
         self._etcd = etcd
         world = etcd.world
         self._crash: BaseException | None = None
-        # What was committed when this member started. Clients must not see an older state.
+        # The commit index when this member started. Clients must not see an older state.
         self._first_answer_index = world.facts.last_committed
         # Open connections, oldest first.
         self._links: dict[Link, None] = {}
-        # Abstract, because the server does not need the other methods.
+        # The class is left abstract because the server does not need its other methods.
         loop = ProcessLoop(world, process)  # type: ignore[abstract]
 
         def connect(server: MemberServer) -> tuple[Peers, RaftNode]:
@@ -105,7 +105,7 @@ class SimulatedMember:
             passwords = SlowPasswords(process)
             v2 = V2Api(self.server, self.state, passwords, self.v3_state.auth)
             v3 = V3Api(self.server, self.v3_state, self.server.config, passwords)
-            # Not `v3.start`, because tests compact the history themselves.
+            # Don't call `v3.start`, because the simulated clients compact the history themselves.
             v3.clock.start()
             self._listener = Listener(
                 Router([*v2.routes, *v3.routes]),
@@ -119,8 +119,8 @@ class SimulatedMember:
             with suppress(StopIteration):
                 self._listener.start().send(None)
         self.applier = self.server.applier
-        # Some work takes long, but the same time on every machine. Otherwise, the order of answers
-        # would differ when a run is repeated.
+        # Simulate the duration of work with a seeded clock. With a real one, the order of responses
+        # would differ between repeated runs.
         random = world.stream(f"work {process.server_id} {world.clock.now}")
         times = accumulate(random.expovariate(1 / _WORK_SECONDS) for _ in count())
         self.applier.clock = self.server.scheduler.clock = partial(next, times)
@@ -130,13 +130,13 @@ class SimulatedMember:
 
     @property
     def etcd_index(self) -> int:
-        """The index of the store."""
+        """The current index of the v2 store."""
         return self.state.store.index
 
     # ------------------------------------------------------------------------------- clients
 
     def accept(self, link: Link) -> None:
-        """Accept a connection after the delay of the network, unless the process has ended."""
+        """Accept a connection after the network delay, unless the process has exited."""
         protocol = cast(asyncio.Protocol, self._listener.connect())
         self._links[link] = None
         link.connect(self.process, protocol, partial(self._links.pop, link))
@@ -162,7 +162,7 @@ class SimulatedMember:
             link.abort()
 
     def _crashed(self, error: BaseException) -> None:
-        """End the run, because a handler has failed."""
+        """Abort the run, because a handler has raised an exception."""
         self._crash = error
         self.process.later(0, self._die)
 
@@ -173,7 +173,7 @@ class SimulatedMember:
     # ------------------------------------------------------------------ raft's state machine
 
     def apply(self, entries: list[Entry]) -> None:
-        """Apply the entries. The histories need the permissions after each change."""
+        """Apply entries, splitting them so that the histories see every permission change."""
         first = 0
         for position, entry in enumerate(entries, start=1):
             if _changes_auth(entry):
@@ -221,7 +221,7 @@ class SimulatedMember:
 
 
 class SlowPasswords:
-    """Replaces bcrypt by readable hashes. It takes as much virtual time."""
+    """Replaces bcrypt with readable hashes that still take virtual time to compute."""
 
     def __init__(self, process: Process) -> None:
         self._process = process

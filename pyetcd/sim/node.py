@@ -10,14 +10,15 @@ from raft import ConfigChange, Core, DiskDurations, Leadership, Stopped
 from raft.sim import SECOND, Process, Unsafe
 from raft.transport import MemberRemoved, PeerStats
 
-# How often a member connects again to a peer that rejects it.
+# How often a member redials a peer that rejects it
 _DIAL_US: Final = SECOND
-# A client can leave while its password is checked. Its first proposal follows within this time.
+# A client may disconnect during its password check. Its first proposal then follows within this
+# many sweeps.
 _SWEEPS_OF_PASSWORDS: Final = 1
 
 
 class SimulatedNode:
-    """Implements `pyetcd.server.interfaces.RaftNode` with a process."""
+    """Implements `pyetcd.server.interfaces.RaftNode` on top of a simulated process."""
 
     def __init__(self, process: Process, server: MemberServer) -> None:
         self.late_heartbeats = 0
@@ -81,8 +82,8 @@ class SimulatedNode:
 class SimulatedPeers:
     """Implements `pyetcd.server.interfaces.Peers`.
 
-    As with the real transport, messages only reach members that the server has added, and senders
-    of earlier messages. A removed member is rejected, and learns the reason.
+    As with the real transport, messages only reach peers that the server has added or has already
+    heard from. A removed member is rejected and told why.
     """
 
     def __init__(self, process: Process, directory: "Directory", server: MemberServer) -> None:
@@ -157,12 +158,12 @@ class Directory:
     """The running members, and the connections between them."""
 
     def __init__(self) -> None:
-        # The peers of each running member, and the time of its start.
+        # The peers and the start time of each running member
         self.running: dict[int, tuple[SimulatedPeers, float]] = {}
         self.blocked: set[tuple[int, int]] = set()
 
     def active_since(self, own: int, peer_id: int) -> float | None:
-        """Return the time since which two members are connected; None if they are not."""
+        """Return when two members became connected, or None if they are not."""
         if peer_id == own or peer_id not in self.running or own not in self.running:
             return None
         if (own, peer_id) in self.blocked or (peer_id, own) in self.blocked:
@@ -170,7 +171,7 @@ class Directory:
         return max(self.running[own][1], self.running[peer_id][1])
 
     def is_removed_by(self, own: int, peer_id: int) -> bool:
-        """Tell whether a reachable peer knows that this member was removed."""
+        """Return whether a reachable peer knows that this member was removed."""
         if self.active_since(own, peer_id) is None:
             return False
         return own in self.running[peer_id][0].removed

@@ -1,4 +1,4 @@
-"""The parameters of a run, which a seed determines."""
+"""The parameters of a run, which are derived from a seed."""
 
 import random
 from dataclasses import dataclass, replace
@@ -6,7 +6,7 @@ from typing import Final
 
 from raft.sim import MILLISECOND, Options, draw, read, show
 
-# More than the largest request, so that none is always refused.
+# Larger than the largest request, so that every request can eventually be accepted.
 _LEAST_UNCOMMITTED_BYTES: Final = 20_000
 # Longer than a member waits for a stalled download.
 _LONGEST_STALL_SECONDS: Final = 1_000
@@ -14,36 +14,36 @@ _LONGEST_STALL_SECONDS: Final = 1_000
 
 @dataclass(slots=True)
 class Load:
-    """The parameters of clients and members. Rates are mean seconds between events; 0 is never."""
+    """The parameters of clients and members. A rate is the mean interval in seconds, or 0."""
 
-    # Clients that watch. `Options.clients` read and write.
+    # The number of watching clients. `Options.clients` is the number that read and write.
     watchers: int = 4
     # Entries between two snapshots.
     snapshot_count: int = 50
-    # Changes of users and roles. The first ones enable auth.
+    # The rate of changes to users and roles. The first few changes enable auth.
     auth_seconds: float = 0.0
-    # The largest error of wall clocks at the start, and their jumps.
+    # The largest initial wall clock skew, and the rate of clock jumps
     skew_seconds: float = 0.0
     jump_seconds: float = 0.0
-    # -strict-reconfig-check.
+    # The value of --strict-reconfig-check
     strict_reconfig_check: bool = False
-    # Clients of the v3 API, and as many that watch.
+    # The number of v3 clients. The same number of v3 watchers is added.
     v3_clients: int = 0
-    # The least size of their values.
+    # The minimum size of the values that v3 clients write
     value_bytes: int = 0
-    # They have slow links and small windows, and stall or disconnect at any point.
+    # Whether v3 clients have slow links and small windows, and stall or disconnect at any point
     bad_clients: bool = False
-    # The length of their longest stalls. `Options.heal_seconds` must allow for it.
+    # The length of the longest client stall. `Options.heal_seconds` must allow for it.
     stall_seconds: float = 0.0
-    # The large responses that a greedy client leaves unread, beside well-behaved bystanders.
+    # The number of large responses that a greedy client leaves unread while bystanders work
     greedy_streams: int = 0
-    # --quota-connection-bytes; 0 is the default.
+    # The value of --quota-connection-bytes, or 0 for the default
     connection_bytes: int = 0
-    # All followers pause for longer than the request timeout.
+    # The rate of outages in which all followers pause for longer than the request timeout
     outage_seconds: float = 0.0
-    # Operators also add learners, and promote them.
+    # Whether operators also add and promote learners
     learners: bool = False
-    # Lost disks. Their members replace themselves, and learners get their votes by themselves.
+    # The rate of disk losses. Affected members replace themselves and are promoted automatically.
     disk_loss_seconds: float = 0.0
     # Whether the run ends with lasting faults, which the health verdict must describe correctly.
     checks_verdict: bool = False
@@ -51,7 +51,7 @@ class Load:
 
 @dataclass(frozen=True, slots=True)
 class World:
-    """The parameters of one run. `parse` reads its text."""
+    """The parameters of one run. `parse` is the inverse of `str`."""
 
     options: Options
     load: Load
@@ -62,7 +62,7 @@ class World:
 
 
 def parse(text: str) -> World:
-    """Return the world with this text. Raises ValueError."""
+    """Parse the string form of a world. Raises ValueError."""
     words = text.split()
     options, load = read(Options, words), read(Load, words)
     if words:
@@ -73,13 +73,13 @@ def parse(text: str) -> World:
 
 
 def draw_small_steps(seed: int) -> World:
-    """Return a usual run in which steps, pages and batches have at most three items."""
+    """Return a normal run in which steps, pages and batches have at most three items."""
     world = draw_world(seed)
     return replace(world, options=replace(world.options, small_steps=True))
 
 
 def draw_bad_clients(seed: int) -> World:
-    """Return a run with few faults except those of v3 clients.
+    """Return a run whose faults come mostly from misbehaving v3 clients.
 
     It has either tiny steps or large values, so that responses have to wait for their clients.
     """
@@ -122,7 +122,7 @@ def draw_permissions(seed: int) -> World:
 
 
 def draw_world(seed: int) -> World:
-    """Return the world of this seed."""
+    """Return the world for this seed."""
     rng = random.Random(f"etcd {seed}")
     choice = rng.choice
     options = draw(seed)
@@ -134,7 +134,7 @@ def draw_world(seed: int) -> World:
         probe_disk=True,
         mixed_versions=seed % 4 == 0,
         max_uncommitted_bytes=max(options.max_uncommitted_bytes, _LEAST_UNCOMMITTED_BYTES),
-        # The server decides on its snapshots.
+        # The server decides when to take snapshots.
         snapshot_entries=0,
         clients=choice((2, 4, 8)),
         keys=choice((1, 2, 4)),
@@ -157,7 +157,7 @@ def draw_world(seed: int) -> World:
         checks_verdict=seed % 2 == 0,
     )
     if load.v3_clients and load.bad_clients:
-        # The longest is rare, because it takes as much CPU time as several runs.
+        # The longest stall is rare, because it takes as much CPU time as several runs.
         stall_seconds = choice((0, 0, 0, 0, 0, 40, 40, 40, 40, 40, 40, _LONGEST_STALL_SECONDS))
         load.stall_seconds = float(stall_seconds)
         options = replace(options, heal_seconds=options.heal_seconds + stall_seconds)

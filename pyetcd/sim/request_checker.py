@@ -1,11 +1,11 @@
-"""Checks the responses to requests on keys.
+"""Checks the responses to v2 key requests.
 
-The index of the store is the order of all events. So each response names the moment at which its
-request took effect, and the checks need no search for a possible order:
+The store's index totally orders all events, so each response identifies the moment at which its
+request took effect, and the checks need not search for a valid order:
 
-1. A write, a quorum read or a refusal took effect after everything that was answered before.
-2. On one member, the reads of a client never go back in time.
-3. A refused write has no event, and no write has two.
+1. A write, a quorum read or a rejection takes effect after every request that completed before it.
+2. A client's reads from one member never go back in time.
+3. A rejected write has no event, and no write has two.
 4. The client had permission at that index.
 
 For registers, `raft.sim` also checks that their values are linearizable.
@@ -46,7 +46,7 @@ class Entry:
 
     request: KeyRequest
     session: Session
-    # The newest answered index, and the index of its member's store, when the request was sent.
+    # The highest index in any response, and the member's store index, when the request was sent
     answered_index: int
     member_index: int
     operation: Operation | None = None
@@ -66,7 +66,7 @@ class RequestChecker:
         self._by_value: dict[str, KeyRequest] = {}
         self._happened_values: set[str] = set()
         self._refused_values: set[str] = set()
-        # The request that was answered with each index.
+        # The write request whose response had each index
         self._owners: dict[int, KeyRequest] = {}
         self._histories: dict[str, list[Operation]] = {}
 
@@ -75,7 +75,7 @@ class RequestChecker:
         return str(next(self._values))
 
     def ask(self, request: KeyRequest, session: Session) -> Entry:
-        """Add a request that is sent now."""
+        """Record a request that is being sent now."""
         if request.value:
             self._by_value[request.value] = request
         self._ttls.asked(request)
@@ -85,7 +85,7 @@ class RequestChecker:
         return entry
 
     def answer(self, entry: Entry, answer: Answer) -> str:
-        """Check a response; return its kind for statistics. Raises Unsafe."""
+        """Check a response, and return its category for the statistics. Raises Unsafe."""
         request = entry.request
         if answer.status in (200, 201):
             if request.is_write:
@@ -100,7 +100,7 @@ class RequestChecker:
         return "refused"
 
     def raise_answered_index(self, etcd_index: int) -> None:
-        """Note that a client was answered at this index. All later requests come after it."""
+        """Record a response at this index. All later requests must be ordered after it."""
         self.answered_index = max(self.answered_index, etcd_index)
 
     def find_overdue(self) -> str:
@@ -117,7 +117,7 @@ class RequestChecker:
     # ---------------------------------------------------------------------------------- events
 
     def _happened(self, event: Event) -> None:
-        """Find and check the request of a new event."""
+        """Find the request that caused a new event, and check the two against each other."""
         node = event.node
         if event.action == "expire":
             self._ttls.check(event)
@@ -135,7 +135,7 @@ class RequestChecker:
         self._ttls.began(request, event.etcd_index)
         self._check_rights(request, event.etcd_index)
 
-    # --------------------------------------------------------------------------------- answers
+    # ------------------------------------------------------------------------------- responses
 
     def _check_write(self, entry: Entry, answer: Answer) -> None:
         request, index = entry.request, answer.etcd_index
@@ -205,9 +205,9 @@ class RequestChecker:
             self.raise_answered_index(index)
 
     def _check_order(self, entry: Entry, index: int, *, least: int = 0) -> None:
-        """Check that the request took effect after everything that was answered before.
+        """Check that the request took effect after every request that completed before it.
 
-        A write has at least `least` indexes of its own.
+        `least` is the number of indexes that the request itself must have consumed.
         """
         if index < entry.answered_index + least:
             raise Unsafe(
@@ -222,7 +222,7 @@ class RequestChecker:
             raise Unsafe(f"{request} by {request.credential} was not allowed at {index}")
 
     def _check_refusal(self, entry: Entry) -> None:
-        """Check that the client had no permission at some time since the request."""
+        """Check that the client lacked permission at some point since it sent the request."""
         request, last = entry.request, entry.session.member.etcd_index
         write, recursive = request.is_write, request.is_recursive
         for rights in self.history.rights_between(entry.member_index, last):

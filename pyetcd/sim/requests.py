@@ -1,7 +1,7 @@
-"""Requests on keys, and the rules for their responses.
+"""v2 key requests, and the rules that their responses must follow.
 
-Each write has a unique value, which identifies its event in the history. The response to a write is
-this event. An error must be true at its index.
+Each write has a unique value, which identifies its event in the history. The response to a write
+must be that event, and an error must be correct for the state at its index.
 """
 
 import json
@@ -32,9 +32,9 @@ class KeyRequest:
     # The fields of the form or of the query.
     fields: dict[str, str] = field(default_factory=dict)
     credential: Credential | None = None
-    # Whether the member answers without a quorum.
+    # Whether the member responds without consulting a quorum
     is_local: bool = False
-    # In virtual time.
+    # When the request was sent, in virtual time
     asked_at: int = 0
 
     @property
@@ -53,7 +53,7 @@ class KeyRequest:
         return "recursive" in self.fields
 
     def encode(self) -> bytes:
-        """Return the request's bytes."""
+        """Return the encoded HTTP request."""
         fields = "&".join(f"{name}={value}" for name, value in self.fields.items())
         target = f"/v2/keys{self.key}"
         if self.method in ("PUT", "POST"):
@@ -66,10 +66,10 @@ class KeyRequest:
         fields = " ".join(f"{name}={value}" for name, value in self.fields.items())
         return f"{self.method} {self.key} {fields}".rstrip()
 
-    # ------------------------------------------------------------------------------- judging
+    # -------------------------------------------------------------------------------- checks
 
     def check_event(self, event: Event) -> None:
-        """Check that the request can have caused this event. Raises Unsafe."""
+        """Check that the request could have caused this event. Raises Unsafe."""
         problem = self._problem_of(event)
         if problem:
             raise Unsafe(f"{self} has led to {event.action} of {event.key}: {problem}")
@@ -125,7 +125,7 @@ class KeyRequest:
             raise Unsafe(f"{self} shows {shown} at {index}, but there was {expected}")
 
     def check_error(self, answer: Answer, history: History) -> int:
-        """Check that an error is true at its index; return its code. Raises Unsafe."""
+        """Check that an error is correct at its index, and return its code. Raises Unsafe."""
         error: dict[str, Any] = json.loads(answer.body)
         code, index = int(error["errorCode"]), int(error["index"])
         if code in (UNAUTHORIZED, RAFT_INTERNAL):

@@ -1,4 +1,4 @@
-"""The rules of permissions, independent of `pyetcd.v2.users`, which they check."""
+"""A model of v2 permissions, written independently of `pyetcd.v2.users` in order to check it."""
 
 from dataclasses import dataclass, field
 
@@ -9,7 +9,7 @@ _ROOT = "root"
 
 
 def hash_of(password: str) -> str:
-    """Return the hash of a password in simulated members."""
+    """Return the fake password hash that simulated members use."""
     return f"plain {password}"
 
 
@@ -18,7 +18,7 @@ class Rights:
     """The users and roles at one index."""
 
     enabled: bool = False
-    # Hash and roles by user; patterns to read and to write by role.
+    # Each user's password hash and roles, and each role's read and write patterns
     users: dict[str, tuple[str, tuple[str, ...]]] = field(default_factory=dict)
     roles: dict[str, tuple[tuple[str, ...], tuple[str, ...]]] = field(default_factory=dict)
 
@@ -37,7 +37,7 @@ class Rights:
     def allows(
         self, credential: tuple[str, str] | None, key: str, *, write: bool, recursive: bool
     ) -> bool:
-        """Tell whether a client with this name and password has permission."""
+        """Return whether a client with these credentials has permission."""
         if not self.enabled:
             return True
         if credential is None:

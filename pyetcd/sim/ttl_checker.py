@@ -1,7 +1,7 @@
-"""Checks by real time that keys expire when their TTL has passed.
+"""Checks key expiration against the simulation's true time.
 
-No key may expire earlier than its TTL after the request, whatever happens to members and clocks. If
-there is a leader, the key expires soon after that.
+No key may expire sooner than one TTL after its request was sent, whatever happens to members and
+their clocks. If there is a leader, the key must expire soon after that.
 """
 
 from typing import Final
@@ -15,20 +15,20 @@ _MOST_LATE_US: Final = 1 * SECOND
 
 
 class TtlChecker:
-    """The earliest expiration of each key, by the index of its last write."""
+    """Tracks the earliest allowed expiration of each key, by the index of its last write."""
 
     def __init__(self, world: World) -> None:
         self._world = world
         self._until: dict[int, int] = {}
-        # Expired keys whose last refresh has not been answered yet.
+        # Expired keys whose last refresh has not received a response yet
         self._ends: dict[int, int] = {}
 
     def asked(self, request: KeyRequest) -> None:
-        """Note the time of a request."""
+        """Record when a request was sent."""
         request.asked_at = self._world.clock.now
 
     def began(self, request: KeyRequest, etcd_index: int) -> None:
-        """Note that the request took effect at this index."""
+        """Record that the request took effect at this index."""
         ttl = request.fields.get("ttl")
         if ttl is None or etcd_index in self._until:
             return
@@ -38,12 +38,12 @@ class TtlChecker:
             self._check_end(request.key, until, end)
 
     def is_overdue(self, etcd_index: int) -> bool:
-        """Tell whether a key with this index should have expired."""
+        """Return whether the key that was written at this index should have expired."""
         until = self._until.get(etcd_index)
         return until is not None and until + _MOST_LATE_US < self._world.clock.now
 
     def check(self, event: Event) -> None:
-        """Check an event of an expired key. Raises Unsafe."""
+        """Check an expiration event. Raises Unsafe."""
         assert event.prev_node is not None, "nothing expires"
         index, now = event.prev_node.modified_index, self._world.clock.now
         until = self._until.get(index)

@@ -1,4 +1,4 @@
-"""A greedy client, and well-behaved ones that must not suffer from it.
+"""A greedy client, and well-behaved ones that it must not affect.
 
 In each cycle, the greedy client requests many large responses, reads none of them, and finally
 cancels them. Meanwhile, bystanders write, watch and list keys, both on its connection and on their
@@ -49,12 +49,12 @@ _START_US: Final = 3 * SECOND
 _PRESSURE_US: Final = 10 * SECOND
 _RELIEF_US: Final = 2 * SECOND
 _PATIENCE_US: Final = 2 * SECOND
-# On the greedy client's connection, a large response may have to wait its turn behind the others.
+# On the greedy client's connection, a large response may be queued behind the others.
 _TURN_US: Final = _PRESSURE_US + _PATIENCE_US
 
 
 class Bystanders:
-    """Starts all of these clients once the cluster has a leader."""
+    """Starts the greedy client and the bystanders once the cluster has a leader."""
 
     def __init__(
         self,
@@ -81,7 +81,7 @@ class Bystanders:
             actor.stop()
 
     def unrest(self) -> str:
-        """Return what the bystanders still wait for. If nothing, all clients leave."""
+        """Return what the bystanders are waiting for. If nothing, disconnect all clients."""
         if any(actor.is_busy for actor in self._actors):
             return "a bystander still waits"
         for channel in self._channels:
@@ -151,12 +151,12 @@ class _WatchingWriter(_Bystander):
         super().__init__(world, channel, f"bystander {number} writes", SECOND)
         self._key = b"bystander/%d" % number
         self._written = self._seen = 0
-        # From the first revision, because the watch may be created after the first write.
+        # Start at the first revision, because the watch may be created after the first write.
         channel.watch(WatchCreateRequest(self._key, start_revision=1), self._on_events, _lose_watch)
 
     def _act(self) -> None:
         self.is_busy = True
-        # Distinct values, because the history looks for writes that are applied twice.
+        # Use distinct values, because the history checks for writes that are applied twice.
         value = (b"%d" % self._written).ljust(self._random.choice((10, 10, 10, 40_000)))
         self._channel.ask_once("KV.Put", PutRequest(self._key, value), self._on_written)
 

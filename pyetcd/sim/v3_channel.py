@@ -8,7 +8,7 @@ from pyetcd.v3.messages import Message
 from pyetcd.v3.messages.rpc import WatchCreateRequest, WatchResponse
 from raft.sim import MILLISECOND
 
-# Go's pause between two attempts, and their number
+# The Go client's pause between attempts, and its maximum number of attempts
 RETRY_US: Final = 25 * MILLISECOND
 MAX_ATTEMPTS: Final = 100
 _NEVER_SENT: Final = ("there is no address available", "there is no connection available")
@@ -29,9 +29,9 @@ class Channel(Protocol):
         on_response: Callable[[WatchResponse], None],
         on_end: Callable[[], None],
     ) -> Callable[[], None]:
-        """Begin a watch, and return a function that cancels it.
+        """Start a watch, and return a function that cancels it.
 
-        Calls `on_end` if the member or the network ends it.
+        Calls `on_end` if the member or the network closes the watch.
         """
 
 
@@ -39,7 +39,7 @@ Find: TypeAlias = Callable[[], Channel | None]
 
 
 def is_retried(name: str, response: object) -> bool:
-    """Tell whether Go's client sends a request again, provided that its deadline has not passed.
+    """Return whether Go's client would retry a request whose deadline has not passed.
 
     Go also treats lease requests like reads. The simulation does not, because it could then no
     longer tell when a lease must exist.

@@ -1,7 +1,7 @@
 """Clients of the v3 API: transactions, reads, compactions and leases.
 
 The simulation and the fault tests (`scripts.soak`) use the same clients, through different channels
-to the members. `V3History` has what they must find.
+to the members. The clients check their results against `V3History`.
 """
 
 from collections.abc import Callable
@@ -47,16 +47,17 @@ from pyetcd.v3.messages.rpc import (
 )
 from raft.sim import Unsafe, World
 
-# With all other errors, the request may have been applied.
+# After any other error, the request may or may not have been applied.
 _REFUSALS: Final = (INVALID_ARGUMENT, NOT_FOUND, FAILED_PRECONDITION, OUT_OF_RANGE)
-# The newest leases are used, because most others have expired.
+# Clients use only this many of the newest leases, because most older ones have expired.
 _LEASES: Final = 3
 
 
 class V3Client(Actor):
-    """One client with one request at a time. It uses a member for some time, or until that fails.
+    """A client with one request at a time. It changes members periodically and after failures.
 
-    Every third client only reads, because a write would wait for as long as its member is isolated.
+    Every third client only reads, because a write would block for as long as its member is
+    isolated.
     """
 
     def __init__(
@@ -69,7 +70,7 @@ class V3Client(Actor):
         kept_revisions: int,
         value_bytes: int = 0,
     ) -> None:
-        """`find` returns some member. Compactions leave `kept_revisions`, so watches can resume."""
+        """`find` picks a member. Compactions keep `kept_revisions`, so that watches can resume."""
         super().__init__(world, f"v3 client {number}", world.options.think_us)
         self._history = history
         self._find = find
@@ -78,7 +79,7 @@ class V3Client(Actor):
         self._value_bytes = value_bytes
         self._values = 0
         self._channel: Channel | None = None
-        # The revision that the member has shown
+        # The highest revision that the current member has returned
         self._seen_revision = 0
 
     def _act(self) -> None:
@@ -98,7 +99,7 @@ class V3Client(Actor):
         return rng.choice((*often, *often, *often, *leases, self._compact))
 
     def _ask(self, name: str, request: Message, on_answer: OnAnswer) -> None:
-        """Send a request. `on_answer` gets the response or a refusal, unless that is unknown."""
+        """Send a request, and call `on_answer` only if its outcome is known."""
 
         def answered(response: Any) -> None:
             if isinstance(response, V3Error) and (
@@ -158,7 +159,7 @@ class V3Client(Actor):
         self._ask("KV.Txn", request, answered)
 
     def _put_two(self, rng: Random) -> None:
-        """Put two keys in one transaction; sometimes, its last operation is an error."""
+        """Put two keys in one transaction, whose last operation is sometimes invalid."""
         value = self._new_value()
         puts = [RequestOp(request_put=PutRequest(key, value)) for key in (b"twin/2", b"twin/1")]
         is_refused = rng.random() < 0.3
@@ -203,7 +204,7 @@ class V3Client(Actor):
     def _see(self, response: RangeResponse | TxnResponse, least: int) -> int:
         """Check and return the revision of a linearizable response. Raises Unsafe.
 
-        It includes all that was answered before the request, and a write creates a new revision.
+        It must cover every earlier response, and a write must create a new revision.
         """
         assert response.header is not None, "a response without a header"
         revision = response.header.revision
@@ -257,7 +258,7 @@ class V3Client(Actor):
     # -------------------------------------------------------------------------------- the leases
 
     def _with_lease(self, action: Callable[[Random, int], None]) -> Callable[[Random], None]:
-        """Return an action that gets one of the newest leases that certainly exist or existed."""
+        """Return an action that runs on one of the newest leases whose grant was acknowledged."""
 
         def act(rng: Random) -> None:
             leases = self._history.leases.items()
@@ -270,7 +271,7 @@ class V3Client(Actor):
         return act
 
     def _grant(self, rng: Random) -> None:
-        # Unique among all clients. 1 is never used.
+        # The ID is unique across clients, and is never 1, which stands for a missing lease.
         lease_id, ttl = self._number << 32 | len(self._history.leases) + 2, rng.randint(1, 4)
         now = self._world.clock.now
         lease = self._history.leases[lease_id] = V3Lease(ttl, now)
@@ -319,7 +320,7 @@ class V3Client(Actor):
         self._ask("Lease.LeaseRevoke", LeaseRevokeRequest(lease_id), revoked)
 
     def _check_unknown_lease(self, lease_id: int, error: V3Error) -> None:
-        """Check that a lease that a member does not know can have ended. Raises Unsafe."""
+        """Check that a lease that was not found could have expired by now. Raises Unsafe."""
         if error.args != LEASE_NOT_FOUND:
             raise Unsafe(f"a request with lease {lease_id} is answered {error}")
         self._history.require_expired(lease_id)

@@ -23,7 +23,7 @@ _DIGEST_BYTES: Final = 32
 
 
 class V3Downloader(Actor):
-    """Has one download at a time, without a deadline."""
+    """Runs one download at a time, without a deadline."""
 
     def __init__(self, process: ClientProcess, history: V3History, number: int) -> None:
         super().__init__(process.world, f"v3 downloader {number}", SECOND)
@@ -43,7 +43,7 @@ class V3Downloader(Actor):
             self._list(channel)
 
     def _add(self, parts: list[T], part: T) -> None:
-        """Keep a message. Often, the client has a fault before it gets the next ones."""
+        """Store a message. After the first one, often inject a fault into the client."""
         if not parts and self._random.random() < 0.5:
             self._process.disturb_within(2 * MILLISECOND)
         parts.append(part)

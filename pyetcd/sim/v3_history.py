@@ -1,10 +1,10 @@
 """All revisions of the v3 store, and the checks that need them.
 
-The changes come from the member that shows them first. Every other member must make the same
-changes in the same revisions, also after a restart and with a snapshot.
+Changes are taken from whichever member reports them first. Every other member must make the same
+changes in the same revisions, even after a restart or a snapshot.
 
-The simulation fills the history before any client has a response. The fault tests fill it with
-watches, so a response can be faster: `when` delays its check.
+The simulation fills the history before any client receives a response. The fault tests fill it from
+watches, so a response may arrive first, in which case `when` defers its check.
 """
 
 from collections.abc import Callable, Iterable
@@ -19,30 +19,30 @@ from raft.sim import SECOND, Unsafe, World
 ALL: Final = b"\0"
 # The prefix of keys that are written only once
 ONCE: Final = b"once/"
-# The leader looks for expired leases four times a second. A renewal without an answer can be
-# applied until it times out.
+# The leader looks for expired leases four times a second, and an unacknowledged renewal may still
+# be applied until it times out.
 _MOST_LATE_US: Final = 10 * SECOND
 
 
 class V3Lease:
-    """What the clients know of a lease. Times are microseconds."""
+    """What the clients know about a lease. Times are in microseconds."""
 
     def __init__(self, ttl: int, asked_at: int) -> None:
         # Seconds
         self.ttl = ttl
-        # When the last grant or renewal was sent, and the last one that was acknowledged. The lease
-        # may not exist before the first acknowledgement.
+        # When the most recent grant or renewal was sent, and when the most recent acknowledged one
+        # was sent. The lease might not exist before the first acknowledgement.
         self.asked = asked_at
         self.acknowledged: int | None = None
         self.is_revoked = False
 
     def acknowledge(self, asked_at: int, ttl: int) -> None:
-        """Note that a grant or renewal was successful. The member can choose a longer TTL."""
+        """Record a successful grant or renewal. The member may have chosen a longer TTL."""
         self.ttl = ttl
         self.acknowledged = max(self.acknowledged or 0, asked_at)
 
     def left(self, now: int) -> int:
-        """Return the time for which the lease certainly exists; 0 or less if it may be gone."""
+        """Return how much longer the lease must exist, or 0 or less if it may be gone."""
         if self.acknowledged is None or self.is_revoked:
             return 0
         return self.acknowledged + self.ttl * SECOND - now
@@ -59,19 +59,19 @@ class V3History:
         """`contents` has all keys at the first revision."""
         self.first_revision = revision
         self.revision = revision
-        # Keys and encoded events
+        # The key and the encoded event of each change, by revision
         self.changes: dict[int, list[tuple[bytes, bytes]]] = {revision: []}
         self.contents = {revision: {kv.key: kv for kv in contents}}
         # The highest revision in a response. Later requests must see it.
         self.answered_revision = revision
-        # The highest revision at which a client wanted to compact
+        # The highest revision that any client has asked to compact
         self.compact_revision = 0
         self.leases: dict[int, V3Lease] = {}
         self.rights = V3Rights()
-        # Keys and values
+        # The (key, value) pairs of rejected and of applied puts
         self._refused: set[tuple[bytes, bytes]] = set()
         self._written: set[tuple[bytes, bytes]] = set()
-        # Checks by the revision that they need
+        # Deferred checks, keyed by the revision that they are waiting for
         self._waiting: dict[int, list[Callable[[], None]]] = {}
         self._world = world
 
@@ -90,7 +90,7 @@ class V3History:
             pass
 
     def take(self, events: list[Event]) -> None:
-        """Add or compare all changes that a member has made in some revisions. Raises Unsafe."""
+        """Record a member's changes, or compare them with the recorded ones. Raises Unsafe."""
         for revision, group in groupby(events, key=lambda event: kv_of(event).mod_revision):
             changes = list(group)
             encoded = [(kv_of(event).key, encode(event)) for event in changes]
@@ -125,7 +125,7 @@ class V3History:
     def _check_value(self, kv: KeyValue) -> None:
         """Check that a put was permitted and not refused, and is applied for the first time."""
         if kv.key.startswith(PRIVATE[0]):
-            # The member can have applied later changes of the permissions already.
+            # The member may already have applied later permission changes.
             first = self.rights.change_before(kv.mod_revision)
             self.rights.require(first, write=True, permitted=True)
         if (kv.key, kv.value) in self._refused:
@@ -148,9 +148,9 @@ class V3History:
     # ------------------------------------------------------------------------------------ checks
 
     def when(self, revision: int, check: Callable[[], None]) -> None:
-        """Run a check as soon as the history has this revision.
+        """Run a check as soon as the history has reached this revision.
 
-        A member that lags behind can show a revision before the first one, which is not checked.
+        A lagging member may report a revision from before the history starts, which is not checked.
         """
         if revision > self.revision:
             self._waiting.setdefault(revision, []).append(check)
@@ -169,7 +169,7 @@ class V3History:
             raise Unsafe(f"revision {min(self._waiting)} was answered, but is on no member")
 
     def require_expired(self, lease_id: int) -> None:
-        """Check that a lease could end by now. Raises Unsafe."""
+        """Check that a lease may have expired or been revoked by now. Raises Unsafe."""
         left = self.leases[lease_id].left(self._world.clock.now)
         if left > 0:
             raise Unsafe(f"lease {lease_id} expires {left / SECOND:.3f} s early")
@@ -192,7 +192,7 @@ class V3History:
     def require_events(
         self, events: list[Event], key_range: tuple[bytes, bytes], first: int, last: int
     ) -> None:
-        """Check that a watch has received all events of some revisions, in order. Raises Unsafe."""
+        """Check that a watch received every event from `first` to `last`. Raises Unsafe."""
         expected = [
             change
             for revision in range(first, last + 1)
@@ -209,7 +209,7 @@ class V3History:
             self._check_prev_kv(event)
 
     def _check_prev_kv(self, event: Event) -> None:
-        """Check the previous content of the key. It is missing if it was compacted."""
+        """Check an event's `prev_kv`, which may be missing if it was compacted."""
         kv = kv_of(event)
         previous = self.contents[kv.mod_revision - 1].get(kv.key)
         if event.prev_kv is None:
@@ -227,7 +227,7 @@ class V3History:
 
 
 def kv_of(event: Event) -> KeyValue:
-    """Return the new content of the key."""
+    """Return the key-value pair of an event."""
     assert event.kv is not None, "an event without a key"
     return event.kv
 
@@ -238,7 +238,7 @@ def encode(event: Event) -> bytes:
 
 
 def _selects(key: bytes, range_end: bytes, changed: bytes) -> bool:
-    """Tell whether a range contains a key."""
+    """Return whether a range contains a key."""
     if not range_end:
         return changed == key
     return key <= changed and (range_end == ALL or changed < range_end)

@@ -20,12 +20,12 @@ from pyetcd.sim.v3_watchers import EVERYTHING, RANGES, KeyRange, V3Watcher
 from pyetcd.sim.v3_writer import V3Writer
 from raft.sim import World
 
-# What compactions leave of the history of the v3 store
+# The number of revisions that compactions retain
 _KEPT_REVISIONS: Final = 30
 
 
 class V3Load:
-    """Only processes that just read have long stalls, so that the others keep writing."""
+    """The v3 workload. Only read-only processes stall for long, so that writes continue."""
 
     def __init__(
         self,
@@ -34,7 +34,7 @@ class V3Load:
         history: V3History,
         find: Callable[[], SimulatedMember | None],
     ) -> None:
-        """`find` returns some member."""
+        """`find` picks a running member."""
         self._history = history
         self._make_process = partial(ClientProcess, world, load=load, find=find)
         self._processes: list[ClientProcess] = []
@@ -83,7 +83,7 @@ class V3Load:
         return V3Watcher(process.world, self._history, number, process.find, key_range)
 
     def heal(self) -> None:
-        """Begin no more faults."""
+        """Stop injecting faults."""
         for process in self._processes:
             process.heal()
 
@@ -97,7 +97,7 @@ class V3Load:
             self._bystanders.stop()
 
     def unrest(self, members: tuple[int, ...]) -> str:
-        """Return what the clients still wait for from these members. If nothing, they leave."""
+        """Return what the clients are waiting for from these members. If nothing, disconnect."""
         if any(process.is_stalled for process in self._processes):
             return "a client is stalled"
         for process in self._processes:

@@ -24,7 +24,7 @@ from pyetcd.v3.messages.rpc import (
 )
 from raft.sim import Clock, Unsafe, World
 
-# One in so many incomplete responses of a watch stream is interrupted.
+# One in this many partially received watch responses is interrupted by a request.
 _INTERRUPTED: Final = 10
 
 
@@ -37,7 +37,7 @@ class Dialect(Enum):
 
 
 class Profile(NamedTuple):
-    """A client's settings, and its network."""
+    """A client's settings and network conditions."""
 
     # The name in its certificate
     user: str
@@ -51,7 +51,7 @@ class Profile(NamedTuple):
 
 
 class MemberChannel:
-    """All calls share one HTTP/2 connection, or each has an HTTP/1.1 connection."""
+    """Calls either share one HTTP/2 connection or each use their own HTTP/1.1 connection."""
 
     def __init__(
         self, world: World, clock: Clock, member: SimulatedMember, profile: Profile
@@ -71,7 +71,7 @@ class MemberChannel:
         return self._links.copy()
 
     def offers(self, name: str) -> bool:
-        """Tell whether a method is available in the client's dialect."""
+        """Return whether a method is available in the client's dialect."""
         return self._profile.dialect is Dialect.GRPC or bool(METHODS[name].http_paths)
 
     def stream(
@@ -85,7 +85,7 @@ class MemberChannel:
     ) -> Callable[[], None]:
         """Send a request once, without a deadline, and return a function that cancels it.
 
-        Unless it `reads`, a client of HTTP/2 lets this one stream stall.
+        If `reads` is false, an HTTP/2 client lets this one stream stall.
         """
         profile = self._profile
         self._world.count(f"v3 calls with {profile.dialect.value}")
@@ -210,7 +210,7 @@ class _WatchStream:
             self._connection.send_data(self._stream_id, self._rpc.encode(request), is_last=False)
 
     def _on_data(self, data: bytes) -> None:
-        """Decode responses. In the middle of some, add a watch or cancel that one again."""
+        """Decode responses, occasionally adding or cancelling an extra watch mid-message."""
         self._rpc.on_data(data)
         if self._rpc.is_within_message and next(self._interruptions) % _INTERRUPTED == 0:
             self._connection.world.count("v3 responses interrupted")

@@ -1,4 +1,4 @@
-"""The process in which some v3 clients run. It can be stalled, and lose its connections."""
+"""A process that hosts several v3 clients. It can stall and lose its connections."""
 
 from collections.abc import Callable
 from copy import copy
@@ -18,7 +18,7 @@ _SHORT_STALL_US: Final = SECOND // 2
 
 
 class _StallingClock(Clock):
-    """The timers of a process. They stand still while it is stalled."""
+    """The timers of a process, which are suspended while it is stalled."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
@@ -43,7 +43,7 @@ class _StallingClock(Clock):
 
 
 class ClientProcess:
-    """Its clients share connections, and use `world` for their timers."""
+    """A process whose clients share connections and use `world` for their timers."""
 
     def __init__(
         self,
@@ -54,7 +54,7 @@ class ClientProcess:
         user: str,
         stall_seconds: float = 0.0,
     ) -> None:
-        """`find` returns some member. With `stall_seconds`, some stalls last that long."""
+        """`find` picks a member. If `stall_seconds` is set, some stalls last that long."""
         self.world = copy(world)
         self.world.clock = self._clock = _StallingClock(world.clock)
         self._outside = world
@@ -92,7 +92,7 @@ class ClientProcess:
         )
 
     def find(self) -> MemberChannel | None:
-        """Return a channel to some member; often the previous one, so that calls share it."""
+        """Return a channel to a member, often the previous one so that calls share it."""
         member = self._current
         if member is None or member.process.ended or self._random.random() < 0.5:
             member = self._current = self._find()
@@ -112,11 +112,11 @@ class ClientProcess:
                     link.cut(reset=self._random.random() < 0.5)
 
     def heal(self) -> None:
-        """Begin no more faults. A stall continues until its time is over."""
+        """Stop injecting faults. A stall in progress runs its course."""
         self._has_faults = False
 
     def disturb_within(self, delay_us: int) -> None:
-        """Let a fault happen soon, such as in the middle of a download."""
+        """Schedule a fault soon, for example in the middle of a download."""
         self._clock.after(self._random.randrange(delay_us), self._disturb)
 
     def _plan_fault(self) -> None:

@@ -1,7 +1,7 @@
-"""Calls of the v3 API as bytes: gRPC, and the JSON gateway over HTTP/1.1 or HTTP/2.
+"""The wire formats of v3 calls: gRPC, and the JSON gateway over HTTP/1.1 or HTTP/2.
 
 Whatever arrives must be a sequence of whole, valid messages. Only a reset or a lost connection may
-end in the middle of one.
+cut a message short.
 """
 
 import json
@@ -20,7 +20,7 @@ METHODS: Final = {method.name: method for method in SERVICES.values()}
 _GRPC_PATHS: Final = {method.name: path for path, method in SERVICES.items()}
 _PREFIX_BYTES: Final = 5
 NO_RESPONSE: Final = (UNAVAILABLE, "no response")
-# What gRPC makes of these codes of RST_STREAM. It retries a refused stream itself.
+# The errors to which gRPC maps these RST_STREAM codes. It retries a refused stream transparently.
 _RESETS: Final = {REFUSED_STREAM: NOT_SENT, CANCEL: (CANCELED, "the stream was reset")}
 
 OnMessage: TypeAlias = Callable[[Any], None]
@@ -46,7 +46,7 @@ class Rpc:
 
     @property
     def is_within_message(self) -> bool:
-        """Whether a part of a message has arrived."""
+        """Whether a partial message has been received."""
         return bool(self._input)
 
     def encode(self, request: Message) -> bytes:
@@ -81,7 +81,7 @@ class Rpc:
 
 
 class GrpcRpc(Rpc):
-    """A call with gRPC."""
+    """A gRPC call."""
 
     content_type = b"application/grpc"
 

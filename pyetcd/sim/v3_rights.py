@@ -1,7 +1,7 @@
-"""A model of the permissions of a v3 user over time, independent of the production code.
+"""A model of a v3 user's permissions over time, independent of the production code.
 
-A request takes effect at some moment between the request and its response. It must have the result
-that the permissions of such a moment demand.
+A request takes effect at some point between being sent and its response. Its result must match the
+permissions that were in effect at one such point.
 """
 
 from typing import Final, NamedTuple
@@ -11,7 +11,7 @@ from pyetcd.v3.messages.auth import Type
 from raft.sim import Unsafe
 
 USER: Final = "alice"
-# Only `USER` writes these keys: the first one, and the end of their range.
+# The range of keys that only `USER` writes
 PRIVATE: Final = (b"private/", b"private0")
 
 
@@ -36,7 +36,7 @@ class V3Rights:
     """The permissions of `USER` after each change."""
 
     def __init__(self) -> None:
-        # With the revision of the keys at the change
+        # Each entry is paired with the store's revision at the time of the change.
         self._changes = [(0, Access())]
         self._raft_index = 0
 
@@ -50,16 +50,16 @@ class V3Rights:
 
     @property
     def last_change(self) -> int:
-        """The number of the last change. All requests that begin now must know it."""
+        """The number of the latest change, which every new request must observe."""
         return len(self._changes) - 1
 
     def change_before(self, revision: int) -> int:
-        """Return the number of the last change before a revision of the keys."""
+        """Return the number of the last permission change before a store revision."""
         numbers = range(len(self._changes))
         return max(number for number in numbers if self._changes[number][0] < revision)
 
     def require(self, first: int, *, write: bool = False, permitted: bool) -> None:
-        """Check that a request was permitted, or refused, by some change from `first` on.
+        """Check that the permissions at or after change `first` justify a request's result.
 
         Raises Unsafe.
         """

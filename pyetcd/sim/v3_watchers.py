@@ -13,14 +13,14 @@ from raft.sim import MILLISECOND, SECOND, Unsafe, World
 
 KeyRange: TypeAlias = tuple[bytes, bytes]
 EVERYTHING: Final = (ALL, ALL)
-# The ranges that clients watch: keys and range ends
+# The (key, range_end) pairs that clients watch
 RANGES: Final = (EVERYTHING, (b"register/", b"register0"), (b"twin/1", b""), (b"lease/", b"m"))
 
 
 class V3Watcher:
-    """A client that watches one member after another, and resumes where it was.
+    """A client that watches one member after another, resuming where it left off.
 
-    Watchers of all keys also add to the history. Those of private keys can lack the permission.
+    Watchers of all keys also feed the history. Watchers of private keys may be denied permission.
     """
 
     def __init__(
@@ -33,7 +33,7 @@ class V3Watcher:
         *,
         trusts_headers: bool = True,
     ) -> None:
-        """`find` returns some member.
+        """`find` picks a member.
 
         With `trusts_headers`, it resumes after the revision in the last header, not the last event.
         """
@@ -50,7 +50,7 @@ class V3Watcher:
         self._watch_number = 0
         self._is_over = False
         self._cancel: Callable[[], None] = do_nothing
-        # Whether the current watch begins with the next change, whatever its revision is
+        # Whether the current watch starts from now rather than from a given revision
         self._begins_now = False
         # The last change of permissions before the current watch
         self._last_change = 0
@@ -61,7 +61,7 @@ class V3Watcher:
         self._cancel()
 
     def stay(self) -> None:
-        """Keep the current watch until the member or the network ends it."""
+        """Keep the current watch until the member or the network closes it."""
         self._is_staying = True
 
     def _move_on(self, number: int) -> None:
@@ -69,7 +69,7 @@ class V3Watcher:
             self._connect(number)
 
     def _connect(self, number: int) -> None:
-        """Watch some member for some time, unless the watch with this number has already ended."""
+        """Replace watch `number` with a new one on a random member, unless already replaced."""
         if self._is_over or number != self._watch_number:
             return
         self._cancel()
@@ -90,14 +90,14 @@ class V3Watcher:
                 prev_kv=True,
             )
             on_response = partial(self._receive, self._watch_number)
-            # Soon, but not in a loop without a pause.
+            # Reconnect soon, but avoid a busy loop.
             on_end = partial(self._world.clock.after, 100 * MILLISECOND, again)
             self._cancel = channel.watch(request, on_response, on_end)
 
     def _choose_start(self) -> None:
-        """Resume the last watch, or sometimes begin a new one, now or with the oldest revision."""
+        """Resume the last watch, or sometimes start afresh from now or the oldest revision."""
         choice = self._random.random()
-        # The history needs all revisions.
+        # A watcher that feeds the history must not skip revisions.
         self._begins_now = choice < 0.1 and self._range != EVERYTHING
         if choice > 0.9:
             history = self._history

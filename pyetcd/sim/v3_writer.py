@@ -29,7 +29,8 @@ class V3Writer(Actor):
     def _act(self) -> None:
         self._keys += 1
         self._write(self._keys, attempt=1)
-        # Without waiting, so that the leader has a write whenever it loses its followers.
+        # Don't wait for the response, so the leader has a write in flight if it loses its
+        # followers.
         self._rest()
 
     def _key(self, number: int) -> bytes:

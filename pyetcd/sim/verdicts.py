@@ -1,10 +1,10 @@
-"""Checks the health verdict against the truth, while faults last on an idle cluster.
+"""Checks the health verdict against reality, while faults persist on an idle cluster.
 
-1. A member that sees a leader says that writes work if and only if a test write succeeds. If one
-   succeeds, some member says so.
-2. Each verdict with a leader names the faulty members, and the causes.
+1. A member that sees a leader reports that writes work if and only if a test write succeeds. If one
+   succeeds, at least one member reports that.
+2. Each verdict with a leader names the faulty members and the causes.
 3. If a verdict claims a failure tolerance, writes survive the loss of another member.
-4. Once the faults have ended, all verdicts are healthy again.
+4. Once the faults are healed, all verdicts are healthy again.
 """
 
 from collections.abc import Callable, Sequence
@@ -62,11 +62,12 @@ class VerdictCheck:
     def run(self, faults: dict[int, str], next_victim: int) -> None:
         """Check the faults of some members, then the loss of `next_victim`. Raises Unsafe."""
         self._etcd.world.trace(f"lasting faults: {faults}")
-        # Full disks first, because it takes writes to fill them.
+        # Inject full disks first, because filling them requires writes.
         in_order = sorted(faults.items(), key=lambda it: it[1] != "full disk")
         faults = {victim: fault for victim, fault in in_order if self._inject(victim, fault)}
         if self._etcd.world.options.mixed_versions:
-            # Old heartbeats say nothing about disks, so only a write can reveal some faults.
+            # Older versions' heartbeats don't report disk state, so only a write reveals some
+            # faults.
             self._is_writable()
         self._wait(_NOTICE_US)
         verdicts = self._verdicts()
@@ -85,7 +86,7 @@ class VerdictCheck:
         self._etcd.world.count("verdicts checked")
 
     def _inject(self, victim: int, fault: str) -> bool:
-        """Return whether the fault has any effect."""
+        """Inject a fault, and return whether it has any effect."""
         server, blocked = self._cluster.servers[victim], self._cluster.network.blocked
         others = [it for it in self._configuration.servers if it != victim]
         assert server.process is not None, f"{victim:x} is not running"

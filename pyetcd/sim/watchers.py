@@ -1,6 +1,6 @@
-"""Clients that watch, and check that their events are ordered, complete and unique.
+"""Clients that watch v2 keys and check that their events are ordered, complete and unique.
 
-The rules do not use the code of the store. They allow two differences: a watcher below a removed
+The checks are independent of the store's code. They allow two exceptions: a watcher below a removed
 directory may receive the removal even if its key did not exist, and the watcher of a removed key
 may receive the removal twice.
 """
@@ -48,7 +48,7 @@ class Wanted(NamedTuple):
         return f"/v2/keys{self.path}{fields}"
 
     def copies(self, event: Event | None, history: History) -> tuple[int, int]:
-        """Return how often, at least and at most, a live watch receives the event."""
+        """Return the minimum and maximum number of times a live watch receives the event."""
         if event is None or event.refresh:
             return 0, 0
         key, path = event.key, self.path
@@ -62,7 +62,7 @@ class Wanted(NamedTuple):
         return (1, 1) if self.recursive and is_below else (0, 0)
 
     def is_in_history(self, event: Event | None) -> bool:
-        """Tell whether a search in history finds the event. Its rules differ from a live watch."""
+        """Return whether a history lookup finds the event. Live watches match differently."""
         if event is None or event.refresh:
             return False
         key, path = event.key, self.path
@@ -87,7 +87,7 @@ class Watch:
         self._next_index = 0
 
     def begin(self, start_index: int) -> None:
-        """Note the index in the header of the response."""
+        """Record the index from the response header."""
         self.start_index = start_index
         self._next_index = max(start_index + 1, self.wanted.wait_index)
 
@@ -123,7 +123,7 @@ class Watch:
 
     @property
     def _is_done(self) -> bool:
-        """Whether the last event was final. This includes events from history, as in etcd."""
+        """Whether the last event closed the watch. As in etcd, an event from history does."""
         if self.last is None:
             return False
         return not self.wanted.stream or self.last.etcd_index <= self.start_index
@@ -155,7 +155,7 @@ class Watch:
 
 
 class V2Watcher:
-    """A client that always watches something. It continues after each event, on any member."""
+    """A client that always has a watch open, and resumes on any member after each event."""
 
     def __init__(self, world: World, checker: RequestChecker, number: int, find: Find) -> None:
         """`find` returns a running member."""
@@ -202,13 +202,14 @@ class V2Watcher:
             self._world.clock.after(after, partial(self._leave, call, watch))
 
     def _leave(self, call: Call | None, watch: Watch | None) -> None:
-        """End a watch. All events until now must still arrive."""
+        """Close a watch, after checking that all events up to now are still delivered."""
         if call is None or watch is None or watch is not self._watch:
             return
         self._watch = None
         if not call.is_over:
             close = partial(self._close, call, watch, watch.member.etcd_index)
-            # With small steps, the member looks often whether the client has read enough.
+            # With small steps, the member polls many times for the client to catch up, so wait
+            # longer.
             waits = SECOND if self._world.options.small_steps else _ON_THE_WAY_US
             self._world.clock.after(waits, close)
         self._next(self._draw(self._random))
@@ -254,7 +255,7 @@ class V2Watcher:
         if watch is not self._watch:
             return
         if not watch.member.process.ended:
-            # A member that ends may have applied a change whose event it had no time to send.
+            # A member that exits may have applied a change without having time to send its event.
             watch.require_told(watch.member.etcd_index)
         self._world.count("watches cut off")
         last = watch.last

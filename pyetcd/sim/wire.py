@@ -12,15 +12,15 @@ Credential = tuple[str, str]
 
 _FORM: Final = "application/x-www-form-urlencoded"
 _JSON: Final = "application/json"
-# The length of each pause of a slow client, and what it has not read meanwhile: enough for a member
-# to send no more events, and too little to be disconnected
+# How long a slow client pauses, and how much data it appears to leave unread meanwhile: enough to
+# make a member hold back events, but not enough to be disconnected.
 _PAUSE_US: Final = 100 * MILLISECOND
 _UNREAD_BYTES: Final = 3 << 20
 
 
 @dataclass(slots=True)
 class Answer:
-    """A response. The names of headers are in lower case."""
+    """An HTTP response. Header names are lowercase."""
 
     status: int = 0
     headers: dict[str, str] = field(default_factory=dict)
@@ -28,7 +28,7 @@ class Answer:
 
     @property
     def etcd_index(self) -> int:
-        """The index of the store in the response; 0 without one."""
+        """The store index from the X-Etcd-Index header, or 0 if it is missing."""
         return int(self.headers.get("x-etcd-index", "0"))
 
 
@@ -62,7 +62,7 @@ class Call(Link):
         self._has_hiccups = hiccups
         self._parser = self._parse()
         next(self._parser)
-        # Called when the server sends the head of an answer with status 2xx.
+        # Called when the server sends the head of a 2xx response.
         self.on_success: Callable[[], None] = do_nothing
 
     def write(self, data: bytes | bytearray | memoryview) -> None:
@@ -86,7 +86,7 @@ class Call(Link):
                 self._on_answer(self.answer)
 
     def _parse(self) -> Generator[None, bytes, None]:
-        """Read one answer; each `yield` receives the next bytes."""
+        """Parse one response. Each `yield` receives the next bytes."""
         data = b""
         while b"\r\n\r\n" not in data:
             data += yield
@@ -122,7 +122,7 @@ class Call(Link):
 
 
 def in_lines(on_line: Callable[[bytes], None]) -> Callable[[bytes], None]:
-    """Return a function that takes the parts of a body, and passes on each complete line."""
+    """Return a callback that splits body fragments into lines and passes on each one."""
     rest = b""
 
     def on_body(data: bytes) -> None:

@@ -1,6 +1,6 @@
 """Simulates members with `--initial-cluster-state=auto`: `python -m pyetcd.sim.bootstrap`.
 
-Unlike the rest of `pyetcd.sim`, this runs whole members, from the decision how to start to the
+Unlike the rest of `pyetcd.sim`, this runs whole members, from the bootstrap decision to the
 repair of their directories. Time and the network are virtual, but the files are real, so that they
 can be damaged, copied and moved as they would be on a machine.
 

@@ -10,7 +10,7 @@ from pyetcd.sim.bootstrap import simulate
 
 
 def main() -> None:
-    """Print what happened in all runs, or end with the traceback of the first failure."""
+    """Print statistics for all runs, or exit with the traceback of the first failure."""
     parser = argparse.ArgumentParser(prog="python -m pyetcd.sim.bootstrap", description=__doc__)
     parser.add_argument("seed", type=int, help="the first seed")
     parser.add_argument("count", type=int, nargs="?", default=1, help="the number of seeds")

@@ -1,6 +1,6 @@
 """A random sequence of faults, after which every machine must be a voter with all the data.
 
-Disks are harmed only while a majority keeps its data, because nothing survives more than that.
+Disks are only damaged while a quorum keeps its data, because no cluster can survive more than that.
 """
 
 import asyncio
@@ -30,18 +30,18 @@ async def simulate(seed: int, directory: Path) -> Counter[str]:
 
 
 class Faults:
-    """Injects the faults, and acts as the operator where a member asks for one."""
+    """Injects the faults, and plays the operator when a member needs manual intervention."""
 
     def __init__(self, site: Site) -> None:
         self._site = site
         self._rng = site.rng
-        # The member ID that each machine had when its disk was harmed, until it has recovered.
+        # The member ID that each machine had when its disk was damaged, kept until it has recovered
         self._harmed: dict[Machine, int] = {}
         # Disks of members that were replaced, or will be.
         self._old_disks: list[tuple[Machine, Path]] = []
 
     async def run(self) -> None:
-        """Inject the faults, heal everything, and check the progress."""
+        """Inject the faults, heal everything, and check that the cluster makes progress."""
         site, rng = self._site, self._rng
         on_disks = [self._lose, self._lose_while_cut_off, self._damage, self._unmount]
         on_disks += [self._lose_while_cut_off] * 2
@@ -79,7 +79,7 @@ class Faults:
                 del self._harmed[machine]
 
     async def _resolve_conflicts(self) -> None:
-        """Give up a second cluster that has stopped with an error, as an operator would."""
+        """Wipe the members of a second cluster that stopped with an error, as an operator would."""
         site = self._site
         if not any((it.directory / "member" / CONFLICT).exists() for it in site.machines):
             return
@@ -122,7 +122,7 @@ class Faults:
             await self._lose(machine)
 
     async def _return_disk(self, machine: Machine) -> None:
-        """Mount the old disk of any machine over the data of the member that has replaced it."""
+        """Mount a machine's old disk over the data of the member that has since replaced it."""
         for owner, disk in self._old_disks:
             if owner not in self._harmed and self._can_harm(owner):
                 self._old_disks.remove((owner, disk))
@@ -132,9 +132,9 @@ class Faults:
                 return
 
     async def _roll_back(self, machine: Machine) -> None:
-        """Go back to an earlier copy, while the leader that can notice it stays in office.
+        """Restore an earlier copy of the disk while the leader that can detect it stays in place.
 
-        Raft cannot survive an old copy that nobody notices, see docs/recovery.md.
+        Raft cannot survive a stale copy that goes undetected; see docs/recovery.md.
         """
         site = self._site
         await self._heal(machine)

@@ -39,13 +39,13 @@ class Machine:
         self.name = f"m{number}"
         self.url = f"http://10.0.0.{number + 1}:2380"
         self.directory = root / self.name
-        # The machines in --initial-cluster, and further flags.
+        # The machines listed in --initial-cluster, and any additional flags
         self.listed: list[Machine] = [self]
         self.flags: list[str] = []
         # How far its clocks are ahead, in seconds. The monotonic one must never go back.
         self.wall_offset = 0.0
         self.monotonic_offset = 0.0
-        # The errors that have ended its processes.
+        # The errors with which its processes have exited
         self.errors: list[BaseException] = []
         # Whether the current process has told its supervisor that it is ready.
         self.has_notified = False
@@ -57,12 +57,12 @@ class Machine:
 
     @property
     def member(self) -> RunningMember | None:
-        """The running member; None while the machine is down or the member is starting."""
+        """The running member, or None while the machine is down or the member is starting."""
         return self._process.member if self._process is not None else None
 
     @property
     def server(self) -> MemberServer | None:
-        """The server of that member, unless it has failed."""
+        """The running member's server, unless it has failed."""
         member = self.member
         return member.server if member is not None and not member.server.failure else None
 
@@ -77,7 +77,7 @@ class Machine:
             self._supervisor = asyncio.create_task(self._supervise())
 
     async def kill(self, *, silently: bool = False) -> None:
-        """Stop the machine. After a power failure, the others are not told."""
+        """Stop the machine. With `silently`, peers are not notified, as in a power failure."""
         supervisor, self._supervisor = self._supervisor, None
         if supervisor is not None:
             self._network.disconnect(self.number, silently=silently)
@@ -98,12 +98,12 @@ class Machine:
         return shutil.copytree(self.directory, copy)
 
     async def mount(self, copy: Path) -> None:
-        """Stop the machine and put an earlier copy in the place of its data directory."""
+        """Stop the machine and replace its data directory with an earlier copy."""
         await self.wipe()
         shutil.move(copy, self.directory)
 
     async def damage(self) -> None:
-        """Stop the machine and flip a bit in the head of its newest log file."""
+        """Stop the machine and flip a bit in the header of its newest WAL file."""
         await self.kill()
         path = max((self.directory / "member" / "wal").glob("*.wal"))
         content = bytearray(path.read_bytes())
@@ -187,11 +187,11 @@ class Machine:
 
 
 async def _resolve(host: str) -> None:
-    """All URLs have IP addresses."""
+    """Do nothing, because all URLs contain IP addresses."""
 
 
 class _LogThread:
-    """Does the work of the thread that writes the log, in virtual time."""
+    """Stands in for the WAL writer thread, in virtual time."""
 
     def __init__(
         self, loop: asyncio.AbstractEventLoop, _name: str, fail: Callable[[BaseException], None]

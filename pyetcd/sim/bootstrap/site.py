@@ -1,9 +1,9 @@
 """The machines of one simulation, a client that writes to all of them, and the safety checks.
 
-1. A linearizable read sees every write that its cluster has acknowledged before.
+1. A linearizable read sees every write that its cluster has previously acknowledged.
 2. Once all machines have been connected for `SPLIT_SECONDS`, only one cluster acknowledges writes.
-3. A member that has acknowledged writes for a second cluster never drops them by itself.
-4. A process exits only for the reasons that operators are told about.
+3. A member that has acknowledged writes for a second cluster never discards them automatically.
+4. A process exits only for the documented reasons.
 """
 
 import asyncio
@@ -24,17 +24,17 @@ from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.messages.rpc import PutRequest, PutResponse, RangeRequest
 from raft.testing.network import MemoryNetwork
 
-# More than a connection attempt that was begun during a partition takes to time out.
+# Longer than it takes for a connection attempt made during a partition to time out
 SPLIT_SECONDS: Final = 15.0
 _REQUEST_SECONDS: Final = 0.25
 _ALL_KEYS: Final = RangeRequest(key=b"\0", range_end=b"\0", keys_only=True)
 
 
 class Site:
-    """At the end of its `async with` block, this stops the machines and raises failed checks."""
+    """An async context manager that stops the machines on exit and raises any failed check."""
 
     def __init__(self, root: Path, size: int, seed: int = 0) -> None:
-        """Each machine lists all machines in `--initial-cluster`. None is started yet."""
+        """Create stopped machines, each of which lists all of them in `--initial-cluster`."""
         self.rng = Random(f"bootstrap {seed}")
         self.network = MemoryNetwork(seed)
         self.machines = [Machine(number, root, self.network, self.rng) for number in range(size)]
@@ -68,12 +68,12 @@ class Site:
 
     @property
     def cluster_id(self) -> int:
-        """The ID of the first cluster that has acknowledged a write; 0 before that."""
+        """The ID of the first cluster to acknowledge a write, or 0 if none has yet."""
         return next(iter(self.acknowledged), 0)
 
     @property
     def leader(self) -> Machine | None:
-        """The machine that leads that cluster in the highest term."""
+        """The leader of the original cluster with the highest term."""
         terms = {
             machine: server.term
             for machine in self.machines
@@ -82,7 +82,7 @@ class Site:
         return max(terms, key=terms.__getitem__, default=None)
 
     def is_member(self, machine: Machine) -> bool:
-        """Tell whether a machine is a working voter of that cluster."""
+        """Return whether a machine is a working voter of the original cluster."""
         server = machine.server
         return machine.is_voter and server is not None and server.cluster_id == self.cluster_id
 
@@ -92,12 +92,12 @@ class Site:
         self._connected_since = math.inf
 
     def reconnect(self) -> None:
-        """End a partition."""
+        """Heal any partition."""
         self.network.partition([])
         self._connected_since = min(self._connected_since, self._loop.time())
 
     def note_restart(self) -> None:
-        """Allow for the time that a restarted machine needs to meet another cluster."""
+        """Give a restarted machine time to discover another cluster."""
         self._connected_since = max(self._connected_since, self._loop.time())
 
     async def wait(self, is_true: Callable[[], object], seconds: float = 60) -> bool:

@@ -1,7 +1,7 @@
-"""Header compression of HTTP/2 (RFC 7541).
+"""HTTP/2 header compression (HPACK, RFC 7541).
 
-A `Decoder` reads the header blocks of one client, an `Encoder` writes those for it. Both sides keep
-a table of earlier fields, so a decoder must read every block, also those of refused requests.
+A `Decoder` reads one client's header blocks, and an `Encoder` writes blocks for it. Both sides keep
+a table of earlier fields, so a decoder must read every block, even those of refused requests.
 """
 
 from itertools import chain
@@ -12,20 +12,20 @@ from mypy_extensions import i64
 from pyetcd.http.budget import HEADER_FIELD_BYTES
 
 Field: TypeAlias = tuple[bytes, bytes]
-# A field in the decoder, which compares them by identity. mypyc would copy a tuple of fixed length.
+# A field in the decoder, which compares fields by identity. mypyc would copy a fixed-length tuple.
 _Entry: TypeAlias = tuple[bytes, ...]
 
-# The size of the tables. A client can choose a smaller one for the fields that it receives.
+# The size of the dynamic tables. A client may choose a smaller one for the fields that it receives.
 TABLE_BYTES: Final = 4096
-# The size of all fields of one request. A block of some kilobytes can refer to the same long field
-# a thousand times.
+# The limit on the decoded headers of one request. A block of a few kilobytes can refer to the same
+# long field a thousand times.
 HEADER_BYTES: Final = 64 << 10
-# What each field counts in addition to its text (RFC 7541 4.1).
+# The overhead that is added to the size of each field (RFC 7541 4.1)
 _FIELD_OVERHEAD: Final = 32
-# The fields that an encoder adds to the table. All of them fit into it.
+# Limits on the fields that an encoder indexes, chosen so that none is ever evicted
 _MAX_INDEXED_FIELDS: Final = 16
 _MAX_INDEXED_BYTES: Final = 128
-# An integer has at most this many bytes after the first one.
+# Limits the continuation bytes of an integer, each of which carries seven bits.
 _MAX_SHIFT: Final = 28
 
 _STATIC_TABLE: Final[tuple[_Entry, ...]] = (
@@ -61,12 +61,12 @@ _STATIC_TABLE: Final[tuple[_Entry, ...]] = (
 _STATIC_COUNT: Final = len(_STATIC_TABLE)
 # The byte that refers to the newest field of the dynamic table, whose index follows the static ones
 _NEWEST: Final = 0x80 + 62
-# Names that HTTP/2 forbids, because they belong to one connection of HTTP/1
+# Connection-specific HTTP/1 headers, which HTTP/2 forbids
 _FORBIDDEN: Final = frozenset(
     (b"connection", b"proxy-connection", b"keep-alive", b"transfer-encoding", b"upgrade")
 )
 
-# The characters by the length of their Huffman code. Codes count upwards in this order.
+# Characters grouped by the length of their Huffman code. Codes are assigned in this order.
 _HUFFMAN: Final[dict[int, bytes]] = {
     5: b"012aceiost",
     6: b" %-./3456789=A_bdfghlmnpru",
@@ -96,7 +96,7 @@ _HUFFMAN: Final[dict[int, bytes]] = {
 
 
 def _huffman_codes() -> dict[int, int]:
-    """Return the characters by their code. Each code has a 1 in front, which marks its length."""
+    """Map Huffman codes to characters. Each code gets a leading 1 bit to mark its length."""
     codes: dict[int, int] = {}
     code = length = 0
     for bits, characters in _HUFFMAN.items():
@@ -109,7 +109,7 @@ def _huffman_codes() -> dict[int, int]:
 
 
 _CODES: Final = _huffman_codes()
-# The only bits that can follow the last code: up to seven ones, again with a 1 in front
+# The valid paddings after the last code: up to seven 1 bits, again with the leading marker bit
 _PADDINGS: Final = frozenset((2 << count) - 1 for count in range(8))
 _TOO_LONG: Final = 1 << max(_HUFFMAN)
 # Caches `_huffman_step`. There are 256 incomplete codes, so it never exceeds 65,536 items.
@@ -117,26 +117,26 @@ _STEPS: Final[dict[int, tuple[bytes, int]]] = {}
 
 
 class HeaderError(Exception):
-    """A header block cannot be decoded, so the following ones cannot be either."""
+    """A header block cannot be decoded, which makes all later blocks undecodable too."""
 
 
 class Decoder:
-    """Reads the header blocks of one client, in their order.
+    """Decodes the header blocks of one client, which must be passed in order.
 
     Invariants:
-      1. The fields of `_table` have the size `_table_bytes`, which is at most `_limit`.
+    1. `_table_bytes` is the total size of the fields in `_table`, and at most `_limit`.
     """
 
     def __init__(self) -> None:
-        # The client has sent a name that HTTP/2 forbids. Only then, its requests are checked for
-        # such names, because that takes time.
+        # Whether the client has ever sent a name that HTTP/2 forbids. Checking requests for such
+        # names is slow, so it is skipped until then.
         self.has_forbidden_names = False
         # The last block had more than HEADER_BYTES, so its headers were dropped.
         self.is_too_large = False
-        # How many pseudo-headers the last block had, such as `:path`. -1 if one of them was
-        # repeated, or came after other fields.
+        # The number of pseudo-headers, such as `:path`, in the last block, or -1 if one was
+        # repeated or followed a regular field
         self.pseudo_fields = 0
-        # The memory that the last headers need; 0 if they are those of the block before.
+        # The memory allocated for the last headers, or 0 if the previous block's were reused
         self.new_bytes = 0
         # The newest field is the last one.
         self._table: list[_Entry] = []
@@ -150,13 +150,13 @@ class Decoder:
         # Empty if the block changed the table, because it would mean something else a second time.
         self._last_block = b""
         self._has_table_changed = False
-        # The last `_last_headers` that `is_request` has accepted
+        # The most recent `_last_headers` that `is_request` accepted
         self._valid_headers: dict[bytes, bytes] | None = None
 
     def decode(self, block: bytes) -> dict[bytes, bytes]:
         """Return the headers of a complete block. Raises HeaderError.
 
-        The caller must not change them. Of several fields with one name, the first one counts.
+        The caller must not modify the result. If a name is repeated, its first value is used.
         """
         if block and block == self._last_block:
             self.new_bytes = 0
@@ -168,7 +168,7 @@ class Decoder:
             headers = self._collect(fields)
         total = self._last_bytes
         self.new_bytes = 2 * total + (HEADER_FIELD_BYTES - 2 * _FIELD_OVERHEAD) * len(headers)
-        # Every idle connection would keep a large block outside of its budget.
+        # Don't cache a large block, which an idle connection would keep without being charged.
         if total <= TABLE_BYTES and len(block) <= TABLE_BYTES and len(headers) == len(fields):
             self._last_fields, self._last_headers = fields, headers
             self._last_block = b"" if self._has_table_changed else block
@@ -193,7 +193,7 @@ class Decoder:
         return headers if total <= HEADER_BYTES else None
 
     def _collect(self, fields: list[_Entry]) -> dict[bytes, bytes]:
-        """Return the headers that the fields make up, which are empty if they are too large."""
+        """Build the headers from a list of fields. The result is empty if they are too large."""
         total = sum(map(len, chain.from_iterable(fields))) + _FIELD_OVERHEAD * len(fields)
         self.is_too_large = total > HEADER_BYTES
         if self.is_too_large:
@@ -214,7 +214,7 @@ class Decoder:
         while position < end:
             first: i64 = block[position]
             if _NEWEST <= first < 0xFF and first - _NEWEST < len(table):
-                # Most fields are recent ones from the table, so they avoid a call.
+                # Most fields are recent table entries, so handle them inline to avoid a call.
                 fields.append(table[_NEWEST - 1 - first])
                 position += 1
             elif 0x80 < first < _NEWEST:
@@ -223,12 +223,12 @@ class Decoder:
             elif first >= 0x80:
                 index, position = _read_prefixed(block, position, 0x7F)
                 fields.append(self._field(index))
-            elif first & 0xE0 == 0x20:  # a new size of the table
+            elif first & 0xE0 == 0x20:  # dynamic table size update
                 if fields:
                     raise HeaderError("table size update after a field")
                 size, position = _read_prefixed(block, position, 0x1F)
                 self._resize(size)
-            else:  # a new field; bit 0x40 adds it to the table
+            else:  # literal field; bit 0x40 adds it to the table
                 is_added = first >= 0x40
                 index, position = _read_prefixed(block, position, 0x3F if is_added else 0x0F)
                 if index:
@@ -245,7 +245,7 @@ class Decoder:
         return fields
 
     def is_request(self, headers: dict[bytes, bytes]) -> bool:
-        """Tell whether the last headers are those of a valid request (RFC 9113 8.2 and 8.3)."""
+        """Return whether the last headers form a valid request (RFC 9113 8.2 and 8.3)."""
         if headers is self._valid_headers:
             return True
         is_valid = (
@@ -280,7 +280,7 @@ class Decoder:
         self._shrink()
 
     def _shrink(self) -> None:
-        """Remove the oldest fields until the others fit."""
+        """Evict the oldest fields until the table fits its limit."""
         self._has_table_changed = True
         while self._table_bytes > self._limit:
             field = self._table.pop(0)
@@ -288,23 +288,23 @@ class Decoder:
 
 
 class Encoder:
-    """Writes header blocks for one client.
+    """Encodes header blocks for one client.
 
-    The first fields enter the client's table, and take one byte when they are sent again. So the
-    blocks must be sent in the order in which they are encoded.
+    The first few fields are added to the client's table and take only one byte when repeated.
+    Blocks must therefore be sent in the order in which they were encoded.
     """
 
     def __init__(self) -> None:
-        # Fields are only added, and never so many that the client would drop one.
+        # The table only grows, and never so far that the client would evict a field.
         self._table: list[Field] = []
         self._max_fields = _MAX_INDEXED_FIELDS
-        # Blocks that only refer to the table, until it changes.
+        # Caches blocks that consist only of table references, until the table changes.
         self._blocks: dict[tuple[Field, ...], bytes] = {}
-        # Begins the next block.
+        # Bytes to send at the start of the next block
         self._prefix = b""
 
     def limit_table(self, size: int) -> None:
-        """Apply the client's limit for the table. The table is not used if it is small."""
+        """Apply the client's table size limit. A small limit disables the table."""
         if size < TABLE_BYTES:
             self._max_fields = 0
             self._table.clear()
@@ -341,19 +341,19 @@ class Encoder:
 
 
 def _count_pseudo_fields(names: list[bytes]) -> int:
-    """Return the number of pseudo-headers; -1 if one is repeated, or follows another field."""
+    """Count the pseudo-headers, or return -1 if one is repeated or out of order."""
     pseudo = [name for name in names if name.startswith(b":")]
     is_valid = names[: len(pseudo)] == pseudo and len(set(pseudo)) == len(pseudo)
     return len(pseudo) if is_valid else -1
 
 
 def _is_forbidden(name: bytes) -> bool:
-    """Tell whether a request with this header is malformed (RFC 9113 8.2)."""
+    """Return whether this header name makes a request malformed (RFC 9113 8.2)."""
     return not name or name in _FORBIDDEN or name != name.lower()
 
 
 def _text(text: bytes) -> bytes:
-    """Return a text with its length, without Huffman coding."""
+    """Encode a length-prefixed string without Huffman coding."""
     length = len(text)
     if length < 0x7F:
         return bytes((length,)) + text
@@ -377,7 +377,7 @@ def _read_prefixed(data: bytes, position: i64, mask: i64) -> tuple[i64, i64]:
 
 
 def _read_integer(data: bytes, position: i64, value: i64) -> tuple[i64, i64]:
-    """Read the further bytes of an integer; return it and the next position."""
+    """Read the continuation bytes of an integer; return it and the next position."""
     shift: i64 = 0
     while position < len(data):
         byte: i64 = data[position]
@@ -402,7 +402,7 @@ def _read_text(data: bytes, position: i64) -> tuple[bytes, i64]:
 
 
 def decode_huffman(data: bytes) -> bytes:
-    """Decode a text in the code of HPACK. Raises HeaderError."""
+    """Decode a Huffman-coded string. Raises HeaderError."""
     text: list[bytes] = []
     pending: i64 = 1
     for byte in data:
@@ -418,7 +418,7 @@ def decode_huffman(data: bytes) -> bytes:
 
 
 def _huffman_step(pending: int, byte: int) -> tuple[bytes, int]:
-    """Continue an incomplete code with a byte; return the characters and the bits after them."""
+    """Feed a byte to an incomplete code; return the characters and the leftover bits."""
     characters: list[int] = []
     for shift in range(7, -1, -1):
         pending = pending << 1 | byte >> shift & 1

@@ -15,14 +15,14 @@ const TEXTS = {
 };
 
 const place = document.querySelector("#alarms");
-// Never aborts
+// This signal is never aborted.
 const { signal } = new AbortController();
 
 async function read() {
   try {
     return (await call("/v3/maintenance/alarm", {}, { signal })).alarms ?? [];
   } catch {
-    // The views show the reason.
+    // The current view already reports the error.
     return [];
   }
 }

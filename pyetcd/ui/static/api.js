@@ -3,14 +3,14 @@
 import { ApiError } from "./errors.js";
 import { request } from "./request.js";
 
-// The login {user, token}, which lasts as long as the tab; null without one
+// The session {user, token}, which lasts as long as the tab, or null if the user is not logged in
 const SESSION = "session";
 export const getSession = () => JSON.parse(sessionStorage.getItem(SESSION));
 export const setSession = (session) => sessionStorage.setItem(SESSION, JSON.stringify(session));
 
-// call("/v3/kv/range", {key: encode("foo")}) returns the JSON of the answer. Throws ApiError.
-// If a login is needed, requests with a signal wait for it. Others are actions of the user, and fail
-// if the user closes the login: nobody wants a change that happens later.
+// call("/v3/kv/range", {key: encode("foo")}) returns the parsed response. Throws ApiError. If a login is
+// required, requests with a signal wait for it. All others are user actions and fail if the login dialog is
+// dismissed, so that a change is never applied unexpectedly later.
 export async function call(path, body = {}, { signal } = {}) {
   const response = await send(path, body, signal);
   try {
@@ -52,7 +52,7 @@ function readMessage(line) {
   return result;
 }
 
-// A request that needs a login is sent again after it.
+// A request that requires a login is retried after the user logs in.
 async function send(path, body, signal) {
   for (;;) {
     const token = getSession()?.token;
@@ -60,7 +60,7 @@ async function send(path, body, signal) {
       return await post(path, body, token, signal);
     } catch (error) {
       if (!error.isLoginNeeded) throw error;
-      // Another request may have led to a login meanwhile.
+      // Another request may have triggered a login in the meantime.
       if (token === getSession()?.token) await untilLogin(signal);
     }
   }
@@ -78,12 +78,12 @@ async function post(path, body, token, signal) {
     const json = JSON.parse(text);
     message = json.error?.message ?? json.message;
   } catch {
-    // A proxy on the way answers with text.
+    // An intermediate proxy may respond with plain text.
   }
   throw new ApiError(message, { mayBeApplied: response.status >= 500 });
 }
 
-// Lets login.js ask for a name and a password.
+// Asks login.js to prompt for credentials, and resolves once the user has logged in.
 function untilLogin(signal) {
   return new Promise((resolve, reject) => {
     addEventListener("login", resolve, { once: true, signal });
@@ -104,7 +104,7 @@ export async function* lines(body) {
   }
 }
 
-// Not every browser can iterate over a stream itself.
+// Not every browser supports async iteration of streams.
 async function* chunks(readable) {
   const reader = readable.getReader();
   try {
@@ -120,7 +120,7 @@ async function* chunks(readable) {
 
 // Keys and values are bytes, which JSON carries as base64.
 
-// Returns the base64 of a text.
+// Encodes a string as base64.
 export function encode(text) {
   let binary = "";
   for (const byte of new TextEncoder().encode(text)) binary += String.fromCharCode(byte);
@@ -129,8 +129,8 @@ export function encode(text) {
 
 export const decodeBytes = (base64 = "") => Uint8Array.from(atob(base64), (c) => c.charCodeAt(0));
 
-// Returns {text, isText}. Bytes that are not UTF-8 are shown as \xff, and isText is false: then
-// encode(text) would return other bytes, so such a text must not be edited.
+// Returns {text, isText}. If the bytes are not valid UTF-8, they are escaped like \xff and isText is false. Such
+// a string must not be edited, because encode(text) would not return the original bytes.
 export function decode(base64) {
   const bytes = decodeBytes(base64);
   try {

@@ -1,6 +1,6 @@
-// Shows the view that the address names: #/keys/PATH is drawn by views/keys.js.
+// Shows the view named by the URL fragment: #/keys/PATH is rendered by views/keys.js.
 //
-// All views are loaded at the start, so that the page survives the loss of its member.
+// All views are loaded up front, so that the UI keeps working if its member goes down.
 
 import "./alarms.js";
 import { h } from "./dom.js";
@@ -23,7 +23,7 @@ const links = Object.keys(VIEWS).map((name) => h("a", { href: `#/${name}` }, tit
 document.querySelector("nav").append(...links);
 document.querySelector("#help").onclick = showHelp;
 
-// Hides everything that changes something.
+// In read-only mode, hide every control that makes changes.
 document.body.classList.toggle("readonly", !canEdit);
 
 let leave = new AbortController();

@@ -1,4 +1,4 @@
-// Buttons that copy a text: a key, a value, a link or a command.
+// Buttons that copy a key, a value, a link or a command to the clipboard.
 
 import { h, svg } from "./dom.js";
 
@@ -9,7 +9,7 @@ const ICONS = {
   done: "M3 8.5l3.5 3.5L13 4.5",
 };
 
-// A button with an icon; `label` says what it copies, and `getText` returns that.
+// Returns an icon button that copies the result of `getText`. `label` describes what it copies.
 export function copyButton(label, getText, icon = "copy") {
   const path = svg("path", { d: ICONS[icon] });
   const drawing = svg("svg", { viewBox: "0 0 16 16", "aria-hidden": "true" }, path);
@@ -28,7 +28,7 @@ export function copyButton(label, getText, icon = "copy") {
   return button;
 }
 
-// Adds a button to an element that shows a text.
+// Wraps an element with a button that copies `text`.
 export const copyable = (element, label, text) =>
   h("div", { className: "copyable" }, element, copyButton(label, () => text));
 
@@ -38,7 +38,7 @@ async function write(text, button) {
     await navigator.clipboard.writeText(text);
     return true;
   } catch {
-    // Without TLS, only pages on this machine have a clipboard.
+    // Without TLS, the Clipboard API is only available on localhost.
   }
   const area = h("textarea", { value: text, className: "unseen" });
   // Inside a dialog, only its own elements can be selected.

@@ -3,14 +3,13 @@
 import { h } from "./dom.js";
 import { attempt, errorLine } from "./errors.js";
 
-// Shows a form. `submit` receives its FormData, and a function that shows how far the work is. If it throws
-// an ApiError, the dialog shows the reason and keeps everything that was typed. Returns the dialog, which
-// closes after a success.
+// Shows a form in a dialog and returns the dialog, which closes on success. `submit` receives the FormData and a
+// function for reporting progress. If it throws an ApiError, the dialog shows the error and keeps the input.
 export function ask({ title, content = [], action, isDangerous = false, submit }) {
   const problem = errorLine();
   const button = h("button", { className: isDangerous ? "danger" : "primary" }, action);
   const cancel = h("button", { type: "button", onclick: () => dialog.close() }, "Cancel");
-  // Without the dialog, nobody would see how the work ends.
+  // Keep the dialog open while it is busy, or the user would not see the outcome.
   const setBusy = (isBusy) => (button.disabled = cancel.disabled = isBusy);
   const oncancel = (event) => {
     if (cancel.disabled) event.preventDefault();
@@ -42,7 +41,7 @@ export function field(label, properties, explanation = "") {
   return labelled(label, input, h("small", { "aria-hidden": true }, explanation));
 }
 
-// A choice between values, which have a text each: {READ: "read", WRITE: "write"}.
+// A drop-down list. `texts` maps values to labels: {READ: "read", WRITE: "write"}.
 export function choice(label, name, texts) {
   const options = Object.entries(texts).map(([value, text]) => h("option", { value }, text));
   return labelled(label, h("select", { name }, ...options));

@@ -3,14 +3,14 @@
 import { h } from "./dom.js";
 import { withLineBreaks } from "./json.js";
 
-// Texts with more different lines are shown as completely different: about 50 milliseconds of work.
+// Beyond this many comparisons (about 50 ms of work), the texts are shown as completely different.
 const MAX_CELLS = 4_000_000;
-// Equal lines that are shown beside changed ones
+// The number of unchanged lines shown around a change
 const CONTEXT = 3;
 const SHOWN_LINES = 1000;
 
-// Compares two lists of texts, such as lines. Returns [kind, part] for each part: " " is in both lists,
-// "-" only in the first, "+" only in the second one.
+// Compares two lists of strings, such as lines. Returns [kind, part] pairs, where kind is " " for a part in both
+// lists, "-" for one only in the first, and "+" for one only in the second.
 export function compareParts(a, b) {
   let start = 0;
   while (start < Math.min(a.length, b.length) && a[start] === b[start]) start++;
@@ -60,12 +60,12 @@ function middle(a, b) {
 
 const CLASSES = { " ": "", "-": "removed", "+": "added" };
 
-// Draws the changed lines with some equal ones around them. `kinds` selects the lines: " -" are those
-// of the first text, and " +" those of the second one.
+// Renders the changed lines with some context. `kinds` selects the lines: " -" for those of the first text, and "
+// +" for those of the second.
 export function drawDiff(before, after, kinds = " -+") {
   if (before === after) return h("p", { className: "muted" }, "The value is the same as before.");
   const formatted = [before, after].map(withLineBreaks);
-  // If these are equal, only blanks have changed.
+  // If the formatted texts are equal, only whitespace has changed.
   const compared = formatted[0] === formatted[1] ? [before, after] : formatted;
   const lines = compareParts(...compared.map((text) => text.split("\n")));
   const isNear = new Uint8Array(lines.length);
@@ -75,7 +75,7 @@ export function drawDiff(before, after, kinds = " -+") {
   const drawn = lines.flatMap(([kind, line], index) => {
     if (!kinds.includes(kind)) return [];
     if (isNear[index]) return [[CLASSES[kind], `${kind} ${line}`]];
-    // One sign for all lines between two changes
+    // Collapse each run of unchanged lines into one ellipsis.
     return isNear[index - 1] || index === 0 ? [["muted", "⋯"]] : [];
   });
   const rest = drawn.length - SHOWN_LINES;

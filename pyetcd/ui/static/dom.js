@@ -1,4 +1,4 @@
-// Builds elements. Text from data is only ever text: nobody uses innerHTML.
+// DOM helpers. Data is always inserted as text; nothing uses innerHTML.
 
 const SVG = "http://www.w3.org/2000/svg";
 
@@ -22,7 +22,7 @@ export function svg(tag, attributes = {}, ...children) {
   return element;
 }
 
-// Replaces the children of an element. The focus stays on an element, or moves to the new one with
+// Replaces the children of an element. The focused element keeps the focus, or passes it to a new element with
 // the same label.
 export function replace(root, ...children) {
   const isSame = (child, index) => child === root.childNodes[index];
@@ -35,18 +35,18 @@ export function replace(root, ...children) {
   candidates.find((it) => it.isConnected && label(it) === label(focused))?.focus();
 }
 
-// Sets a text that is drawn again and again. Screen readers read it only if it has changed.
+// Sets an element's text only if it has changed, so that screen readers don't announce it repeatedly.
 export function write(element, text) {
   if (element.textContent !== text) element.textContent = text;
 }
 
-// Marks an element that shows a change, for a moment.
+// Briefly highlights an element whose content has changed.
 export function flash(element) {
   if (matchMedia("(prefers-reduced-motion: reduce)").matches) return;
   element.animate({ backgroundColor: ["var(--flash)", "transparent"] }, 1500);
 }
 
-// A part of a view with a heading, a button and a list; `empty` explains an empty list.
+// A section with a heading, a button and a list. `empty` is shown if the list has no items.
 export function card(title, button, items, empty = "") {
   return h(
     "section",

@@ -1,4 +1,4 @@
-// Errors of the API: what they mean, what to do about them, and where the page shows them.
+// API errors: their user-facing explanations, and helpers for displaying them.
 
 import { h } from "./dom.js";
 
@@ -52,14 +52,14 @@ const TEXTS = {
     "The request timed out waiting for a quorum. Are the members running? The change may still happen.",
 };
 
-// No token, an expired one, and one from before a change of the users
+// The errors for a missing token, an expired one, and one that predates a change to the users
 const LOGIN_NEEDED = [
   "etcdserver: user name is empty",
   "etcdserver: invalid auth token",
   "etcdserver: revision of auth store is old",
 ];
 
-// An error that the API has answered, or the loss of the connection. Its message is for people.
+// An error returned by the API, or a connection failure. Its message is meant for the user.
 export class ApiError extends Error {
   // `mayBeApplied` means that the outcome of the request is unknown.
   constructor(message, { mayBeApplied = false } = {}) {
@@ -71,11 +71,11 @@ export class ApiError extends Error {
   }
 }
 
-// A line that `attempt` fills. Without an error, it is invisible.
+// An element in which `attempt` shows errors. It is invisible while empty.
 export const errorLine = () => h("p", { className: "error", role: "alert" });
 
-// Runs an action. Its ApiError is shown in `line` until an attempt succeeds, or ignored if `signal` has
-// aborted.
+// Runs an action and shows any ApiError in `line` until a later attempt succeeds. Errors are ignored once
+// `signal` has aborted.
 export async function attempt(line, action, signal) {
   try {
     await action();
@@ -87,7 +87,7 @@ export async function attempt(line, action, signal) {
   }
 }
 
-// For `catch`, where another request shows the error.
+// A `catch` handler for errors that another request already displays.
 export function ignoreApiError(error) {
   if (!(error instanceof ApiError) && error.name !== "AbortError") throw error;
 }

@@ -1,10 +1,10 @@
-// Views that follow the cluster.
+// Keeps a view up to date by polling.
 
 import { attempt, errorLine } from "./errors.js";
 
-// Calls `read` with its last result until `signal` aborts, and `draw` with each new one. An error is
-// shown above the view until a later attempt succeeds, so the page survives the loss of a member.
-// Returns a function that reads again at once.
+// Calls `read` with its previous result until `signal` aborts, and `draw` whenever the result changes. An error
+// is shown above the view until a later attempt succeeds, so the UI survives the loss of a member. Returns a
+// function that triggers an immediate read.
 export function follow(root, { read, draw, seconds, signal }) {
   const problem = errorLine();
   root.prepend(problem);

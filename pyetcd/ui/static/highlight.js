@@ -1,4 +1,4 @@
-// Colours for JSON and YAML. Each expression reads a text once, so that no value can stop the page.
+// Syntax highlighting for JSON and YAML. Every pattern runs in linear time, so no value can freeze the page.
 
 import { h } from "./dom.js";
 import { isJson } from "./json.js";
@@ -8,7 +8,7 @@ const YAML_NAME = /^[ \t-]*[\w./"'][\w./"'-]*:(?:\s|$)/m;
 const STRING = String.raw`"(?:[^"\\\n]|\\.)*"?|'[^'\n]*'?`;
 const WORD = String.raw`(?:true|false|null|-?\d[\d.]*(?:[eE][+-]?\d+)?)`;
 const JSON_TOKENS = new RegExp(`(?<string>${STRING})(?<colon>\\s*:)?|(?<word>${WORD})`, "g");
-// A line is a name, which can be missing, and a value.
+// A line consists of an optional name and a value.
 const YAML_LINE = new RegExp(
   String.raw`^([ \t-]*)((?:${STRING}|[^\s#:"'-][^#:]*)(?=:(?:\s|$)))?(.*)$`,
   "s",
@@ -18,7 +18,7 @@ const YAML_TOKENS = new RegExp(
   "g",
 );
 
-// Returns the text as nodes for the page.
+// Returns the highlighted text as DOM nodes.
 export function highlight(text) {
   if (isJson(text)) return paint(text, JSON_TOKENS);
   if (!YAML_NAME.test(text)) return [text];

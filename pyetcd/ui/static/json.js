@@ -1,6 +1,6 @@
-// JSON on one line is hard to read, and has no lines to compare.
+// Formats single-line JSON, which is otherwise hard to read and to diff.
 
-// The beginning of an object or a list, whose end may be missing
+// The start of an object or array, which may be truncated
 const START = /^\s*(?:\{\s*["}]|\[\s*[-\w"[{\]])/;
 const TOKENS = /"(?:[^"\\]|\\.)*"?|\[\s*\]|\{\s*\}|[[\]{},:]|\s+/g;
 // Deeper levels are not indented further.
@@ -8,7 +8,7 @@ const MAX_INDENT = 20;
 
 export const isJson = (text) => START.test(text);
 
-// Returns JSON with line breaks, if it has none. Nothing changes except blanks.
+// Pretty-prints JSON that has no line breaks. Only whitespace is changed.
 export function withLineBreaks(text) {
   if (!isJson(text) || text.trim().includes("\n")) return text;
   let level = 0;
@@ -36,8 +36,8 @@ const onOneLine = (text, blank) =>
     return token === "," || token === ":" ? token + blank : token;
   });
 
-// Returns how to edit a text: {shown, toText}. JSON on one line gets line breaks, which `toText` removes
-// again, so that only the edited parts of the value change.
+// Returns {shown, toText} for editing a value. Single-line JSON is shown pretty-printed and `toText` reverses
+// that, so that only the edited parts of the value change.
 export function editable(text) {
   const shown = withLineBreaks(text);
   const blank = ["", " "].find((it) => onOneLine(shown, it) === text);

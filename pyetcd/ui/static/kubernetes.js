@@ -4,8 +4,8 @@ import { guess, readFields, toBase64, toText } from "./protobuf.js";
 
 const MAGIC = "k8s\0";
 
-// The fields of common messages: NUMBER:NAME, and :TYPE if it is neither a text nor a number. A list ends
-// with "*". An Opaque field is a message whose own fields are unknown.
+// The fields of common messages, as NUMBER:NAME, followed by :TYPE unless it is a string or a number. A list's
+// type ends with "*". An Opaque field is a message whose own fields are unknown.
 const TYPES = {
   Meta:
     "1:name 2:generateName 3:namespace 4:selfLink 5:uid 6:resourceVersion 7:generation 8:creationTimestamp:Time" +
@@ -76,9 +76,9 @@ const TYPES = {
   "coordination.k8s.io/v1/Lease": "1:metadata:Meta 2:spec:LeaseSpec",
   LeaseSpec: "1:holderIdentity 2:leaseDurationSeconds 3:acquireTime:Time 4:renewTime:Time 5:leaseTransitions",
 };
-// Stands for the content of an Opaque field
+// The placeholder for the content of an Opaque field
 const FOLDED = "…";
-// All other kinds have this, too.
+// The one field that every other kind has as well
 const ANY_KIND = "1:metadata:Meta";
 
 const readMap = (readValue) => (bytes) => {
@@ -103,8 +103,8 @@ const VALUES = {
   },
 };
 
-// Returns an object such as {apiVersion, kind, metadata}, or null if the bytes are none of Kubernetes.
-// With `isFolded`, it leaves out unknown fields; otherwise they follow the known ones, as field_NUMBER.
+// Returns an object such as {apiVersion, kind, metadata}, or null if the bytes are not a Kubernetes object. With
+// `isFolded`, unknown fields are omitted; otherwise they follow the known ones as field_NUMBER.
 export function readKubernetes(bytes, { isFolded = false } = {}) {
   if (!MAGIC.split("").every((it, index) => bytes[index] === it.charCodeAt(0))) return null;
   const { 1: [type] = [], 2: [raw] = [] } = byNumber(readFields(bytes.subarray(MAGIC.length)) ?? []);
@@ -123,7 +123,7 @@ function toObject(fields, type, isFolded) {
   const object = {};
   for (const [number, values] of numbered) {
     if (isFolded && !known.has(number)) continue;
-    // Not the bare number as the name, which JavaScript would order first.
+    // Don't use the bare number as the name, because JavaScript would order it first.
     const [name, kind = "Text"] = known.get(number) ?? [`field_${number}`, "Opaque"];
     if (kind === "Hidden") continue;
     const read = kind.replace("*", "");
@@ -132,7 +132,7 @@ function toObject(fields, type, isFolded) {
     else if (isFolded && read === "Opaque") object[name] = values.some((it) => it.length) ? FOLDED : "";
     else object[name] = kind.endsWith("*") || values.length > 1 ? values.map(readOne) : readOne(values[0]);
   }
-  // Kubernetes writes fields without a value, too.
+  // Kubernetes also encodes empty fields, so filter them out.
   return Object.fromEntries(Object.entries(object).filter(([, value]) => value !== "" && value !== null));
 }
 

@@ -1,4 +1,4 @@
-// The login. A request that needs one is sent again after it, so nothing typed is lost.
+// The login dialog. A request that requires a login is retried afterwards, so no input is lost.
 
 import { call, getSession, setSession } from "./api.js";
 import { ask, field } from "./dialog.js";
@@ -33,7 +33,7 @@ async function logIn(form) {
 
 function logOut() {
   setSession(null);
-  // Nothing that this user could read stays in memory.
+  // Reload, so that no data this user could read stays in memory.
   location.reload();
 }
 

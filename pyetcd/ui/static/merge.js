@@ -1,12 +1,12 @@
-// Merges the changes that two people have made to one text.
+// A three-way merge of concurrent edits to a value.
 
 import { compareParts } from "./diff.js";
 import { isJson, isValidJson } from "./json.js";
 
 const JSON_PARTS = /(?:"(?:[^"\\]|\\.)*"?|[^"[{,\n])*[[{,\n]?/g;
 
-// Returns {text, isClean}. The text has both changes. Where they overlap, it has only `mine`, and is not
-// clean.
+// Returns {text, isClean}, where the text combines both sets of changes. Where they conflict, `mine` wins and
+// isClean is false.
 export function merge(base, mine, theirs) {
   const texts = [base, mine, theirs];
   // Fields of an object are often on one line.
@@ -19,11 +19,11 @@ export function merge(base, mine, theirs) {
   const theirOwn = others.filter((it) => !own.some((each) => isSame(it, each)));
   const kept = theirOwn.filter((it) => !own.some((each) => overlap(it, each)));
   const parts = [...original];
-  // From the end, so that the places of the others stay the same.
+  // Apply the changes from last to first, so that earlier positions stay valid.
   const all = [...own, ...kept].sort((a, b) => b.start - a.start || b.end - a.end);
   for (const { start, end, added } of all) parts.splice(start, end - start, ...added);
   const text = parts.join("");
-  // New lines after a line that has lost its end would continue it.
+  // Lines added after one that has lost its line break would be joined to it.
   const isGlued = !areJson && parts.slice(0, -1).some((part) => part && !part.endsWith("\n"));
   const isBroken = isGlued || (texts.every(isValidJson) && !isValidJson(text));
   return isBroken ? { text: mine, isClean: false } : { text, isClean: kept.length === theirOwn.length };
@@ -47,7 +47,7 @@ function changesOf(before, after) {
   return changes.flatMap(splitByPart);
 }
 
-// If each part has a new one in its place, these are changes of their own.
+// Splits a one-for-one replacement of several parts into independent changes.
 function splitByPart({ start, end, added }) {
   if (end - start !== added.length) return [{ start, end, added }];
   return added.map((part, index) => {

@@ -1,11 +1,11 @@
-// Reads protobuf messages without their schema, as far as their bytes tell what they are.
+// Decodes protobuf messages without a schema, as far as the wire format allows.
 
 // Deeper messages are shown as bytes.
 const MAX_DEPTH = 50;
-// Characters of most messages, but of few texts
+// Control characters, which occur in most protobuf messages but rarely in text
 export const CONTROL = /[\x00-\x08\x0b\x0c\x0e-\x1f\x7f]/;
 
-// Returns [{number, value}, ...], or null if the bytes are no message. A value is a BigInt, or bytes.
+// Returns [{number, value}, ...], or null if the bytes are not a valid message. A value is a BigInt or bytes.
 export function readFields(bytes) {
   const fields = [];
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
@@ -45,7 +45,7 @@ export function readFields(bytes) {
   return fields;
 }
 
-// Returns what a value seems to be: a text, a number, or an object for a message.
+// Guesses whether a value is a string, a number or a nested message, and decodes it accordingly.
 export function guess(value, depth = 0) {
   if (typeof value === "bigint") return value;
   const text = toText(value);

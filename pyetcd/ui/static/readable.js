@@ -1,4 +1,4 @@
-// Values as texts for people.
+// Converts values to human-readable text.
 
 import { decode, decodeBytes } from "./api.js";
 import { readKubernetes } from "./kubernetes.js";

@@ -15,13 +15,13 @@ export const ONLY_ROOT = "Only users with the role root see this.";
 // Whether the user may see and change the members.
 export async function isRoot(signal) {
   const name = getSession()?.user;
-  // A login can outlast the authentication.
+  // The session may remain after authentication has been disabled.
   if (!name || !(await call("/v3/auth/status", {}, { signal })).enabled) return true;
   const { roles = [] } = await call("/v3/auth/user/get", { name }, { signal });
   return roles.includes(ROOT);
 }
 
-// The API leaves out READ, because it is the first value.
+// The API omits READ, because it is the enum's default value.
 const KINDS = { READ: "read", WRITE: "write", READWRITE: "read and write" };
 const EXTENTS = { prefix: "All keys that begin with", key: "Only the key", all: "All keys" };
 

@@ -3,7 +3,7 @@
 const PLAIN = /^[\w@%+:,./-][\w@%+=:,./-]*$/;
 const UNPRINTABLE = /(?! )[\p{C}\p{Z}]/u;
 
-// Returns a text as one shell argument, on one line.
+// Quotes a string as a single shell argument on one line.
 export function quote(word) {
   if (PLAIN.test(word)) return word;
   if (!UNPRINTABLE.test(word)) {

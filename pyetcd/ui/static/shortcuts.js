@@ -1,4 +1,4 @@
-// Shortcuts of the keyboard. An element with `aria-keyshortcuts` gets the focus or a click.
+// Keyboard shortcuts. Each one focuses or clicks the element with the matching `aria-keyshortcuts`.
 
 import { h } from "./dom.js";
 
@@ -23,7 +23,7 @@ addEventListener("keydown", (event) => {
   event.preventDefault();
   if (key === "?") showHelp();
   else if (!use(key) && key !== "e" && !location.hash.startsWith(KEYS_VIEW)) {
-    // The view is drawn when the address has changed.
+    // The view is only rendered after the URL has changed.
     addEventListener("hashchange", () => use(key), { once: true });
     location.hash = KEYS_VIEW;
   }

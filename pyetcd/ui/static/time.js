@@ -16,8 +16,8 @@ export function preciseDuration(milliseconds) {
   return milliseconds < 1000 ? `${Math.round(milliseconds)} ms` : `${(milliseconds / 1000).toFixed(1)} s`;
 }
 
-// Returns a time in seconds since 1970, as the user's clock shows it, and who did something then: "2 May,
-// 14:30:05, ann", or "2 May 2025, 14:30:05, ann" in another year. Both can be unknown.
+// Formats a Unix time in local time, followed by the user: "2 May, 14:30:05, ann", or "2 May 2025, 14:30:05, ann"
+// for another year. Either part may be missing.
 export function moment(time, user) {
   const date = new Date(Number(time ?? 0) * 1000);
   const year = date.getFullYear() === new Date().getFullYear() ? undefined : "numeric";

@@ -1,4 +1,4 @@
-// Buttons that stop and start members. `scripts/local_cluster.py` serves them, and no real member.
+// Buttons that stop and start members. Only `scripts/local_cluster.py` supports them, not a real member.
 
 import { h } from "../dom.js";
 import { encode } from "../api.js";
@@ -69,7 +69,7 @@ export class Buttons {
   }
 }
 
-// A switch for some writes through each member, so that there is something to see.
+// A checkbox that sends writes through random members, so that there is traffic to look at.
 export function createWriter(live, signal) {
   const box = h("input", { type: "checkbox" });
   const timer = setInterval(() => {
@@ -80,7 +80,7 @@ export function createWriter(live, signal) {
     const key = encode(`demo/${Math.floor(Math.random() * 10)}`);
     const value = encode(new Date().toISOString());
     const body = JSON.stringify({ key, value });
-    // Without a token, these writes fail if users are enabled, and a killed member loses some.
+    // These writes have no token and fail if authentication is on. Some are also lost when a member is killed.
     fetch(`${member.urls[0]}/v3/kv/put`, { method: "POST", body, signal }).catch(() => {});
   }, WRITE_MILLISECONDS);
   signal.addEventListener("abort", () => clearInterval(timer));

@@ -1,4 +1,4 @@
-// The changes of the members that the cluster allows.
+// Membership changes: adding, updating, promoting and removing members, and transferring leadership.
 
 import { call } from "../api.js";
 import { copyable } from "../copy.js";
@@ -14,7 +14,7 @@ const CERTIFICATES =
   "First issue a certificate for its address from the cluster's CA, and adjust the paths of the three files.";
 const OTHER_FLAGS = "Add any other flags that the existing members use.";
 
-// The API has decimal ids, and the events of members have hexadecimal ones.
+// The API uses decimal IDs, whereas live events use hexadecimal ones.
 const toNumber = (id) => BigInt(`0x${id}`).toString();
 
 // Returns the buttons for a member.
@@ -28,9 +28,9 @@ export function changesOf(live, member) {
   return canLead ? [button("Make leader", moveLeader), ...buttons] : buttons;
 }
 
-// Tells how to start a member that has been added.
+// Returns instructions for starting a member that has been added.
 export function startCommand(live, { id, peerUrls }) {
-  // A member of an older release does not tell them.
+  // Members of older releases don't report peer URLs.
   if (!peerUrls.length) return "";
   const name = `member-${id.slice(0, 4)}`;
   const client = new URL(peerUrls[0]);
@@ -121,7 +121,7 @@ function moveLeader({ id, name }, live) {
   });
 }
 
-// If another member gives no answer, the user must type the name of this one.
+// If a different member is unresponsive, the user must confirm by typing this one's name.
 function removeMember(member, live) {
   const { id, name } = member;
   const isSilent = (it) => describe(live, it, null).role === "silent";

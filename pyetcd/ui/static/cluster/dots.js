@@ -17,7 +17,7 @@ export class Dots {
   #dots = [];
   #isDrawing = false;
 
-  // `width` is that of the picture in its own unit, which is also the unit of all positions.
+  // `width` is the width of the picture in its own coordinate system, which all positions use.
   constructor(width) {
     this.#width = width;
   }

@@ -1,18 +1,18 @@
-// Tells how the members have elected a leader, slowly enough to follow.
+// Replays a leader election slowly enough to follow.
 //
-// An election takes some milliseconds. So the page first collects what all members report, and then
-// plays it back. Meanwhile the picture shows the election, not the present.
+// An election takes only milliseconds, so the UI first collects what all members report and then plays it back.
+// During the replay, the picture shows the election rather than the current state.
 
 import { h } from "../dom.js";
 import { hasButtons } from "../settings.js";
 import { preciseDuration } from "../time.js";
 import { chapters } from "./story.js";
 
-// All members have reported an election after this time.
+// How long to wait for all members to report an election
 const SETTLE_MILLISECONDS = 400;
 const CHAPTER_MILLISECONDS = 1900;
 const FLIGHT_MILLISECONDS = 1100;
-// Steps that are older belong to no election that can still be won.
+// Older steps cannot belong to an election that is still in progress.
 const KEPT_MILLISECONDS = 20_000;
 const SIGNS_OF_LEADER = new Set(["Heartbeat", "Append", "CommitTo"]);
 
@@ -30,11 +30,11 @@ export class Elections {
   #signal;
   // Reported steps of all members.
   #steps = [];
-  // When each member has last heard a leader, by its own clock.
+  // When each member last heard from a leader, by its own clock
   #heardAt = new Map();
-  // What to add to the times of each member, so that all are times of this page.
+  // The offset that converts each member's timestamps to this page's clock
   #clockOffsets = new Map();
-  // Writes that waited when the last event arrived.
+  // The number of writes that were pending when the last event arrived
   #waiting = 0;
   // The last election, and its chapters.
   #win = null;
@@ -44,7 +44,7 @@ export class Elections {
   #list = h("ol", { className: "story" }, ...LESSON.map((text, index) => entry(`${index + 1}.`, text)));
   #again = h("button", { hidden: true, onclick: () => this.#play() }, "Show again");
   #isPlaying = false;
-  // Whether the picture belongs to this class.
+  // Whether a replay currently controls the picture
   holdsPicture = false;
 
   constructor(live, picture, signal) {
@@ -60,7 +60,7 @@ export class Elections {
     );
   }
 
-  // Reads the last event of a member.
+  // Processes a member's latest event.
   read(member) {
     const { state } = member;
     const { receivedAt } = state;
@@ -69,7 +69,7 @@ export class Elections {
     this.#steps = [...this.#steps, ...steps].filter((step) => step.receivedAt > receivedAt - KEPT_MILLISECONDS);
     const win = steps.find((step) => step.role === "leader");
     if (win) this.#onWon(win);
-    // Messages and steps of one event have an unknown order.
+    // Within one event, the relative order of messages and steps is unknown.
     const hearsLeader = !steps.length && state.messages.some(([, type]) => SIGNS_OF_LEADER.has(type));
     if (hearsLeader) this.#heardAt.set(member.id, state.milliseconds);
     this.#waiting = this.#live.sorted.reduce((sum, { state }) => sum + (state?.waiting ?? 0), 0);
@@ -122,7 +122,7 @@ export class Elections {
     const { term } = this.#win;
     const roles = new Map(
       this.#live.sorted.map((member) => {
-        // The leader has told its term to all members that it reaches.
+        // The leader has announced its term to every member that it can reach.
         const isReached = this.#live.isHeard(member) && member.state.term >= term;
         return [member.id, isReached ? "follower" : "silent"];
       }),

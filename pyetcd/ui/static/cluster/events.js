@@ -3,17 +3,17 @@
 
 import { hasButtons, memberUrls } from "../settings.js";
 
-// A member that has sent nothing for so long counts as silent.
+// A member that has sent nothing for this long counts as silent.
 const SILENT_MILLISECONDS = 1500;
-// After a refusal, the browser does not connect again by itself.
+// The browser does not reconnect automatically after an error response.
 const RETRY_MILLISECONDS = 5000;
 
 // The name of a member that has never started
 export const NEW_MEMBER = "new member";
 
-// Members as {id, name, urls, peerUrls, isLearner, hasLostData, state, url}; `state` is the last event, and
-// `url` is where it came from. Both are null if the member has sent none. "change" is dispatched with the
-// member after each event.
+// Tracks members as {id, name, urls, peerUrls, isLearner, hasLostData, state, url}. `state` is the member's last
+// event and `url` is its source; both are null until the first event. After each event, a "change" event is
+// dispatched with the member.
 export class Live extends EventTarget {
   members = new Map();
   #streams = new Map();
@@ -23,7 +23,7 @@ export class Live extends EventTarget {
   constructor(signal) {
     super();
     this.#signal = signal;
-    // A hidden page needs no events, and browsers limit the connections of all tabs together.
+    // A hidden page needs no events, and the browser's connection limit is shared by all tabs.
     const connect = () => (document.hidden ? this.#close() : this.#openFirst());
     document.addEventListener("visibilitychange", connect, { signal });
     signal.addEventListener("abort", () => this.#close());
@@ -34,7 +34,7 @@ export class Live extends EventTarget {
     return [...this.members.values()].sort((a, b) => (a.name < b.name ? -1 : 1));
   }
 
-  // The member that leads; undefined if none does.
+  // The current leader, or undefined if there is none.
   get leader() {
     return this.sorted
       .filter((member) => this.isHeard(member) && member.state.role === "leader")
@@ -50,7 +50,7 @@ export class Live extends EventTarget {
     return this.silence(member) < SILENT_MILLISECONDS;
   }
 
-  // Whether another member has a connection to this one. The page itself may reach only some.
+  // Whether another member is connected to this one. The browser may not be able to reach every member.
   isConnected({ id }) {
     return this.sorted.some((it) => this.isHeard(it) && it.state.connected.includes(id));
   }
@@ -60,7 +60,7 @@ export class Live extends EventTarget {
     return member.state === null ? Infinity : performance.now() - member.state.receivedAt;
   }
 
-  // Connects to the member of this page, which tells about the others, and to all that are known.
+  // Connects to the member that served this page, which reports the others, and to all known members.
   #openFirst() {
     this.#openedAt = performance.now();
     const known = [...this.members.values()].map((member) => member.url).filter((url) => url !== null);
@@ -71,7 +71,7 @@ export class Live extends EventTarget {
     if (this.#streams.has(url) || this.#signal.aborted) return;
     const stream = new EventSource(`${url}/ui/live`);
     this.#streams.set(url, stream);
-    // The difference between the clocks of this page and of the member; the smallest one is exact.
+    // The offset between this page's clock and the member's. The smallest observed value is the most accurate.
     let offset = Infinity;
     stream.onopen = () => (offset = Infinity);
     stream.onmessage = ({ data }) => {
@@ -94,7 +94,7 @@ export class Live extends EventTarget {
   }
 
   #update(state, url) {
-    // A member that is cut off may know an old list.
+    // A partitioned member may have an outdated member list.
     const isNewest = this.sorted.every((it) => !this.isHeard(it) || it.state.appliedIndex <= state.appliedIndex);
     if (isNewest) this.#updateMembers(state.members);
     const member = this.members.get(state.id);

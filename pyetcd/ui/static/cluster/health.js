@@ -1,13 +1,13 @@
-// What each member does, and what is wrong with it.
+// The role and the health of each member.
 
 import { memberUrls } from "../settings.js";
 
-// The class of style for a member, and a word for people. `buttons` may be null.
+// Returns a member's CSS class and display label. `buttons` may be null.
 export function describe(live, member, buttons) {
   const stopped = buttons?.stateOf(member.name) ?? "running";
   const { state } = member;
   if (stopped !== "running") return { role: "silent", label: stopped };
-  // It has an empty disk, and gets its vote by itself.
+  // The member lost its disk and will be promoted automatically.
   if (member.hasLostData) return { role: "connecting", label: "copies the data" };
   if (!live.isHeard(member)) {
     if (member.urls.length === 0) return { role: "unknown", label: "not started" };
@@ -20,7 +20,7 @@ export function describe(live, member, buttons) {
   return { role, label: member.isLearner ? "learner" : role };
 }
 
-// Returns what is wrong with a member, or "". `issues` are those of the verdict.
+// Returns what is wrong with a member, or "". `issues` comes from the health verdict.
 export function problemOf(live, member, issues) {
   const { state } = member;
   if (!live.isHeard(member)) {
@@ -33,6 +33,6 @@ export function problemOf(live, member, issues) {
 
 function whyNeverHeard({ urls }) {
   if (urls.length === 0) return "not started yet";
-  // The policy of this page allows only the members that it knew at first.
+  // The page's Content Security Policy only allows the members that existed when it was loaded.
   return memberUrls.includes(urls[0]) ? "not reached" : "new: reload this page";
 }

@@ -8,11 +8,11 @@ export class Members {
   #live;
   #verdict;
   #buttons;
-  // By member
+  // Keyed by member
   #cards = new Map();
   element = h("section", { className: "members-live" });
 
-  // `buttons` is null if the page belongs to a real member.
+  // `buttons` is null if the page is served by a real member.
   constructor(live, verdict, buttons) {
     this.#live = live;
     this.#verdict = verdict;
@@ -48,9 +48,9 @@ class Card {
   #address = h("span", { className: "grow muted small" });
   #changes = h("div", { className: "actions" });
   #start = h("div");
-  // What the buttons depend on, as JSON
+  // The state that the buttons were last rendered for, as JSON
   #shownChanges;
-  // The number and the sum of all writes to the disk at the last look
+  // The count and total duration of disk writes at the last update
   #diskWrites = [0, 0];
   #diskMilliseconds = null;
 
@@ -86,7 +86,7 @@ class Card {
     const behind = state ? Math.max(0, committed - state.appliedIndex) : 0;
     if (state) {
       this.#measureDisk(state);
-      // Members of older releases do not tell it.
+      // Members of older releases don't report their version.
       this.#version.textContent = state.version ?? "";
       this.#term.textContent = state.term;
       this.#log.textContent = state.lastIndex.toLocaleString("en");
@@ -107,7 +107,7 @@ class Card {
     const { urls, peerUrls, isLearner } = member;
     this.#address.textContent = urls.join(", ") || peerUrls.join(", ");
     this.#address.title = `Clients: ${urls.join(", ") || "not started yet"}\nPeers: ${peerUrls.join(", ")}`;
-    // As long as nothing changes, the buttons stay the same elements: a click on a replaced one is lost.
+    // Keep the same button elements while nothing changes, because a click on a replaced element is lost.
     const facts = [urls, peerUrls, isLearner, live.isHeard(member), live.leader?.id, live.members.size];
     const shown = JSON.stringify(facts);
     if (shown === this.#shownChanges) return;
@@ -116,7 +116,7 @@ class Card {
     replace(this.#start, ...(urls.length ? [] : [startCommand(live, member)]));
   }
 
-  // Computes the average time of the writes since the last change.
+  // Computes the average disk write latency since the last update.
   #measureDisk({ diskWrites }) {
     const [count, seconds] = this.#diskWrites;
     if (diskWrites[0] === count) return;

@@ -13,7 +13,7 @@ const ABOVE = RING + 5;
 const BELOW = RING + 22;
 const FLIGHT_MILLISECONDS = 600;
 
-// Messages that carry writes; all others are heartbeats, or answers.
+// Messages that carry writes. All others are heartbeats or responses.
 const WRITES = new Set(["Append", "Propose", "CommitTo", "InstallSnapshot"]);
 const HEARTBEATS = new Set(["Heartbeat", "ReadIndex"]);
 
@@ -23,7 +23,7 @@ export class Picture {
   #dots = new Dots(WIDTH);
   #circles = svg("g");
 
-  // Says that the picture does not show the present.
+  // A badge that marks the picture as a replay rather than live
   replay = h("p", { className: "badge replay", hidden: true }, "Slow-motion replay");
 
   constructor() {
@@ -33,7 +33,7 @@ export class Picture {
     this.element = h("div", { className: "drawing" }, drawing, this.#dots.element, this.replay);
   }
 
-  // Creates the circles again if the members have changed. `members` are {id, name}.
+  // Recreates the circles if the membership has changed. `members` are {id, name}.
   arrange(members) {
     const ids = members.map(({ id, name }) => `${id} ${name}`).join();
     if (ids === this.ids) return;
@@ -49,7 +49,7 @@ export class Picture {
     );
   }
 
-  // `role` is a class of style: leader, follower, candidate, learner or silent.
+  // `role` is a CSS class: leader, follower, candidate, learner or silent.
   draw(id, { role, label, timeout = 0, note = "" }) {
     const node = this.#nodes.get(id);
     if (!node) return;
@@ -86,7 +86,7 @@ export class Picture {
 // Places the members on an ellipse, beginning at its top.
 function place({ name }, index, count) {
   const angle = (2 * Math.PI * index) / count - Math.PI / 2;
-  // The lowest members of three are in the middle of the lower half.
+  // With three members, the lower two are only halfway down the ellipse's lower half.
   const radius = (HEIGHT - ABOVE - BELOW) / (count === 3 ? 1.5 : 2);
   const x = WIDTH / 2 + Math.cos(angle) * (WIDTH / 2 - RING - 5);
   const y = ABOVE + radius * (1 + Math.sin(angle));

@@ -33,7 +33,7 @@ export class Plots {
       if (!this.#live.isHeard(member)) continue;
       this.#last.set(member.id, state);
       watches += state.watches;
-      // Counters begin again after a restart.
+      // Counters are reset by a restart.
       if (!last || last.milliseconds >= state.milliseconds || last.reads > state.reads) continue;
       const seconds = (state.milliseconds - last.milliseconds) / 1000;
       // Every member applies all writes.

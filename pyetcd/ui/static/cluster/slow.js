@@ -9,7 +9,7 @@ import { moment, preciseDuration } from "../time.js";
 
 const SHOWN = 20;
 
-// Of the first leader that a member sees after its start
+// The reason reported for the first leader that a member sees after it starts
 const FIRST = "this member has started";
 
 const REASONS = {
@@ -18,7 +18,7 @@ const REASONS = {
   leader: "the election of a leader",
 };
 
-// Returns two cards: {requests, leaders}. `live` knows the members.
+// Returns two cards: {requests, leaders}. `live` provides the members.
 export function showSlowRequests({ live, signal }) {
   const loading = () => h("li", { className: "muted" }, "Loading …");
   const list = h("ul", { className: "items" }, loading());
@@ -76,7 +76,7 @@ function firstOfEachTerm(changes) {
 }
 
 function drawLeader({ at, term, leader, name, seconds_without: seconds, reason, member }, live) {
-  // The API has decimal ids, and the events of members have hexadecimal ones.
+  // The API uses decimal IDs, whereas live events use hexadecimal ones.
   const id = BigInt(leader).toString(16);
   const text =
     reason === FIRST

@@ -1,7 +1,7 @@
 // Turns the steps of an election into sentences.
 
-// Groups steps into chapters {at, member, kind, answers, text}. `name` returns the name of a member,
-// and `voters` is their number. pyetcd/ui/live.py describes the steps.
+// Groups steps into chapters {at, member, kind, answers, text}. `name` returns a member's name, and `voters` is
+// the number of voting members. pyetcd/ui/live.py describes the steps.
 export function chapters(steps, name, voters) {
   const told = [];
   let votes = 1; // A candidate votes for itself.

@@ -1,4 +1,4 @@
-// "Is my cluster healthy?" A member computes the answer (pyetcd/monitoring/verdict.py), and this shows it.
+// Displays the cluster's health verdict, which a member computes (pyetcd/monitoring/verdict.py).
 
 import { h, write } from "../dom.js";
 import { follow } from "../follow.js";
@@ -47,7 +47,7 @@ export class Verdict {
         const response = await fetch(`${url}/health/cluster`, { signal });
         if (response.ok) return await response.json();
       } catch {
-        // The member has just failed, or is of an earlier release.
+        // The member has just failed, or runs an earlier release.
       }
     }
     return unknown("None of the reachable members gives a verdict. They may run an earlier release.");

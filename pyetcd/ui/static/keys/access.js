@@ -4,14 +4,14 @@ import { call, getSession } from "../api.js";
 import { ROOT } from "../roles.js";
 import { endOfPrefix } from "./names.js";
 
-// As the end of a range: all remaining keys
+// The range end that means "all remaining keys"
 const REST = "\0";
 
 // Returns a function that says whether the user may write a key, or at least one key of a folder.
 export async function readWriteAccess(signal) {
   const get = (path, body) => call(`/v3/auth/${path}`, body, { signal });
   const name = getSession()?.user;
-  // A login can outlast the authentication.
+  // The session may remain after authentication has been disabled.
   if (!name || !(await get("status")).enabled) return () => true;
   const { roles = [] } = await get("user/get", { name });
   if (roles.includes(ROOT)) return () => true;

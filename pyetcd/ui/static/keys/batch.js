@@ -1,17 +1,17 @@
-// Changes many v3 keys, some in each transaction.
+// Changes many v3 keys in batched transactions.
 //
 // A change is {key, before, after}. `before` is what the user has seen, and `after` what to write:
 // {value, lease, revision}, or null if the key is missing.
 
 import { call } from "../api.js";
 
-// The members accept 128 operations in a transaction, unless -max-txn-ops is lower.
+// Members accept 128 operations per transaction, unless --max-txn-ops is lower.
 const MAX_OPERATIONS = 100;
-// As base64. A longer value has a transaction of its own.
+// The batch size in base64 characters. A longer value gets a transaction of its own.
 const MAX_CHARACTERS = 500_000;
 
-// Makes groups of changes. A group is left out as a whole if one of its keys is no longer as `before`.
-// `report(done, left, revision)` is called with groups after each transaction.
+// Applies groups of changes. A whole group is skipped if one of its keys no longer matches `before`. After each
+// transaction, `report(done, left, revision)` is called with the applied and the skipped groups.
 export async function change(groups, report = () => {}) {
   for await (const batch of batches(groups)) {
     const revision = (await send(batch)) ?? (await findRevision(batch));
@@ -67,8 +67,8 @@ async function send(groups) {
   return succeeded ? header.revision : null;
 }
 
-// A transaction whose response was lost is repeated at another member, where it fails because of its own first
-// attempt. Returns the revision that has made exactly these changes, or null.
+// If a transaction's response is lost, it is retried on another member, where it conflicts with its own first
+// attempt. Returns the revision that made exactly these changes, or null.
 async function findRevision(groups) {
   const changes = groups.flat();
   const found = await readAll(changes.map(({ key }) => key));
@@ -86,7 +86,7 @@ function toOperation({ key, before, after }) {
   return { request_put: { key: btoa(key), value: after.value, ...lease } };
 }
 
-// Reads keys together, as they are or were at a past revision. Returns {key, value, lease, revision} for each,
+// Reads keys in batches, at the current or a past revision. Returns {key, value, lease, revision} for each key,
 // or null if it is missing.
 export async function readAll(keys, revision = "0") {
   const found = [];
@@ -99,7 +99,7 @@ export async function readAll(keys, revision = "0") {
   return found.map((kv) => kv ? toEntry(kv) : null);
 }
 
-// The values of so many keys fit into one answer.
+// The values of this many keys fit in one response.
 const READ_TOGETHER = 30;
 
 export const toEntry = ({ key, value = "", lease, mod_revision: revision }) =>

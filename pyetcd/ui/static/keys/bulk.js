@@ -31,7 +31,7 @@ export class BulkChange {
     this.clear();
   }
 
-  // Withdraws the preview, also one that is still being prepared, because its inputs have changed.
+  // Discards the preview, including one that is still being prepared, because its inputs have changed.
   clear() {
     this.#previews += 1;
     this.#problem.textContent = "";
@@ -143,7 +143,7 @@ export function openBulkChange(place, { title, form, onChange }) {
   return bulk;
 }
 
-// Returns a change of batch.js in the form that `preview` lists.
+// Converts a change from batch.js to the form that `preview` lists.
 export function describeChange({ key, before, after }) {
   const about = !after ? "deleted" : before ? "changed" : "new";
   return { key, about, before: before?.value, after: after?.value };

@@ -5,8 +5,8 @@ import { h } from "../dom.js";
 import { readable } from "../readable.js";
 import { toLabel } from "./names.js";
 
-// `about` says what has happened. The values in base64 can be missing, and are compared when the user asks for it,
-// because a hundred large ones would take long.
+// `about` describes the change. The base64 values are optional, and are only diffed when the user expands the
+// entry, because diffing a hundred large ones would be slow.
 export function drawChange({ key, about, before, after }) {
   const summary = h("summary", {}, `${toLabel(key)} `, h("span", { className: "muted" }, about));
   const content = h("div");

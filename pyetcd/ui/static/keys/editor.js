@@ -1,5 +1,5 @@
-// Edits a key. If somebody else has changed it meanwhile, both changes are saved. Where they overlap, the
-// user chooses.
+// The key editor. If someone else changes the key concurrently, both changes are merged. If they conflict, the
+// user chooses a version.
 
 import { decode, encode } from "../api.js";
 import { drawDiff } from "../diff.js";
@@ -10,9 +10,9 @@ import { merge } from "../merge.js";
 import { readable } from "../readable.js";
 import { fromText, toText } from "./names.js";
 
-// Texts that are not saved yet: {text, entry}, by key. They survive a look at another key.
+// Unsaved drafts {text, entry}, by key. They survive navigating to another key.
 const drafts = new Map();
-// The browser asks before it forgets them.
+// Have the browser ask for confirmation before the drafts are lost.
 addEventListener("beforeunload", (event) => drafts.size && event.preventDefault());
 export const hasDraft = (source, key) => drafts.has(source.idOf(key));
 
@@ -20,14 +20,14 @@ export const hasDraft = (source, key) => drafts.has(source.idOf(key));
 export function whyNotEditable(value) {
   const { text, isText } = decode(value);
   if (!isText || readable(value).about) return "is binary";
-  // A text area has only one form of line ends.
+  // A textarea normalizes line endings.
   const isMixed = new Set(text.match(/\r\n|\r|\n/g)).size > 1 || /\r(?!\n)/.test(text);
   return isMixed ? "has mixed line endings" : "";
 }
 
-// `entry` is the version that the user has seen. Without a key, the user types a new one, which can
-// begin with `folder`. At the end, `onClose` receives the key, its new value if it has one, and whether that
-// has the change of somebody else, too; or null if nothing was saved.
+// `entry` is the version that the user has seen. Without `key`, the user enters a new name, prefilled with
+// `folder`. When the editor closes, `onClose` receives the key, its new value if any, and whether that value was
+// merged with someone else's change; or null if nothing was saved.
 export function showEditor(root, { source, key = null, entry = null, folder = "", onClose }) {
   const id = source.idOf(key ?? "");
   const name = h("input", {
@@ -55,12 +55,12 @@ export function showEditor(root, { source, key = null, entry = null, folder = ""
     const text = fromShown(area.value);
     return original.includes("\r\n") ? text.replaceAll("\n", "\r\n") : text;
   };
-  // The text that the user may save although it is no JSON any more
+  // The text that the user has been warned about and may now save, although it is no longer valid JSON
   let confirmed = null;
   let isMerged = false;
   const problem = errorLine();
   const onSave = () => {
-    // Without a leader, this takes some seconds.
+    // Without a leader, saving can take several seconds.
     root.ariaBusy = true;
     attempt(problem, save).finally(() => (root.ariaBusy = false));
   };

@@ -5,7 +5,7 @@ import { toYaml } from "../yaml.js";
 
 export const FORMATS = { json: "JSON", yaml: "YAML" };
 
-// Returns the parts of a file. `entries` are {key, value, lease}, and can arrive one after the other.
+// Returns the parts of a file. `entries` is a possibly asynchronous iterable of {key, value, lease}.
 export async function writeFile(entries, format) {
   const named = [];
   for await (const entry of entries) named.push([decode(btoa(entry.key)).text, describe(entry)]);

@@ -1,4 +1,4 @@
-// The card at the left: the tree, a search, and the deleted keys.
+// The left-hand card: the key tree, the search, and the deleted keys.
 
 import { checkbox } from "../dialog.js";
 import { h, replace } from "../dom.js";
@@ -11,7 +11,7 @@ const SEARCH_MILLISECONDS = 150;
 
 const ABOUT_DELETED =
   "The keys that were deleted last. They can be restored until their history is compacted.";
-// In the address, after a search that includes values
+// The URL suffix for a search that includes values
 const VALUES = "?values";
 const NO_DELETED = "There are no deleted keys that can be restored.";
 
@@ -36,13 +36,13 @@ export class Finder {
   #message = h("p", { className: "muted small", role: "status" });
   #list = h("div", { className: "place" });
   #showsDeleted = false;
-  // What to say about the last restoration, until the user searches again
+  // The outcome of the last restore, which is shown until the next search
   #note = "";
   #leave = new AbortController();
   #timer;
 
-  // `onOpen(key)` is called for a key in a search, and after its restoration. `query` is the result of
-  // `query` at another time, and `onQuery` is called when it changes.
+  // `onOpen(key)` is called when a search result is chosen or a key is restored. `query` is a saved value of the
+  // `query` property, and `onQuery` is called whenever that changes.
   constructor({ query, onQuery, onOpen, signal }) {
     Object.assign(this, { onQuery, onOpen, signal });
     this.#values.control.checked = query.endsWith(VALUES);
@@ -54,7 +54,7 @@ export class Finder {
     this.element = h("section", { className: "card finder" }, ...parts);
   }
 
-  // The end of the address that leads to this search; "" for the tree
+  // The URL suffix that reproduces this search, or "" for the tree
   get query() {
     const path = toPath(fromText(this.#search.value));
     const values = path && this.#values.control.checked ? VALUES : "";
@@ -100,7 +100,7 @@ export class Finder {
     this.#timer = setTimeout(() => this.#searchAgain(), SEARCH_MILLISECONDS);
   }
 
-  // Leads from the text to the first of the keys below.
+  // Moves the focus from the search field to the first result.
   #onKey(event) {
     if (event.key !== "ArrowDown" && event.key !== "Enter") return;
     event.preventDefault();
@@ -146,13 +146,13 @@ export class Finder {
     attempt(this.#problem, restore, this.signal);
   }
 
-  // Returns further keys that were deleted together with some, because a search finds only the first ones.
+  // Returns more keys from the same deletion, because a search returns only a limited number.
   async #findMore(restored) {
     const options = { deleted: true, values: this.#values.control.checked, signal: this.signal };
     const rows = await v3.search(fromText(this.#search.value), options);
     const [{ key, revision }] = restored;
     const further = rows.filter((row) => row.revision === revision && !row.lease);
-    // A key that was not restored would be found again and again.
+    // Stop if a key could not be restored, or it would be found forever.
     return further.some((row) => row.key === key) ? [] : further;
   }
 }

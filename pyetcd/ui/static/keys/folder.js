@@ -1,6 +1,6 @@
-// The rows of a tree of folders, of which the visible parts are loaded.
+// The rows of a folder tree, which are loaded as they become visible.
 
-// Pages at a greater distance from the last loaded one are forgotten, to save memory.
+// Pages further than this from the most recently loaded one are dropped to save memory.
 const KEPT_PAGES = 25;
 
 // An open folder. Its children are divided into pages, which are loaded when they become visible.
@@ -18,8 +18,8 @@ export class Folder {
     return this.pages.reduce((sum, page) => sum + lengthOf(page), 0);
   }
 
-  // Yields [index, row] for the rows in a part of the list, in order. `at` is the index of the first
-  // row of the folder, and `visit(folder, page)` is called for each page that this part touches.
+  // Yields [index, row] for the rows from `first` to `last`. `at` is the index of the folder's first row, and
+  // `visit(folder, page)` is called for each page that overlaps the range.
   *rows(first, last, visit, at = 0) {
     for (const page of this.pages) {
       const end = at + lengthOf(page);
@@ -61,7 +61,7 @@ export class Folder {
     const old = new Map(page.rows?.map((row) => [row.id, row]));
     const { source, id: parent, depth } = this;
     page.rows = rows.map((row) => {
-      // The same object, because it knows whether it is open.
+      // Reuse the row object, because it remembers whether the folder is open.
       const known = old.get(row.id) ?? { source, parent, depth };
       if (page.rows && known.revision !== row.revision) known.changedAt = performance.now();
       return Object.assign(known, row);
@@ -107,7 +107,7 @@ export class Folder {
     return -1;
   }
 
-  // Returns the row of a key, or of the folder that has it.
+  // Returns the row of a key, or of the folder that contains it.
   async find(source, key, signal) {
     await this.load(this.pages[0], signal);
     const page = this.pages.findLast(({ start }) => start <= key);

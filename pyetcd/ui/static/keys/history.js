@@ -17,7 +17,7 @@ export class History {
   #deleted = h("div", { className: "content" });
   #list = h("div", { className: "versions" });
   #limit = SHOWN_VERSIONS;
-  // Elements by revision
+  // The rendered versions, keyed by revision
   #items = new Map();
 
   // `onChange` is called after the user has restored a version.
@@ -41,7 +41,7 @@ export class History {
     this.#deleted.replaceChildren(...(versions[0]?.isDeletion ? this.#drawDeleted() : []));
     const known = this.#items;
     this.#items = new Map();
-    // The same elements, because some of them are open.
+    // Reuse the elements, so that expanded versions stay expanded.
     for (const version of versions.slice(0, this.#limit)) {
       this.#items.set(version.revision, known.get(version.revision) ?? this.#drawVersion(version));
     }
@@ -89,7 +89,7 @@ export class History {
         const isOlder = !other || BigInt(other.revision) < BigInt(revision);
         const both = isOlder ? [other, version] : [version, other];
         diff.replaceChildren(drawDiff(...(await Promise.all(both.map((it) => this.#readText(it))))));
-        // The button reverses only this revision, so it must not stand below any other comparison.
+        // The button only undoes this revision, so show it only below the diff against the previous version.
         if (canUndo && other?.revision === before?.revision) change.append(undo);
         else undo.remove();
       };
@@ -97,7 +97,7 @@ export class History {
       change.prepend(diff);
       if (this.versions.length > 2) change.prepend(this.#drawChoice(version, before, compare));
       if (isDeletion) return;
-      // See keys/style.css: the newest version has only the second one.
+      // keys/style.css shows Undo on the newest version, and Restore on the others.
       diff.after(this.#restoreButton(version, "Restore this version", "change restore"));
     };
     details.ontoggle = () => {
@@ -127,7 +127,7 @@ export class History {
     const { revision } = this;
     const { value, lease } = await this.#read(version);
     const write = async (ownLease) => {
-      // If somebody has changed the key meanwhile, nothing is written, and the page shows that change.
+      // If the key has changed in the meantime, nothing is written and the UI shows that change.
       await this.source.write(this.key, value, revision, ownLease);
       this.onChange();
     };
@@ -148,7 +148,7 @@ export class History {
   }
 
   #read({ revision }) {
-    // The newest version is read in another way after the next change.
+    // Look up `readAt` afresh, because it changes for the newest version when the key is written again.
     const { readAt } = this.versions.find((it) => it.revision === revision);
     return this.source.readAt(this.key, readAt, this.signal);
   }

@@ -19,7 +19,7 @@ export function importButton({ place, folder = "", onChange }) {
   const chosen = h("input", { type: "file", accept: ".json,.yaml,.yml", hidden: true, "aria-label": "File" });
   chosen.onchange = () => {
     const [file] = chosen.files;
-    // So that the same file can be chosen again
+    // Reset the input, so that the same file can be chosen again.
     chosen.value = "";
     if (file) showImport(file, { place, folder, onChange });
   };
@@ -54,8 +54,8 @@ function showImport(file, { place, folder, onChange }) {
   });
 }
 
-// Returns which folder of the `common` prefix of a file's keys the open `folder` replaces. An export is named after
-// its folder. For a file with another name, the best guess is the folder that is as deep as the open one.
+// Returns the part of the keys' `common` prefix that the open `folder` should replace. An export is named after
+// its folder. For a file with any other name, the best guess is the folder at the same depth as the open one.
 function exportedFolder(common, fileName, folder) {
   // Relative names are kept whole.
   if (!common.startsWith("/")) return { exported: "", isGuess: false };
@@ -90,7 +90,7 @@ function toBase64(file) {
 }
 
 async function plan({ entries, warnings }, folder, bulk) {
-  // Without its lease, the key of a lock would block the lock for ever.
+  // Skip leased keys. Without its lease, a lock's key would block the lock forever.
   const wanted = entries.filter(({ lease }) => !lease);
   const current = await readAll(wanted.map(({ key }) => key));
   // An existing key keeps its lease.
@@ -107,7 +107,7 @@ async function plan({ entries, warnings }, folder, bulk) {
     ...warnings.map((it) => `Warning: ${it}.`),
   ];
   const apply = () => {
-    // As narrow as possible, because an undo needs permission for its whole range.
+    // Keep the range as narrow as possible, because an undo needs permission for all of it.
     const common = commonPrefix(changes.map(({ key }) => key));
     const ranges = [changes.length === 1 ? { key: btoa(common) } : prefixRange(common)];
     return bulk.write(changes.map((it) => [it]), { verb: "written", ranges });

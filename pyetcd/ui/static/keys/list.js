@@ -1,8 +1,8 @@
-// A list of any length. Only its visible rows are elements of the page.
+// A virtualized list of any length. Only the visible rows exist in the DOM.
 
 import { h } from "../dom.js";
 
-// Browsers draw nothing beyond about 17 million pixels. Longer lists scroll faster than the mouse.
+// Browsers render nothing beyond about 17 million pixels, so longer lists scale their scroll position.
 const MAX_PIXELS = 10_000_000;
 
 let lastId = 0;
@@ -10,7 +10,7 @@ let lastId = 0;
 export class List {
   #elements = new Map();
   #space = h("div", { role: "presentation" });
-  // The row on which the keyboard acts. It has no id before it is loaded.
+  // The row with the keyboard focus. It has no id until it is loaded.
   #active = { id: null, index: -1 };
 
   // `model.length` is the number of rows, and `model.rows(first, last)` yields [index, row] for some
@@ -53,13 +53,13 @@ export class List {
     }
     for (const element of old.values()) element.remove();
     const active = this.#elements.get(this.#active.id);
-    // Rows before it may have come or gone.
+    // Rows above it may have been added or removed.
     if (active) this.#active.index = active.index;
     this.element.setAttribute("aria-activedescendant", active?.id ?? "");
     this.onDraw();
   }
 
-  // The row on which the keyboard acts; undefined if it is not visible
+  // The row with the keyboard focus, or undefined if it is not visible
   get active() {
     return this.#elements.get(this.#active.id)?.row;
   }
@@ -68,7 +68,7 @@ export class List {
     return this.#active.index;
   }
 
-  // Moves the keyboard to a row, and scrolls as little as needed to show it.
+  // Moves the keyboard focus to a row, scrolling as little as possible.
   activate(index) {
     const { length } = this.model;
     if (!length) return;
@@ -83,14 +83,14 @@ export class List {
     this.draw();
   }
 
-  // How many pixels the rows move when the mouse scrolls by one
+  // How many pixels the rows move per pixel of scrolling
   get #speed() {
     const { clientHeight } = this.element;
     const height = this.model.length * this.rowPixels;
     return height > MAX_PIXELS ? (height - clientHeight) / (MAX_PIXELS - clientHeight) : 1;
   }
 
-  // Other elements stay where they are, because a click on a moved element is lost.
+  // Inserts a row without moving the other elements, because a click on a moved element is lost.
   #add(row, previous) {
     const element = this.create(row);
     element.id = `row-${++lastId}`;

@@ -1,13 +1,13 @@
-// Keys are bytes. Here they are strings with one character for each byte, so that they can be
-// compared and cut like texts.
+// Keys are bytes. They are represented as strings with one character per byte, so that they can be compared and
+// sliced with string operations.
 
 import { decode, encode } from "../api.js";
 
-// Returns a key for people; bytes that are no text are shown as \xff.
+// Decodes a key as UTF-8. Invalid bytes are escaped like \xff.
 export const toText = (key) => decode(btoa(key)).text;
 export const fromText = (text) => atob(encode(text));
 
-// Spaces that HTML would collapse, or that nobody sees next to a slash or at an end
+// Spaces that HTML would collapse, or that are invisible next to a slash or at either end
 const HIDDEN_SPACES = /(?<=^|\/) +| {2,}| (?=\/|$)/g;
 // Control and format characters and unusual spaces, except the joiners that scripts and emoji need
 const INVISIBLE = /(?![ \u200c\u200d])[\p{Cc}\p{Cf}\p{Z}]/gu;
@@ -30,7 +30,7 @@ export const toLabel = (key) => reveal(toText(key));
 // Returns "1 key" or "2 keys".
 export const keys = (number) => (number === 1 ? "1 key" : `${number.toLocaleString("en")} keys`);
 
-// The form in the address of this page, with escapes as in all URLs
+// Keys are percent-encoded in the page's URL.
 const escape = (character) => `%${character.charCodeAt(0).toString(16).padStart(2, "0")}`;
 export const toPath = (key) => key.replace(/[^\w.~/-]/g, escape);
 export const fromPath = (path) =>

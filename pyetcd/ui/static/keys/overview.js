@@ -1,4 +1,4 @@
-// One folder: its size, what takes the space in it, and what can be done with all of its keys.
+// The overview of a folder: its size, its largest children, and actions on all of its keys.
 
 import { ask, changeButton, choice, dangerButton } from "../dialog.js";
 import { h, saveFile } from "../dom.js";
@@ -12,13 +12,13 @@ import { renameButton } from "./rename.js";
 import { drawTitle } from "./title.js";
 import { aboutLeft } from "./v3.js";
 
-// The v2 API does not list them.
+// The v2 API does not list hidden keys.
 const ABOUT_HIDDEN =
   " Keys whose names begin with an underscore are hidden: they are deleted, too, and do not return.";
 
 const ABOUT_SIZES = "Sizes are memory use: the name and current value of each key, plus 200 bytes of overhead.";
 
-// Shows a folder; "" has all keys. `onOpen(child)` is called for a chosen child, and `onChange` after
+// Shows a folder, where "" means all keys. `onOpen(child)` is called when a child is chosen, and `onChange` after
 // each change by the user.
 export function showFolder(root, { source, folder, signal, onOpen, onChange }) {
   const problem = errorLine();

@@ -79,10 +79,10 @@ export function showKey(root, { source, key, signal, onChange, onRename }) {
   function afterEdit(_, value, isMerged) {
     isEditing = false;
     if (isMerged) note.textContent = "Somebody else has changed this key meanwhile. It now has both changes.";
-    // Before the answer of the next request shows it with its revision
+    // Show the saved value right away, before the next poll returns it with its revision.
     if (value !== undefined) state = { ...state, entry: { ...state.entry, value } };
     drawContent();
-    // The keyboard was in the editor.
+    // The editor had the focus, so move it to a button.
     buttons.querySelector("[aria-keyshortcuts]")?.focus({ preventScroll: true });
     afterChange();
   }

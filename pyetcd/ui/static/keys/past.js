@@ -18,7 +18,7 @@ export function drawPast({ folder, signal, onChange }) {
     event.preventDefault();
     bulk.preview(() => plan(new Date(input.value).getTime() / 1000));
   };
-  // An hour ago, in the form of the input
+  // Default to one hour ago, in the input's format.
   const now = new Date();
   const local = new Date(now - now.getTimezoneOffset() * 60_000 - 3_600_000);
   input.value = local.toISOString().slice(0, 19);

@@ -33,7 +33,7 @@ export function renameButton({ key, isFolder, place, onChange, onOpen }) {
     form.onsubmit = (event) => {
       event.preventDefault();
       const name = fromText(form.elements.newName.value);
-      // As with files, a key that goes to a folder keeps its name.
+      // As with files, a key that is moved into a folder keeps its name.
       const target = isFolder ? asFolder(name) : name + (name.endsWith("/") ? key.split("/").at(-1) : "");
       const isMove = event.submitter.value === "rename";
       bulk.preview(() => plan({ key, target, isFolder, isMove, bulk, onOpen }));

@@ -10,13 +10,13 @@ import { MAX_FOUND, readAt } from "./v3.js";
 
 // Characters of a value that are shown before and after a match
 const [BEFORE_MATCH, AFTER_MATCH] = [8, 60];
-// Rows that only scroll past are gone before their values are requested.
+// The delay before a value is fetched, so that rows that merely scroll past cause no requests
 const EXCERPT_MILLISECONDS = 150;
 // A deleted key has a second line, with the time and the user.
 const DELETED_ROW_PIXELS = 46;
 
-// `rows` are {key, revision, lease, origin}. For deleted keys, the buttons call `onRestore(rows)`; otherwise it is
-// null. Keys of an ended lease have no button here: the view of the key asks first.
+// `rows` are {key, revision, lease, origin}. For deleted keys, the buttons call `onRestore(rows)`; otherwise it
+// is null. Keys whose lease is gone have no button here, because the key's own view asks for confirmation first.
 export function drawResults(rows, { text, onOpen, onRestore, signal }) {
   const lines = onRestore ? withGroups(rows) : rows;
   const parts = text.toLowerCase().split(/[\s*]+/).filter(Boolean);
@@ -79,10 +79,10 @@ function withGroups(rows) {
   );
 }
 
-// Marks the searched parts in a key.
+// Highlights the search terms in a name.
 function marked(name, searched) {
   if (!searched.length) return [name];
-  // Between the other parts of the name, `split` returns the searched ones.
+  // With a capturing group, `split` returns the matches at the odd indexes.
   const parts = name.split(new RegExp(`(${searched.map(escape).join("|")})`, "i"));
   return parts.map((part, index) => (index % 2 ? h("mark", {}, part) : part));
 }

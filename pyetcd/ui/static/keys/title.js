@@ -10,6 +10,6 @@ export const drawTitle = (text) =>
     { className: "title" },
     h("h2", {}, reveal(text)),
     copyButton("Copy name", () => text),
-    // With the search, which the address has
+    // The URL includes the current search.
     copyButton("Copy link", () => location.href, "link"),
   );

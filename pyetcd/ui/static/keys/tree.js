@@ -38,7 +38,7 @@ export class Tree {
     this.element.addEventListener("keydown", (event) => this.#onKey(event));
   }
 
-  // The rows, for the list
+  // The model interface that List uses
 
   get length() {
     return this.#root.length;
@@ -55,7 +55,7 @@ export class Tree {
     this.list.draw();
   }
 
-  // Loads rows that have become visible. After an error, `refresh` tries it again.
+  // Loads rows that have become visible. After an error, `refresh` retries.
   #loadVisible() {
     for (const [folder, page] of this.#visible) {
       const draw = () => this.list.draw();
@@ -63,7 +63,7 @@ export class Tree {
     }
   }
 
-  // Opens the folders around a key, and scrolls to it. Without a key, opens the first folders.
+  // Expands the folders that contain a key, and scrolls to it. Without a key, expands the top folders.
   async reveal(source, key) {
     let folder = this.#root;
     let row;
@@ -84,7 +84,7 @@ export class Tree {
     this.list.draw();
   }
 
-  // The place of the keyboard, where a new key is likely to belong
+  // The folder with the keyboard focus, where a new key is likely to belong
   get place() {
     const { source, isFolder, key = "" } = this.list.active ?? {};
     return { source, folder: isFolder ? key : key.slice(0, key.lastIndexOf("/") + 1) };

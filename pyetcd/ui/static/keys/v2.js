@@ -1,4 +1,4 @@
-// The keys of the v2 API. Their directories are sent as a whole.
+// The keys of the v2 API, which returns each directory whole rather than in pages.
 
 import { decode, encode } from "../api.js";
 import { ApiError } from "../errors.js";
@@ -45,7 +45,7 @@ export async function* entries(folder, { signal } = {}) {
   }
 }
 
-// There is no history, so the page itself keeps what it deletes until the user leaves.
+// The v2 API has no history, so the deleted keys are kept in memory for Undo until the user leaves.
 export async function removeFolder(folder) {
   const nodes = (await childrenOf(folder)).flatMap(([, it]) => it);
   await send("DELETE", folder, { recursive: true });
@@ -71,7 +71,7 @@ export async function read(key, known, signal) {
   return { value: encode(node.value ?? ""), revision: String(node.modifiedIndex), ttl: node.ttl };
 }
 
-// The TTL of the key stays.
+// Preserves the key's TTL.
 export async function write(key, value, revision) {
   const condition = revision === "0" ? { prevExist: false } : { prevIndex: revision };
   const ttl = revision === "0" ? undefined : (await read(key))?.ttl;
@@ -82,7 +82,7 @@ export async function write(key, value, revision) {
 export const remove = async (key, revision) =>
   (await send("DELETE", key, { prevIndex: revision })) !== null;
 
-// Returns the node in the answer, or null if the key does not exist or has changed.
+// Returns the node from the response, or null if the key does not exist or has changed.
 async function send(method, key, query, signal, form) {
   const path = key.replace(/[^/]+/g, (name) => encodeURIComponent(decode(btoa(name)).text));
   const body = form && new URLSearchParams(form);

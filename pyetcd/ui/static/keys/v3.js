@@ -9,7 +9,7 @@ import { endOfPrefix } from "./names.js";
 export const name = "v3";
 // The most keys that `search` returns
 export const MAX_FOUND = 1000;
-// The keys in one answer when a whole folder is read
+// The number of keys per response when a whole folder is read
 const READ_TOGETHER = 200;
 export const idOf = (key) => `v3 ${key}`;
 
@@ -31,7 +31,7 @@ export async function children(folder, start, end, signal) {
   return { rows, next: atob(next) };
 }
 
-// Returns the starts of all pages, and the number of children on them.
+// Returns the first key of each page, and the total number of children.
 export async function outline(folder, start, end, signal) {
   const request = { folder: btoa(folder), start: btoa(start), end: btoa(end) };
   const { starts = [], count } = await call("/ui/keys/outline", request, { signal });
@@ -48,8 +48,7 @@ export async function usage(folder, signal) {
   return { ...numbers(answer), largest };
 }
 
-// Yields {key, value, lease, revision} for all keys of a folder, as they are when the first one is read, or were
-// at a past revision.
+// Yields {key, value, lease, revision} for all keys of a folder, consistently at the current or a past revision.
 export async function* entries(folder, { revision = "0", signal } = {}) {
   const end = btoa(endOfPrefix(folder));
   let start = folder || "\0";
@@ -71,8 +70,8 @@ export async function readFolder(folder, signal) {
   return found;
 }
 
-// Deletes a folder. Returns the number of its keys, and a function that restores them. That calls
-// `onProgress` with the number of keys so far, and returns how many it has left out; see `putBack`.
+// Deletes a folder. Returns the number of deleted keys and an `undo` function, which reports its progress to
+// `onProgress` and returns how many keys it skipped; see `putBack`.
 export async function removeFolder(folder) {
   const { deleted = "0", header } = await call("/v3/kv/deleterange", prefixRange(folder));
   const undo = (onProgress) => {
@@ -81,10 +80,10 @@ export async function removeFolder(folder) {
   return { count: Number(deleted), undo };
 }
 
-// Returns the keys that contain a text: the first ones, or the newest deletions. With `values`, the text can
-// also be in their values. Deleted keys have an `origin`, and a `lease` if it has ended.
+// Returns the first keys, or the newest deletions, whose name contains `text`. With `values`, their values are
+// searched too. Deleted keys have an `origin`, and a `lease` if that lease no longer exists.
 export async function search(text, { deleted, values = false, signal }) {
-  // A member of an older release does not know `values`.
+  // Members of older releases don't support `values`.
   const request = { text: btoa(text), deleted, ...(values ? { values } : {}) };
   const { kvs = [], deletions = [] } = await call("/ui/keys/search", request, { signal });
   const origins = new Map(deletions.map((it) => [it.revision, originOf(it)]));
@@ -121,7 +120,7 @@ export async function history(key, signal) {
   const request = { key: btoa(key), keys_only: true, limit: MAX_FOUND, serializable: true };
   const { events = [] } = await call("/v3/history/changes", request, { signal });
   return events.map(({ kv: { mod_revision: revision, version }, ...change }, index) => {
-    // Before the next change, because the revision itself may be compacted; 0 is the newest one.
+    // Read just before the next change, because the revision itself may be compacted. 0 means the latest.
     const readAt = index ? before(events[index - 1].kv.mod_revision) : "0";
     return { revision, isCreation: version === "1", isDeletion: !version, readAt, origin: originOf(change) };
   });
@@ -143,21 +142,21 @@ const before = (revision) => String(BigInt(revision) - 1n);
 // Returns {value, lease} of a key at a past revision.
 export async function readAt(key, revision, signal) {
   const request = { key: btoa(key), revision, serializable: true };
-  // Somebody may have deleted the newest version meanwhile.
+  // The key may have been deleted in the meantime.
   const { kvs = [{}] } = await call("/v3/kv/range", request, { signal });
   const [{ value = "", lease }] = kvs;
   return { value, lease };
 }
 
-// Sets a key if its revision is still the given one; "0" is that of a missing key, which can get a
-// lease. Returns whether it did.
+// Writes a key if its revision still matches, and returns whether it did. Revision "0" means that the key must
+// not exist, in which case it may be given a lease.
 export function write(key, value, revision, lease) {
   // An existing key keeps its lease.
   const put = { key: btoa(key), value, ...(revision === "0" ? { lease } : { ignore_lease: true }) };
   return changeOne(key, revision, { request_put: put });
 }
 
-// Deletes a key if its revision is still the given one. Returns whether it did.
+// Deletes a key if its revision still matches, and returns whether it did.
 export const remove = (key, revision) =>
   changeOne(key, revision, { request_delete_range: { key: btoa(key) } });
 
@@ -167,14 +166,14 @@ async function changeOne(key, revision, operation) {
   return answer.succeeded ?? false;
 }
 
-// Gives keys that were deleted at a revision their last values and leases again, unless they exist. Returns
-// how many it has left out; see `putBack`.
+// Restores the last value and lease of keys deleted at a revision, unless they exist again. Returns how many were
+// skipped; see `putBack`.
 export async function restore(keys, revision) {
   return putBack((await readAll(keys, before(revision))).filter(Boolean));
 }
 
-// Sets those of some entries that are missing. Returns how many it has left out because their lease has
-// ended: without one, the key of a lock would never end, and nobody else would get the lock.
+// Recreates the entries that are missing, and returns how many it skipped because their lease is gone. Without a
+// lease, a lock's key would never expire and would block the lock forever.
 async function putBack(entries, onProgress = () => {}) {
   const living = new Map();
   let [done, left] = [0, 0];

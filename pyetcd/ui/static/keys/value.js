@@ -1,4 +1,4 @@
-// The value of a key, to be read.
+// The read-only view of a key's value.
 
 import { decode, decodeBytes } from "../api.js";
 import { copyable } from "../copy.js";
@@ -8,7 +8,7 @@ import { highlight } from "../highlight.js";
 import { withLineBreaks } from "../json.js";
 import { readable } from "../readable.js";
 
-// Longer values are cut until the user asks for the rest.
+// Longer values are truncated until the user asks for the rest.
 const SHOWN_CHARACTERS = 50_000;
 
 // Too narrow for 16 bytes in a line
@@ -22,7 +22,7 @@ export function drawValue(base64) {
   if (!about && decode(base64).isText) return draw(text);
   const drawHex = () => draw(hexDump(decodeBytes(base64), matchMedia(NARROW).matches ? 8 : 16), true);
   const folded = readable(base64, { isFolded: true }).text;
-  // By the labels of their buttons. The first one is shown at first.
+  // The views, keyed by button label. The first one is the default.
   const views = about
     ? { ...(folded !== text && { "Known fields": () => draw(folded) }), "All fields": () => draw(text), Hex: drawHex }
     : { Hex: drawHex, "Escaped text": () => draw(text) };

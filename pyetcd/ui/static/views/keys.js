@@ -1,4 +1,4 @@
-// The keys: a finder at the left, and one key at the right.
+// The Keys view: the finder on the left, and the selected key on the right.
 
 import { getSession } from "../api.js";
 import { changeButton } from "../dialog.js";
@@ -16,11 +16,11 @@ import { Tree } from "../keys/tree.js";
 import * as v2 from "../keys/v2.js";
 import * as v3 from "../keys/v3.js";
 
-// The cards are one above the other; see keys/style.css.
+// At this width, the cards are stacked; see keys/style.css.
 const NARROW = "(max-width: 760px)";
-// The address of a v2 key begins with this. Those of v3 keys do not, because "?" is escaped there.
+// The URL prefix of v2 keys. It cannot clash with a v3 key, in which "?" is escaped.
 const V2_PATH = "?v2";
-// The address of the overview of all keys
+// The URL path of the overview of all keys
 const ALL_PATH = "?all";
 const ALL = { source: v3, key: "", isFolder: true };
 
@@ -74,7 +74,7 @@ export async function show(root, { path: whole, signal }) {
 
   addEventListener("login", () => checkAccess(shown), { signal });
 
-  // Shows a key or a folder, and lets the address lead to it.
+  // Shows a key or a folder, and updates the URL to point to it.
   function open(row) {
     const { source, key } = row;
     path = (source === v2 ? V2_PATH : "") + (key ? toPath(key) : source === v3 ? ALL_PATH : "");
@@ -146,7 +146,7 @@ export async function show(root, { path: whole, signal }) {
     );
   }
 
-  // Ends the view of the last key, and returns the signal for the next one.
+  // Closes the view of the previous key, and returns the signal for the next one.
   function leaveKey() {
     leave.abort();
     leave = new AbortController();
@@ -161,7 +161,7 @@ export async function show(root, { path: whole, signal }) {
   await tree.reveal(source, key).catch(ignoreApiError);
   if (!key && !isFolder) showHelp();
 
-  // The name of such a key can end with a slash, too.
+  // A v3 key's name may also end with a slash.
   async function isV3Key(key) {
     return !isV2 && Boolean(await v3.read(key, null, signal).catch(ignoreApiError));
   }
@@ -171,7 +171,7 @@ async function hasV2Keys(signal) {
   try {
     return (await v2.children("", "", "", signal)).rows.length > 0;
   } catch (error) {
-    // The member may run with -enable-v2=false, or v2 may have users of its own.
+    // The member may be running with --enable-v2=false, or v2 may require its own login.
     ignoreApiError(error);
     return false;
   }

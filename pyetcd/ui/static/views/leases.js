@@ -1,4 +1,4 @@
-// Leases: the time that each one has left, and the keys that end with it.
+// The Leases view: each lease's remaining time and attached keys.
 
 import { call } from "../api.js";
 import { ask, dangerButton } from "../dialog.js";
@@ -25,7 +25,7 @@ export function show(root, { signal }) {
 
   async function read() {
     const { leases = [] } = await call("/v3/lease/leases", {}, { signal });
-    // By ID, because renewals change the order in which they end.
+    // Sort by ID, because renewals keep changing the order of expiration.
     const ids = leases.map(({ ID }) => BigInt(ID)).sort((a, b) => (a < b ? -1 : 1));
     const readOne = (id) =>
       call("/v3/lease/timetolive", { ID: String(id), keys: true }, { signal });

@@ -77,7 +77,7 @@ export async function show(root, { signal }) {
   const readAgain = follow(root, { read, draw, seconds: 3, signal });
 }
 
-// Adds up the rows of several members. A client keeps the prefix from its busiest one.
+// Sums the rows of several members. A client keeps the prefix reported by the member it uses most.
 function merge(rows, nameOf) {
   const totals = new Map();
   for (const row of rows.sort((a, b) => (b.requests ?? 0) - (a.requests ?? 0))) {

@@ -1,4 +1,4 @@
-// Locks and elections: who owns them, who waits, since when and from which machine.
+// Locks and elections: who holds them, who is waiting, for how long, and from which machine.
 
 import { call, decode, getSession } from "../api.js";
 import { ask, dangerButton } from "../dialog.js";
@@ -22,7 +22,7 @@ export function show(root, { signal }) {
   const cards = h("div", { className: "candidates" });
   root.append(h("h1", {}, "Locks and elections"), cards);
 
-  // Returns [[name, candidates], ...], because JSON cannot compare a map.
+  // Returns [[name, candidates], ...], because `follow` compares results as JSON, which cannot represent a Map.
   async function read() {
     const { candidates = [] } = await call("/ui/locks", {}, { signal });
     await completeAges(candidates, signal);
@@ -39,7 +39,7 @@ export function show(root, { signal }) {
   const readAgain = follow(root, { read, draw, seconds: 2, signal });
 }
 
-// A member does not know the age of keys that are older than its start, but others may.
+// A member does not know the age of keys created before it started, but other members may.
 async function completeAges(candidates, signal) {
   const unknown = candidates.filter(({ seconds }) => seconds === undefined);
   if (!unknown.length) return;
@@ -49,7 +49,7 @@ async function completeAges(candidates, signal) {
       const { candidates: known = [] } = await call(`${url}/ui/locks`, {}, { signal });
       for (const { key, seconds } of known) if (seconds !== undefined) ages.set(key, seconds);
     } catch (error) {
-      // It may be down.
+      // The member may be down.
       if (!(error instanceof ApiError)) throw error;
     }
   };
@@ -58,7 +58,7 @@ async function completeAges(candidates, signal) {
 }
 
 function drawLock([name, candidates], onChange) {
-  // All other keys belong to no program in this queue.
+  // Keys with any other name don't belong to a candidate in this queue.
   const isCandidate = ({ key, lease }) => lease && atob(key) === `${atob(name)}/${BigInt(lease).toString(16)}`;
   const number = candidates.filter((it, index) => index > 0 && isCandidate(it)).length;
   const queue = number ? `${number.toLocaleString("en")} waiting` : "nobody waits";
@@ -81,7 +81,7 @@ function drawCandidate({ name, key, value, client, seconds }, isOwner, onChange)
   return drawPlace(place, key, machine, h("small", { className: "muted" }, age), isOwner ? release() : "");
 }
 
-// A key that belongs to no program in this queue, but is older than one of them
+// Renders a key that is not a candidate but blocks the queue, because it is older than one of them.
 function drawBlocker({ key, lease }, onChange) {
   const remove = () => deleteButton({ action: "Delete", name: key, key, about: ABOUT_DELETION, onChange });
   const place = h("strong", { className: "bad" }, "blocks");
@@ -94,7 +94,7 @@ function drawPlace(place, key, text, ...others) {
   return h("li", { className: "row" }, place, link, ...others);
 }
 
-// A button that deletes a key, which ends its place in the queue.
+// A button that deletes a key, which removes it from the queue.
 function deleteButton({ action, name, key, about, onChange }) {
   const label = `${action} ${toLabel(atob(name))}`;
   const remove = () =>

@@ -24,8 +24,8 @@ export function show(root, { signal }) {
   const readAgain = follow(root, { read: (last) => read(last, signal), draw, seconds: 3, signal });
 }
 
-// Returns {isEnabled, revision, users, roles, isComplete}. Only users with the role root may see all
-// others. `last` is the previous result, which is still right if its revision is.
+// Returns {isEnabled, revision, users, roles, isComplete}. Only users with the root role may see other users.
+// `last` is the previous result, which is reused if the auth revision has not changed.
 async function read(last, signal) {
   const get = (path, body) => call(`/v3/auth/${path}`, body, { signal });
   const readUser = async (name) => ({ name, roles: (await get("user/get", { name })).roles ?? [] });

@@ -9,14 +9,14 @@ import { origins } from "../keys/v3.js";
 import { prefixRange } from "../ranges.js";
 
 const SHOWN_CHANGES = 200;
-// The beginning of a value that is shown, in characters of base64
+// How much of a value is shown, in base64 characters
 const SHOWN_VALUE = 400;
-// Larger values are not compared with their previous ones; also in characters of base64.
+// Values longer than this, in base64 characters, are not diffed against their predecessor.
 const COMPARED_VALUE = 20_000;
 const RETRY_MILLISECONDS = 1000;
-// Without input, before a typed prefix is used
+// How long to wait after the last keystroke before using a new prefix
 const TYPING_MILLISECONDS = 300;
-// Separates the two fields in the address. There, "?" is escaped in both.
+// Separates the two fields in the URL. "?" is escaped within each field.
 const FILTER = "?contains=";
 const DENIED = "Your user may not read all these keys. Type the beginning of keys that it may read.";
 
@@ -25,7 +25,7 @@ export function show(root, { path, signal }) {
   // Changes that are not drawn yet, the newest one first
   let waiting = [];
   let number = 0;
-  // Whether the member reports changes. Before that, `status` has the reason.
+  // Whether the watch is established. Until then, `status` explains why not.
   let isConnected = false;
   // The watched keys, and whether their origins are being read
   let range;
@@ -62,7 +62,7 @@ export function show(root, { path, signal }) {
     }
   }
 
-  // Receives changes until the connection ends. `request` then says where the next one continues.
+  // Receives changes until the connection closes, updating `request` so that the next watch resumes there.
   async function follow(request, end) {
     const changes = stream("/v3/watch", { create_request: request }, { signal: end });
     for await (const { header, created, compact_revision: oldest, events = [] } of changes) {
@@ -137,7 +137,7 @@ export function show(root, { path, signal }) {
     pause.textContent = pause.ariaPressed === "true" ? "Continue" : "Pause";
     draw();
   };
-  // For F5, Back and links
+  // Stores the fields in the URL, so that reloading, going back and links work.
   function noteAddress() {
     const [start, text] = [prefix, filter].map((it) => toPath(fromText(it.control.value)));
     history.replaceState(null, "", `#/watch/${start}${text && FILTER + text}`);

@@ -185,7 +185,6 @@ class StateCheck:
         self._compare_with_earlier_run()
 
     def _count(self, answer: _Answer) -> None:
-        differed = self.states_differ
         answers = self._answers.setdefault(answer.question, {})
         answers[answer.server_id] = answer
         for question in sorted(self._answers)[:-2]:
@@ -200,8 +199,8 @@ class StateCheck:
             return
         if len(answers) > 1:
             self._suspects.difference_update(answers)
-        if differed and not self.states_differ:
-            self._logged.clear()  # The next difference is news again.
+        if STATES_DIFFER in self._logged and not self.states_differ:
+            self._logged.clear()  # Log the next divergence too.
         if len({it.state.ordered for it in answers.values()}) > 1:
             self._log_once(
                 logging.WARNING,

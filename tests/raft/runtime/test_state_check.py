@@ -215,16 +215,25 @@ async def test_swapped_values_are_reported_each_time_until_the_server_is_repaire
 
 @pytest.mark.slow
 @virtual_time
-async def test_removal_of_the_diverged_server_clears_the_report() -> None:
+async def test_removal_of_the_diverged_server_ends_the_incident(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
     programs = iter([STATE, STATE, SWAPPED])
     async with Cluster(lambda: next(programs)(), **CALM) as cluster:
         await asyncio.sleep(30)
         await cluster.servers[3].read_barrier()
         await cluster.stop(3)
+        await asyncio.sleep(200)
         assert cluster.servers[1].status().states_differ
         await cluster.servers[1].remove_server(3)
-        await asyncio.sleep(100)
+        await asyncio.sleep(30)
         assert not cluster.servers[1].status().states_differ
+        caplog.clear()
+        await add_reader(cluster, SWAPPED)
+        await asyncio.sleep(30)
+        # The new server also reads the first incident in the log.
+        assert caplog.text.count(DIFFER) == 4
+        await stop_all(cluster)
 
 
 @pytest.mark.parametrize(
@@ -278,8 +287,9 @@ async def test_commands_during_a_check_cause_no_false_alarm(
         await stop_all(cluster)
 
 
+@pytest.mark.slow
 @virtual_time
-async def test_pause_grows_with_the_cost_of_a_check(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_pause_follows_the_cost_of_a_check(monkeypatch: pytest.MonkeyPatch) -> None:
     loop = asyncio.get_running_loop()
     run_in_executor = loop.run_in_executor
     captured_at: list[float] = []
@@ -303,3 +313,7 @@ async def test_pause_grows_with_the_cost_of_a_check(monkeypatch: pytest.MonkeyPa
         monkeypatch.undo()
         first, second = captured_at
         assert 100 <= second - first < 103
+        for _ in range(25):
+            await cluster.servers[1].propose(b"")
+            await asyncio.sleep(5)
+        assert captured_at[-1] - captured_at[-2] < 12

@@ -180,6 +180,9 @@ AMBIGUOUS_SETS: list[Callable[[list[str], int], list[bytes]]] = [
         as_json({"part": at, "items": dict.fromkeys(it, 1)})
         for at, it in enumerate(batches(names, size))
     ],
+    lambda names, size: [
+        as_json(dict.fromkeys(it, value)) for value in (1, 2) for it in batches(names, size)
+    ],
     lambda names, size: [pickle.dumps(set(it), protocol=2) for it in batches(names, size)],
     lambda names, size: [pickle.dumps(SimpleNamespace(names=it)) for it in batches(names, size)],
 ]

@@ -10,6 +10,7 @@ from ssl import SSLContext
 from raft.codec import unpack
 from raft.errors import CorruptRecord, PeerRejected
 from raft.messages import Envelope, Heartbeat, InstallSnapshot
+from raft.testing.network import Host, MemoryNetwork
 from raft.transport import Transport, Tuning
 from raft.transport.addresses import close_ports
 from raft.transport.handshake import ACCEPTED, MAGIC, Hello, encode_answer
@@ -176,7 +177,10 @@ class Member:
         server_tls: SSLContext | None = None,
         client_tls: SSLContext | None = None,
         command_version: int = 0,
+        network: MemoryNetwork | None = None,
     ) -> None:
+        """With a `network`, the member runs in virtual time instead of on loopback."""
+        self._host = network and Host(network, member_id)
         self.member_id = member_id
         # The peers that have said their command versions.
         self.introduced: list[int] = []
@@ -212,6 +216,7 @@ class Member:
             tuning=self._tuning,
             server_tls=self._server_tls,
             client_tls=None if self._client_tls is None else lambda: self._client_tls,
+            network=self._host,
         )
 
     @property
@@ -228,7 +233,8 @@ class Member:
         return [e.message.commit for e in self.envelopes if isinstance(e.message, Heartbeat)]
 
     async def start(self) -> None:
-        self.addresses = await self.transport.start([("127.0.0.1", 0)])
+        port = self.member_id if self._host else 0
+        self.addresses = await self.transport.start([("127.0.0.1", port)])
 
     async def restart(self) -> None:
         """Begin anew on the same port, after `transport.stop`, knowing no peer."""

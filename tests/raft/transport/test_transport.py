@@ -342,22 +342,6 @@ def test_stream_shorter_than_a_tick_counts_as_a_failure(run: Run) -> None:
     run(scenario())
 
 
-def test_idle_connection_is_kept_by_empty_frames(run: Run) -> None:
-    async def scenario() -> None:
-        tuning = replace(QUICK, tick_seconds=0.01, silent_ticks=10)
-        a, b = Member(1, tuning=tuning), Member(2, tuning=tuning)
-        async with cluster(a, b):
-            since = a.transport.active_since(2)
-            ages = [stream.age_ticks for stream in a.transport._local.streams]
-            await until(
-                lambda: all(s.age_ticks > max(ages) + 20 for s in a.transport._local.streams)
-            )
-            assert a.transport.active_since(2) == since
-            assert a.envelopes == b.envelopes == []
-
-    run(scenario())
-
-
 def test_unknown_peer_is_dialed_at_the_urls_it_gave(run: Run) -> None:
     """A follower with an old log must answer a leader that it does not know yet."""
 

@@ -1,0 +1,104 @@
+"""Timeouts, retries and reports work again after each recovery. These tests use virtual time."""
+
+import asyncio
+from dataclasses import replace
+
+import pytest
+
+from raft.codec import encode_envelopes
+from raft.testing import virtual_time
+from raft.testing.network import Host, MemoryNetwork
+from raft.transport import Tuning
+from raft.transport.connection import dial
+from tests.raft.transport.members import Member, cluster, heartbeat, hello, install
+
+TUNING = Tuning(last_backoff_seconds=30)
+
+
+def pair(tuning: Tuning = TUNING) -> tuple[Member, Member, MemoryNetwork]:
+    network = MemoryNetwork(1)
+    a, b = (Member(it, tuning=tuning, network=network) for it in (1, 2))
+    return a, b, network
+
+
+@virtual_time
+async def test_idle_connection_is_kept_and_a_silent_one_is_closed_each_time() -> None:
+    a, b, network = pair(Tuning())
+    async with cluster(a, b):
+        for count in (1, 2):
+            since = a.transport.active_since(2)
+            await asyncio.sleep(3 * TUNING.silent_ticks)
+            assert a.transport.active_since(2) == since
+            network.partition([[1]])
+            await asyncio.sleep(TUNING.silent_ticks + 2)
+            assert a.unreachable == [2] * count
+            network.partition([])
+            await a.reach(b)
+        assert a.envelopes == b.envelopes == []
+
+
+@virtual_time
+async def test_each_outage_is_logged_and_starts_with_a_short_backoff(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    a, b, _ = pair()
+    async with cluster(a, b):
+        for count, (down_seconds, wait_seconds) in enumerate([(60, 31), (0.1, 0.5)] * 2, 1):
+            await b.transport.stop()
+            await asyncio.sleep(down_seconds)
+            assert caplog.text.count("no connection with 2") == count
+            await b.restart()
+            await asyncio.sleep(wait_seconds)
+            assert a.transport.active_since(2) is not None
+            await asyncio.sleep(2 * TUNING.tick_seconds)
+
+
+@virtual_time
+async def test_each_overflow_of_the_send_buffer_is_reported() -> None:
+    a, b, _ = pair(replace(TUNING, max_buffer_bytes=100))
+    async with cluster(a, b):
+        for count in (1, 2):
+            for _ in range(50):
+                a.transport.send([heartbeat(1, 2)])
+            await asyncio.sleep(0.5)
+            assert a.unreachable == [2] * count
+
+
+@virtual_time
+async def test_same_snapshot_is_sent_again_after_each_failure() -> None:
+    a, b, _ = pair()
+    async with cluster(a, b):
+        for error in [OSError("disk full"), None] * 2:
+            b.disk.commit_error = error
+            a.transport.send([install(1, 2)])
+            await asyncio.sleep(5)
+        assert a.snapshots == [(2, False), (2, True)] * 2
+
+
+@virtual_time
+async def test_snapshot_that_slows_to_a_trickle_after_a_fast_start_is_aborted() -> None:
+    _, b, network = pair(replace(TUNING, stall_seconds=2.5, least_stall_bytes=30))
+    announced = hello()._replace(snapshot=encode_envelopes([install(1, 2)]))
+    async with cluster(b):
+        connection = await dial(b.url, announced, tls=None, network=Host(network, 1))
+        for piece_bytes, aborted in ((15, 0), (1, 1)):
+            for _ in range(9):
+                connection.write_frame(bytes(piece_bytes))
+                await asyncio.sleep(1)
+            assert b.disk.aborted == aborted
+        connection.close()
+
+
+@virtual_time
+async def test_refusal_is_logged_again_after_a_successful_connection(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    a, b, network = pair()
+    foreign = Member(3, tuning=TUNING, cluster_id=7, network=network)
+    async with cluster(a, b, foreign, connect=False):
+        foreign.add(b)
+        await asyncio.sleep(5)
+        assert caplog.text.count("refused a connection") == 1
+        a.add(b)
+        await asyncio.sleep(TUNING.last_backoff_seconds)
+        assert caplog.text.count("refused a connection") == 2

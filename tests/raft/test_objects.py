@@ -515,3 +515,52 @@ async def test_write_is_reported_as_dropped_only_if_every_attempt_was(
         with pytest.raises(raft.ProposalDropped if unknown_at is None else raft.OutcomeUnknown):
             await Counter(cluster.servers[1], "visits").add(1, timeout=1)
         assert len(attempts) > 2
+
+
+@virtual_time
+async def test_lock_is_renewed_after_each_failed_renewal(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def fail(command: bytes, timeout: float) -> None:
+        raise raft.ProposalDropped("no leader")
+
+    async with Cluster(Objects, 1, heartbeat_seconds=1) as cluster:
+        lock = Lock(cluster.servers[1], "job", seconds=60)
+        async with lock:
+            for _ in range(2):
+                with monkeypatch.context() as outage:
+                    outage.setattr(cluster.servers[1], "propose", fail)
+                    await asyncio.sleep(35)
+                await asyncio.sleep(30)
+                assert lock.is_held
+
+
+@virtual_time
+async def test_write_is_not_retried_once_its_first_attempt_may_be_forgotten(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """The state remembers a token for 60 seconds, so a later attempt could be applied twice."""
+    clock = asyncio.get_running_loop().time
+
+    async def fail(command: bytes, timeout: float) -> None:
+        await asyncio.sleep(timeout)
+        raise raft.OutcomeUnknown("the leader has changed")
+
+    async with Cluster(Objects, 1, heartbeat_seconds=1) as cluster:
+        monkeypatch.setattr(cluster.servers[1], "propose", fail)
+        began_at = clock()
+        with pytest.raises(raft.OutcomeUnknown):
+            await Counter(cluster.servers[1], "visits").add(1, timeout=100)
+        assert clock() - began_at == pytest.approx(40, abs=1)
+
+
+def test_tokens_and_locks_expire_exactly_on_time() -> None:
+    objects = Objects()
+
+    def apply(seconds: int, *command: object) -> Any:
+        return objects.apply(json.dumps(command).encode(), raft.Context(seconds + 1, seconds))
+
+    assert apply(0, "a", "lock", "job", "ann", 60)
+    assert not apply(59, "b", "lock", "job", "bob", 60)
+    assert apply(60, "c", "lock", "job", "bob", 60)
+    assert apply(60, "a", "lock", "job", "ann", 60) == 1
+    apply(61, "d", "add", "visits", 1)
+    assert apply(61, "a", "lock", "job", "ann", 60) == 0

@@ -25,14 +25,15 @@ def test_transferee_is_asked_when_it_has_the_whole_log() -> None:
     assert TimeoutNow() in [it.message for it in leader.receive(2, AppendResponse(3))]
 
 
-def test_transfer_is_cancelled_after_an_election_timeout() -> None:
+def test_each_transfer_is_cancelled_after_an_election_timeout() -> None:
     leader = make_followed_leader()
-    transfer(leader, 2)
-    leader.receive(3, HeartbeatResponse(0))
-    leader.tick(9)
-    assert leader.core.status().transferee == 2
-    leader.tick(1)
-    assert leader.core.status().transferee == 0
+    for _ in range(2):
+        transfer(leader, 2)
+        leader.receive(3, HeartbeatResponse(0))
+        leader.tick(9)
+        assert leader.core.status().transferee == 2
+        leader.tick(1)
+        assert leader.core.status().transferee == 0
 
 
 def test_transfer_to_another_server_replaces_the_first() -> None:

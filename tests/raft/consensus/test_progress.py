@@ -38,6 +38,25 @@ def test_replication_pauses_at_the_limit_of_messages() -> None:
     assert progress.paused
 
 
+def test_replication_pauses_each_time_it_reaches_exactly_the_limit_of_bytes() -> None:
+    progress = replicating()
+    for index in (11, 13):
+        progress.sent_entries(index, 99)
+        assert not progress.paused
+        progress.sent_entries(index + 1, 1)
+        assert progress.paused
+        progress.acknowledged(index + 1)
+
+
+def test_rejection_discards_what_the_follower_had_only_in_memory() -> None:
+    progress = replicating()
+    progress.sent_entries(15, 1)
+    progress.received(15)
+    assert progress.rejected(15, 11)
+    progress.become_probe()
+    assert progress.next_index == 11
+
+
 def test_replication_pauses_at_the_limit_of_bytes() -> None:
     """The last message may exceed the limit. One that is acknowledged frees only its own bytes."""
     progress = replicating()

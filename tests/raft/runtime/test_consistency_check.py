@@ -77,6 +77,30 @@ async def test_changed_program_is_also_noticed_beside_release_1_1(
 
 
 @virtual_time
+async def test_tie_stops_nobody_beside_release_1_1_and_is_compared_again(
+    caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(StateCheck, "ask", lambda _: None)
+    programs = iter([Counter, Doubled, Counter, Doubled])
+    async with Cluster(
+        lambda: next(programs)(), 2, heartbeat_seconds=1, timeout_seconds=60
+    ) as cluster:
+        for server_id in (1, 2):
+            await restart_as(cluster, server_id, Release.VERSIONS)
+        compared = set()
+        for _ in range(2):
+            await cluster.servers[1].propose(b"1")
+            await asyncio.sleep(12)
+            for server in cluster.servers.values():
+                await server.read_barrier()
+            compared.add(cluster.servers[1]._find_run()._check._compared)
+        assert len(compared) == 2
+        assert "the states of the servers differ" in caplog.text
+        for server_id in (1, 2):
+            await cluster.stop(server_id)
+
+
+@virtual_time
 async def test_leader_compares_the_states_after_many_commands(
     caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -277,3 +277,18 @@ def test_read_from_callback_of_read_is_answered():
     world.driver.read_index(lambda: inner.extend(ask(world)))
     world.pump()
     assert inner == [2]
+
+
+def test_each_backlog_is_applied_in_steps_without_further_input():
+    world = World(1, max_apply_bytes=1).lead()
+    steps = []
+    world.driver.run_soon = steps.append
+    for _ in range(2):
+        for _ in range(5):
+            world.core.propose(b"x")
+        world.pump()
+        world.complete()
+        assert world.core.applied_index < world.core.log.last_index
+        while steps:
+            steps.pop()()
+        assert world.core.applied_index == world.core.log.last_index

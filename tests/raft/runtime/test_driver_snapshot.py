@@ -1,5 +1,6 @@
 """The driver saves and restores snapshots, and compacts the log."""
 
+import logging
 from itertools import pairwise
 
 import pytest
@@ -138,6 +139,21 @@ def test_retained_log_is_limited_by_the_size_of_the_snapshot(
     world.driver.extra_retained_bytes = 25_000
     bases = [write_and_snapshot(world, 10_000) for _ in range(retained + 1)]
     assert bases == [3] * retained + [world.core.log.last_index]
+
+
+def test_abandoned_snapshots_are_logged_once_per_incident(caplog: pytest.LogCaptureFixture):
+    world = World(1).lead()
+    world.driver._log = logging.getLogger(__name__)
+    for count in (1, 2):
+        world.propose()
+        world.complete()
+        for _ in range(2):
+            assert world.driver.save_snapshot()
+            world.saves.clear()
+            world.give_up_save()
+        assert caplog.text.count("abandoned the snapshot") == count
+        assert world.driver.save_snapshot()
+        world.finish_save()
 
 
 META = SnapshotMeta(9, 1, Configuration(voters=(1, 2, 3)))

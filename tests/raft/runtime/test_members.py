@@ -173,6 +173,21 @@ async def test_impossible_removals_are_refused_at_once() -> None:
 
 
 @virtual_time
+async def test_refusal_is_no_longer_named_once_the_server_is_reachable() -> None:
+    async with Cluster(Counter, 2) as cluster:
+        run = cluster.servers[1]._find_run()
+        for _ in range(2):
+            await cluster.stop(2)
+            await cluster.start(2, cluster_id=7)
+            await asyncio.sleep(2)
+            assert "cluster" in run.hint()
+            await cluster.stop(2)
+            await cluster.start(2, cluster_id=run._settings.cluster_id)
+            await asyncio.sleep(2)
+            assert run.hint() == ""
+
+
+@virtual_time
 async def test_server_can_remove_itself_although_others_know_it_first() -> None:
     async with Cluster(Counter) as cluster:
         leader = await cluster.leader()

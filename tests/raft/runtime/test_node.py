@@ -28,6 +28,7 @@ from raft.messages import (
 )
 from raft.runtime.disk_threads import DiskThread
 from raft.storage.snapshots import read_snapshot
+from raft.testing import virtual_time
 from tests.raft.runtime.node_world import TICK_SECONDS, TIMEOUT_SECONDS, ShiftedLoop, World
 from tests.virtual_time import no_loose_errors
 
@@ -364,6 +365,29 @@ async def test_stopped_node_refuses_requests_and_ignores_events(tmp_path: Path):
     node.report_snapshot(2, delivered=True)
     await asyncio.sleep(0)
     assert (node.core.term, world.machine.applied) == (2, [])
+
+
+@pytest.mark.parametrize("recovery", ["delivery", "new connection"])
+@virtual_time
+async def test_delay_after_failed_snapshots_doubles_and_resets_on_recovery(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, recovery: str
+):
+    world = World(tmp_path, voters=(1, 2))
+    node, retries = world.node, asyncio.Queue[bool]()
+    monkeypatch.setattr(node, "_end_snapshot", lambda _, delivered: retries.put_nowait(delivered))
+    for _ in range(2):
+        for seconds in (0.1, 0.2, 0.4, 0.8, 1.6, 3.2, 6.4, 12.8, 25.6, 30, 30):
+            failed_at = world.loop.time()
+            node.report_snapshot(2, delivered=False)
+            assert not await retries.get()
+            assert world.loop.time() - failed_at == pytest.approx(seconds)
+        if recovery == "delivery":
+            node.report_snapshot(2, delivered=True)
+        else:
+            node.report_snapshot(2, delivered=False)
+            node.report_reachable(2)
+        assert retries.get_nowait() == (recovery == "delivery")
+    await node.stop()
 
 
 @in_loop

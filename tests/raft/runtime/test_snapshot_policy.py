@@ -6,6 +6,7 @@ from typing import Any
 
 from raft import ProposalDropped
 from raft.runtime.server_snapshots import ServerSnapshots
+from raft.runtime.snapshot_policy import RETRY_SECONDS
 from raft.testing import Cluster, virtual_time
 from tests.raft.runtime.applications import Counter
 
@@ -31,6 +32,28 @@ async def test_full_disk_leads_to_a_snapshot_which_frees_the_log() -> None:
     core.disk_full = True
     await asyncio.sleep(6)
     assert len(saved) == 1
+
+
+@virtual_time
+async def test_each_abandoned_snapshot_delays_the_next_attempt() -> None:
+    attempts: list[Any] = []
+    core = SimpleNamespace(
+        applied_index=6, snapshot_index=5, disk_full=True, log=SimpleNamespace(size_since=int)
+    )
+    node: Any = SimpleNamespace(core=core, save_snapshot=attempts.append)
+    state: Any = SimpleNamespace(
+        is_behind=False, is_capturing=False, expected_bytes=0, capture_problem=""
+    )
+    policy = ServerSnapshots(node, state, max_entries=100, max_bytes=100)
+    for count in range(2):
+        policy.on_given_up()
+        await asyncio.sleep(RETRY_SECONDS - 1)
+        policy.on_applied()
+        await asyncio.sleep(0.5)
+        assert len(attempts) == count
+        await asyncio.sleep(1)
+        assert len(attempts) == count + 1
+    policy.stop()
 
 
 @virtual_time

@@ -51,6 +51,22 @@ def test_batch_without_room_can_be_retried(tmp_path: Path, number: int) -> None:
     assert (image.entries, image.hard_state) == (first + second.entries, second.hard_state)
 
 
+def test_retried_batch_ends_each_shortage(tmp_path: Path) -> None:
+    files = FullFiles()
+    wal = Wal.create(files, tmp_path, b"me", SEGMENT)
+    for index in (1, 2):
+        batch = Batch(None, entries(index, 1, 2 * SEGMENT), HardState(1, 1, 0))
+        files.errno = errno.ENOSPC
+        with pytest.raises(NoRoom):
+            wal.write(batch)
+        assert not wal.make_room()
+        files.errno = 0
+        wal.write(batch)
+        assert wal._missing_bytes == 0
+    wal.close()
+    assert len(load(tmp_path).entries) == 2
+
+
 def test_write_after_io_error_is_refused(tmp_path: Path) -> None:
     files = FullFiles()
     wal = Wal.create(files, tmp_path, b"me", SEGMENT)

@@ -303,8 +303,8 @@ class Membership:
             raise IdExists(new_id)
         log.log(
             NOTICE,
-            "member %x (%s) starts without data: member %x takes its place, and gets its vote when"
-            " it has a copy",
+            "member %x (%s) starts without data: member %x replaces it, and becomes a voter once"
+            " it has caught up",
             replaced,
             old.name or "new",
             new_id,

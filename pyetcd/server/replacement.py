@@ -199,7 +199,7 @@ class OwnVote:
     def _on_answered(self, result: Result) -> None:
         server = self._server
         if result is None:
-            log.info("member %x has a copy of the data, and a vote", server.member_id)
+            log.info("member %x has caught up and is now a voter", server.member_id)
             return
         if isinstance(result, LearnerNotReady):
             server.call_later(VOTE_SECONDS, self.ask)

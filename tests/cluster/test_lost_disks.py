@@ -28,7 +28,7 @@ pytestmark = [
 
 log = logging.getLogger(__name__)
 
-VOTES = "has a copy of the data, and a vote"
+VOTES = "has caught up and is now a voter"
 
 
 class AutoCluster(Cluster):

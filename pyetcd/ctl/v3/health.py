@@ -53,7 +53,8 @@ def _best_verdict(settings: Settings) -> dict[str, Any]:
     if verdicts:
         return max(verdicts, key=_credibility)
     reasons = (
-        f"{url} gives no verdict; for etcd and pyetcd 1.1, use pyetcdctl endpoint health --cluster"
+        f"{url} serves no health report; for etcd and pyetcd 1.1, use"
+        " pyetcdctl endpoint health --cluster"
         if isinstance(error, NotEtcd)
         else describe(error)
         for url, error in errors.items()

@@ -473,6 +473,11 @@ def test_user_of_the_image_is_a_number() -> None:
     assert f"--uid {user} --gid {group} pyetcd" in text
 
 
+def test_manual_stays_short_enough_to_read() -> None:
+    words = sum(len(path.read_text().split()) for path in (ROOT / "docs").glob("*.md"))
+    assert words <= 41_500, "cut as many words from docs as you have added"
+
+
 def test_index_leads_to_every_page() -> None:
     index = (ROOT / "docs" / "index.md").read_text()
     pages = {path.name for path in (ROOT / "docs").glob("*.md")}

@@ -89,7 +89,7 @@ def test_health_and_speed_fit_a_laptop_and_so_do_the_steps_of_an_election(etcd_c
 
     page.get_by_text("healthy").nth(2).wait_for()
     assert page.get_by_text(VERSION, exact=True).count() == 3
-    for text in ("healthy", "Time of a write", "None since the members have started"):
+    for text in ("healthy", "Write latency", "None since the members started"):
         assert_visible(page.get_by_text(text).last)
     assert not page.get_by_text("Election").is_visible()
     etcd_cluster.leader.kill()
@@ -179,7 +179,7 @@ def test_number_of_waiting_writes_is_inside_the_drawing(etcd_cluster, page):
 def test_page_says_what_a_slow_request_waited_for(etcd_cluster, page):
     leader = etcd_cluster.wait_leader()
     page.goto(f"{leader.url}/ui/")
-    page.get_by_text("none since the members have started").wait_for()
+    page.get_by_text("none since the members started").wait_for()
     with ThreadPoolExecutor() as threads:
         followers = etcd_cluster.followers
         for follower in followers:

@@ -68,7 +68,7 @@ def test_user_chooses_between_two_changes_of_a_key(etcd, page):
         page.get_by_label("Value", exact=True).fill("mine")
         put(etcd, "color", theirs)
         page.get_by_role("button", name="Save").click()
-        page.get_by_text("Somebody else has changed this key").wait_for()
+        page.get_by_text("Someone else has changed this key").wait_for()
         assert page.get_by_text(f"- {theirs}").is_visible()
         assert page.get_by_text("+ mine").is_visible()
         page.get_by_role("button", name=choice).click()
@@ -95,7 +95,7 @@ def test_changes_of_two_people_are_both_saved(etcd, page):
     edit(page, '{\n  "port": 80,\n  "debug": true\n}')
     put(etcd, "shop", '{"port":81,"debug":false}')
     page.get_by_label("Value", exact=True).press("Control+s")
-    page.get_by_text("It now has both changes").wait_for()
+    page.get_by_text("Both changes were saved").wait_for()
     assert get(etcd, "shop") == '{"port":81,"debug":true}'
 
 
@@ -105,7 +105,7 @@ def test_overlapping_change_keeps_the_other_changes_of_both(etcd, page):
     edit(page, "a\nmine\nc")
     put(etcd, "list", "a\ntheirs\nother")
     page.get_by_role("button", name="Save").click()
-    page.get_by_text("Somebody else has changed this key").wait_for()
+    page.get_by_text("Someone else has changed this key").wait_for()
     assert get(etcd, "list") == "a\ntheirs\nother"
     page.get_by_role("button", name="Save my version").click()
     page.get_by_role("button", name="Edit").wait_for()
@@ -231,14 +231,14 @@ def test_search_finds_parts_and_values_and_links_lead_to_it(etcd, page):
     page.goto(f"{etcd.url}/ui/#/keys")
     page.get_by_label("Search keys").fill("*cart*json")
     page.get_by_text("1 key with").wait_for()
-    page.get_by_label("In values, too").check()
+    page.get_by_label("Also search values").check()
     page.get_by_text("2 keys with").wait_for()
     page.reload()
     option = page.get_by_role("option", name="/shop/prices")
     option.locator(".excerpt", has_text="cart of JSON").locator("mark", has_text="JSON").wait_for()
     option.click()
     page.locator("pre", has_text="cart of JSON").wait_for()
-    assert page.get_by_label("In values, too").is_checked()
+    assert page.get_by_label("Also search values").is_checked()
 
 
 def test_newest_change_is_undone_where_it_is_shown(etcd, page):
@@ -309,11 +309,11 @@ def test_v2_key_keeps_its_ttl_when_it_is_changed(etcd, page):
     page.get_by_label("Value", exact=True).fill("blue")
     page.get_by_role("button", name="Save").click()
     page.get_by_text("blue").wait_for()
-    page.get_by_text("ends in 8 min").wait_for()
+    page.get_by_text("expires in 8 min").wait_for()
     # v2 keys have none.
     assert not page.get_by_role("heading", name="History").is_visible()
     page.get_by_role("button", name="Delete", exact=True).click()
-    page.get_by_text("nobody can restore it").wait_for()
+    page.get_by_text("it cannot be restored").wait_for()
     page.get_by_role("dialog").get_by_role("button", name="Delete").click()
     page.get_by_text("This key does not exist").wait_for()
 
@@ -411,7 +411,7 @@ def test_user_sees_only_the_keys_of_his_role(etcd, page):
     page.get_by_label("Search keys").fill("color")
     page.get_by_text("1 key with").wait_for()
     page.get_by_role("navigation").get_by_role("link", name="Watch").click()
-    page.get_by_text("Type the beginning of keys that it may read").wait_for()
+    page.get_by_text("Enter a prefix that you can read").wait_for()
     page.get_by_label("Keys that begin with").fill("/app/")
     page.get_by_label("Keys that begin with").press("Enter")
     page.get_by_text("Waiting for changes").wait_for()

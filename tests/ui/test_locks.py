@@ -21,7 +21,7 @@ def end_lock(etcd, name) -> str:
 
 def test_view_shows_who_owns_a_lock_and_who_waits(etcd, page):
     page.goto(f"{etcd.url}/ui/#/locks")
-    page.get_by_text("Nobody owns a lock").wait_for()
+    page.get_by_text("There are no active locks").wait_for()
     is_done = Event()
 
     def work(program):
@@ -41,12 +41,12 @@ def test_view_shows_who_owns_a_lock_and_who_waits(etcd, page):
     assert "127.0.0.1:" in items[1]
     page.get_by_role("button", name="Release backup").click()
     page.get_by_role("dialog").get_by_role("button", name="Release").click()
-    page.get_by_text("nobody waits").wait_for()
+    page.get_by_text("none waiting").wait_for()
     assert "second" in page.get_by_role("listitem").inner_text()
     is_done.set()
     for thread in threads:
         thread.join()
-    page.get_by_text("Nobody owns a lock").wait_for()
+    page.get_by_text("There are no active locks").wait_for()
 
 
 def test_key_of_an_ended_lock_returns_only_when_asked_and_is_shown_as_the_obstacle(etcd, page):
@@ -54,11 +54,11 @@ def test_key_of_an_ended_lock_returns_only_when_asked_and_is_shown_as_the_obstac
     page.goto(f"{etcd.url}/ui/#/keys")
     page.get_by_role("button", name="Deleted keys").click()
     deleted = page.get_by_role("option", name=key)
-    deleted.get_by_text("lease ended").wait_for()
+    deleted.get_by_text("lease gone").wait_for()
     assert deleted.get_by_role("button").count() == 0
     deleted.click()
     page.get_by_role("button", name="Restore", exact=True).click()
-    page.get_by_text("nobody else gets that meanwhile").wait_for()
+    page.get_by_text("no one else can acquire it").wait_for()
     assert get(etcd, key) is None
     page.get_by_role("button", name="Restore without lease").click()
     page.get_by_text("written once").wait_for()

@@ -81,8 +81,8 @@ def test_alarm_is_shown_until_somebody_ends_it(etcd, page):
     call(etcd.url, "maintenance/alarm", action="ACTIVATE", alarm="CORRUPT")
     page.goto(f"{etcd.url}/ui/")
     page.get_by_text("The data may be damaged").wait_for()
-    page.get_by_role("button", name="End alarm").click()
-    page.get_by_role("dialog").get_by_role("button", name="End alarm").click()
+    page.get_by_role("button", name="Clear alarm").click()
+    page.get_by_role("dialog").get_by_role("button", name="Clear alarm").click()
     page.get_by_text("The data may be damaged").wait_for(state="detached")
     assert "alarms" not in call(etcd.url, "maintenance/alarm")
 

@@ -184,7 +184,7 @@ def test_renamed_key_keeps_its_lease(etcd, page):
     for button in ("Preview rename", "Rename 1 key", "Open the new key"):
         page.get_by_role("button", name=button).click()
     page.get_by_role("heading", name="new").wait_for()
-    page.get_by_text("ends in 8 min").wait_for()
+    page.get_by_text("expires in 8 min").wait_for()
     assert (read(etcd, b"new"), read(etcd, b"old")) == ({b"new": b"it"}, {})
 
 
@@ -232,7 +232,7 @@ def test_import_that_fails_halfway_can_be_undone(etcd, page):
 
     page.route("**/v3/kv/txn", refuse_second_write)
     page.get_by_role("button", name="Write 150 keys").click()
-    page.get_by_text("Your user has no permission for this").wait_for()
+    page.get_by_text("You do not have permission to do this").wait_for()
     assert len(read(etcd, b"/app/")) == 100
     assert "may have been" not in page.get_by_text("100 of 150 keys written").inner_text()
     page.get_by_role("button", name="Undo").click()

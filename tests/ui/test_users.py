@@ -32,22 +32,22 @@ def test_new_user_can_log_in_and_sees_why_changes_are_refused(etcd, page):
     page.get_by_role("button", name="Edit alice").wait_for()
 
     page.get_by_role("button", name="Turn on").click()
-    page.get_by_label("Password of root").fill("root")
-    page.get_by_label("The same password again").fill("root")
+    page.get_by_label("Root password").fill("root")
+    page.get_by_label("Repeat the password").fill("root")
     page.get_by_role("dialog").get_by_role("button", name="Turn on").click()
     log_in(page, "alice", "secret")
-    page.get_by_text("You see only your own user").wait_for()
+    page.get_by_text("You can only see your own user").wait_for()
     assert not page.get_by_role("button", name="Add user").is_visible()
 
     page.get_by_role("link", name="Keys").click()
     page.get_by_role("button", name="New key").click()
     page.get_by_label("Key", exact=True).fill("other")
     page.get_by_role("button", name="Save").click()
-    page.get_by_role("alert").get_by_text("A user with the role root can grant it").wait_for()
+    page.get_by_role("alert").get_by_text("A user with the root role can grant it").wait_for()
     page.get_by_role("link", name="Cluster").click()
-    page.get_by_text("Only users with the role root change the members").wait_for()
+    page.get_by_text("Only users with the root role can change the members").wait_for()
     assert not page.get_by_role("button", name="Remove").is_visible()
-    page.get_by_text("Only users with the role root see this").nth(1).wait_for()
+    page.get_by_text("Only users with the root role can see this").nth(1).wait_for()
 
 
 def add_bob_after_login_has_expired(etcd, page):

@@ -10,7 +10,7 @@ const TEXTS = {
     "The keys have reached the quota, so the cluster refuses new ones. Delete keys, or restart all" +
     " members with a larger --quota-backend-bytes. The alarm then clears within 20 seconds.",
   CORRUPT:
-    "The data may be damaged, so the cluster refuses all changes. End the alarm when you have" +
+    "The data may be damaged, so the cluster refuses all changes. Clear the alarm once you have" +
     " checked the data.",
 };
 
@@ -32,9 +32,9 @@ const draw = (alarms) => replace(place, ...alarms.map(notice));
 function notice({ alarm, memberID }) {
   const end = () =>
     ask({
-      title: `End the alarm ${alarm}?`,
-      content: [h("p", {}, "It returns if its reason still exists.")],
-      action: "End alarm",
+      title: `Clear the ${alarm} alarm?`,
+      content: [h("p", {}, "It will be raised again if the cause persists.")],
+      action: "Clear alarm",
       async submit() {
         await call("/v3/maintenance/alarm", { action: "DEACTIVATE", alarm, memberID });
         readAgain();
@@ -45,8 +45,8 @@ function notice({ alarm, memberID }) {
     { className: "alarm row" },
     h("strong", {}, alarm),
     h("span", { className: "grow" }, TEXTS[alarm]),
-    ...(alarm === "NOSPACE" ? [h("a", { href: "#/keys/?all" }, "What takes the space?")] : []),
-    changeButton("End alarm", end),
+    ...(alarm === "NOSPACE" ? [h("a", { href: "#/keys/?all" }, "What is using the space?")] : []),
+    changeButton("Clear alarm", end),
   );
 }
 

@@ -7,17 +7,17 @@ const NO_MAJORITY = "there is no connection available";
 
 const TEXTS = {
   [PERMISSION_DENIED]:
-    "Your user has no permission for this. A user with the role root can grant it.",
+    "You do not have permission to do this. A user with the root role can grant it.",
   "etcdserver: authentication failed, invalid user ID or password": "Wrong name or password.",
   "auth: authentication failed, password was given for no password user":
     "This user has no password, and can log in only with a client certificate.",
   "etcdserver: authentication is not enabled": "Authentication is off: reload this page.",
-  "etcdserver: user name already exists": "There is a user with this name.",
-  "etcdserver: role name already exists": "There is a role with this name.",
+  "etcdserver: user name already exists": "A user with this name already exists.",
+  "etcdserver: role name already exists": "A role with this name already exists.",
   "etcdserver: user name not found": "There is no user with this name.",
   "etcdserver: role name not found": "There is no role with this name.",
   "etcdserver: invalid auth management":
-    "The user root and its role are needed while authentication is on.",
+    "The root user and its role are required while authentication is on.",
   "etcdserver: key is not provided": "Type a key.",
   "etcdserver: mvcc: required revision has been compacted":
     "This revision has been compacted, so it can no longer be read.",
@@ -29,7 +29,7 @@ const TEXTS = {
   "etcdserver: mvcc: database space exceeded":
     "The keys have reached the quota. Delete keys, or restart all members with a larger --quota-backend-bytes.",
   "etcdserver: corrupt cluster":
-    "The alarm CORRUPT is active, so the cluster refuses changes. End it after you have checked the data.",
+    "The CORRUPT alarm is active, so the cluster refuses changes. Clear it after you have checked the data.",
   "etcdserver: given member URLs are invalid":
     "Invalid peer URLs. Enter a URL such as http://10.0.0.4:2380",
   "etcdserver: Peer URLs already exists": "Another member has one of these URLs.",

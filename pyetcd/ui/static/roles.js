@@ -10,7 +10,7 @@ import { describeRange, prefixRange } from "./ranges.js";
 // The role with all permissions, and the user who must have it while authentication is on.
 export const ROOT = "root";
 
-export const ONLY_ROOT = "Only users with the role root see this.";
+export const ONLY_ROOT = "Only users with the root role can see this.";
 
 // Whether the user may see and change the members.
 export async function isRoot(signal) {

@@ -4,14 +4,14 @@ import { h } from "./dom.js";
 
 const TEXTS = {
   "/": "Search the keys",
-  "e": "Edit the key that is shown",
+  "e": "Edit the current key",
   "n": "Write a new key",
   "?": "Show this list",
 };
 const MORE = [
   ["↓ ↑ Enter", "Choose a key in the tree, or in the results of a search"],
   ["→ ←", "Open and close a folder"],
-  ["Ctrl S", "Save the value that you edit"],
+  ["Ctrl S", "Save the value being edited"],
   ["Esc", "Leave the editor, if nothing has changed"],
 ];
 const KEYS_VIEW = "#/keys";

@@ -5,8 +5,8 @@ import { encode } from "../api.js";
 
 const COMMANDS = {
   kill: ["Kill", "Kill the process, as in a crash"],
-  pause: ["Pause", "Stop the process, as an overloaded machine does"],
-  isolate: ["Isolate", "Unplug the cable to the other members"],
+  pause: ["Pause", "Suspend the process, as on an overloaded machine"],
+  isolate: ["Isolate", "Disconnect it from the other members"],
   start: ["Start", "Undo Kill, Pause or Isolate"],
 };
 const POLL_MILLISECONDS = 2000;

@@ -9,7 +9,7 @@ import { quote } from "../shell.js";
 import { NEW_MEMBER } from "./events.js";
 import { describe } from "./health.js";
 
-const EXAMPLE = "For example http://10.0.0.4:2380. Put commas between several URLs.";
+const EXAMPLE = "For example http://10.0.0.4:2380. Separate multiple URLs with commas.";
 const CERTIFICATES =
   "First issue a certificate for its address from the cluster's CA, and adjust the paths of the three files.";
 const OTHER_FLAGS = "Add any other flags that the existing members use.";
@@ -110,7 +110,7 @@ function promote({ id, name }) {
 function moveLeader({ id, name }, live) {
   ask({
     title: `Make ${name} the leader?`,
-    content: [h("p", {}, "Writes wait for a moment meanwhile.")],
+    content: [h("p", {}, "Writes pause briefly during the transfer.")],
     action: "Make leader",
     submit: () => {
       if (!live.leader) throw new ApiError("etcdserver: no leader");
@@ -130,7 +130,7 @@ function removeMember(member, live) {
   const warning = `${name} is running. The member that is not responding is ${silent.join(", ")}.`;
   const confirmation = [
     h("p", { className: "error" }, warning),
-    field(`Type ${name} to remove it all the same`, { name: "confirmed", required: true }),
+    field(`Type ${name} to remove it anyway`, { name: "confirmed", required: true }),
   ];
   ask({
     title: `Remove ${name} permanently?`,

@@ -17,11 +17,11 @@ const KEPT_MILLISECONDS = 20_000;
 const SIGNS_OF_LEADER = new Set(["Heartbeat", "Append", "CommitTo"]);
 
 // `make run` shows this until there is an election.
-const HINT = "Click Kill at the leader: the others elect a new one, and this page shows how, step by step.";
+const HINT = "Click Kill on the leader to see, step by step, how the others elect a new one.";
 const LESSON = [
   "A follower that hears no heartbeat asks the others whether they would vote for it.",
-  "If a majority would, it begins a new term and asks for their votes.",
-  "With the votes of a majority it leads, and all writes go through it.",
+  "If a quorum would, it starts a new term and asks for their votes.",
+  "Once a quorum has voted for it, it becomes the leader, and all writes go through it.",
 ];
 
 export class Elections {
@@ -100,7 +100,7 @@ export class Elections {
     const voters = this.#live.sorted.filter((member) => !member.isLearner);
     const name = (id) => this.#live.members.get(id)?.name ?? id;
     this.#chapters = chapters(steps, name, voters.length);
-    if (waiting > 0) this.#chapters.at(-1).text += ` Waiting writes can go on: ${waiting}.`;
+    if (waiting > 0) this.#chapters.at(-1).text += ` Pending writes that can now proceed: ${waiting}.`;
     const [first] = this.#chapters;
     const took = `The votes took ${preciseDuration(end - first.at)}`;
     const without = begin ? `, after ${preciseDuration(first.at - begin)} without a heartbeat` : "";

@@ -8,7 +8,7 @@ export function describe(live, member, buttons) {
   const { state } = member;
   if (stopped !== "running") return { role: "silent", label: stopped };
   // The member lost its disk and will be promoted automatically.
-  if (member.hasLostData) return { role: "connecting", label: "copies the data" };
+  if (member.hasLostData) return { role: "connecting", label: "copying data" };
   if (!live.isHeard(member)) {
     if (member.urls.length === 0) return { role: "unknown", label: "not started" };
     if (!live.isSettled) return { role: "connecting", label: "connecting" };

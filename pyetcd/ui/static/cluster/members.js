@@ -38,12 +38,12 @@ class Card {
   #buttons;
   #name = h("h3");
   #role = h("span", { className: "badge" });
-  #version = h("small", { className: "muted", title: "The release of pyetcd" });
+  #version = h("small", { className: "muted", title: "pyetcd version" });
   #health = h("p", {});
   #term = figure("The number of elections so far");
   #log = figure("The last entry of this member's log");
   #behind = figure("Entries that the leader has committed, and this member has not applied");
-  #disk = figure("The average time of the last writes to the disk");
+  #disk = figure("Average latency of recent disk writes");
   #watches = figure("The open watches of this member's clients");
   #address = h("span", { className: "grow muted small" });
   #changes = h("div", { className: "actions" });
@@ -93,7 +93,7 @@ class Card {
       this.#watches.textContent = state.watches.toLocaleString("en");
       this.#behind.textContent = behind.toLocaleString("en");
       const latency = this.#diskMilliseconds === null ? "–" : `${this.#diskMilliseconds.toFixed(1)} ms`;
-      this.#disk.textContent = state.diskFull ? "full" : state.diskStalled ? "hangs" : latency;
+      this.#disk.textContent = state.diskFull ? "full" : state.diskStalled ? "stalled" : latency;
     }
     const problem = problemOf(live, member, issues);
     const isUnknown = !live.isHeard(member) && !live.isSettled;

@@ -114,7 +114,7 @@ export function legend() {
     { className: "legend small muted" },
     entry("write", "writes"),
     entry("heartbeat", "heartbeats"),
-    entry("answer", "answers"),
+    entry("answer", "responses"),
     entry("ring", "time without a heartbeat"),
   );
 }

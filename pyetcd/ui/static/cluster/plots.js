@@ -13,7 +13,7 @@ export class Plots {
     new Plot("Writes", "/s"),
     new Plot("Reads", "/s"),
     new Plot("Watches", "open"),
-    new Plot("Time of a write", "ms"),
+    new Plot("Write latency", "ms"),
   ];
 
   constructor(live) {

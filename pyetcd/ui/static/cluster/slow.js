@@ -27,7 +27,7 @@ export function showSlowRequests({ live, signal }) {
     h("section", { className: `card ${name}` }, h("header", {}, h("h2", {}, title)), content);
   const cards = {
     requests: card("slow", "Slow requests", list),
-    leaders: card("leaders", "Latest leaders", leaders),
+    leaders: card("leaders", "Recent leaders", leaders),
   };
 
   async function read(previous) {
@@ -60,7 +60,7 @@ export function showSlowRequests({ live, signal }) {
       place.replaceChildren(...(rows.length ? rows : [h("li", { className: "muted" }, text)]));
     };
     fill(leaders, changes.slice(0, SHOWN).map((it) => drawLeader(it, live)), "No member has responded.");
-    fill(list, requests.slice(0, SHOWN).map(drawRequest), "None since the members have started.");
+    fill(list, requests.slice(0, SHOWN).map(drawRequest), "None since the members started.");
   }
 
   const readAgain = follow(cards.requests, { read, draw, seconds: 5, signal });
@@ -80,8 +80,8 @@ function drawLeader({ at, term, leader, name, seconds_without: seconds, reason, 
   const id = BigInt(leader).toString(16);
   const text =
     reason === FIRST
-      ? `leader of term ${term}, at least since ${member} has started`
-      : `leads since term ${term}, because ${reason}`;
+      ? `leader of term ${term}, at least since ${member} started`
+      : `leader since term ${term}, because ${reason}`;
   const without = seconds ? ` · no leader for ${preciseDuration(seconds * 1000)}` : "";
   return h(
     "li",

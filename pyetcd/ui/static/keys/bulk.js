@@ -77,7 +77,7 @@ export class BulkChange {
       throw error;
     } finally {
       const count = done === groups.length ? keys(done) : `${done.toLocaleString("en")} of ${keys(groups.length)}`;
-      const left = refused ? ` ${keys(refused)} left out, because somebody changed them in the meantime.` : "";
+      const left = refused ? ` ${keys(refused)} left out, because someone changed them in the meantime.` : "";
       const undo = ranges.map((range) => ({ ...range, only: [...revisions] }));
       const buttons = done ? [this.#button("Undo", () => this.revert(undo, "Redo")), ...links] : [];
       this.#show(`${count} ${verb}.${left}${doubt}`, buttons);

@@ -88,7 +88,7 @@ export function showEditor(root, { source, key = null, entry = null, folder = ""
     const text = toValue();
     if (isJson(original) && isValidJson(original) && !isValidJson(text) && confirmed !== text) {
       confirmed = text;
-      throw new ApiError("This is no longer valid JSON. To save it all the same, save again.");
+      throw new ApiError("This is no longer valid JSON. To save it anyway, save again.");
     }
     let value;
     for (;;) {
@@ -114,7 +114,7 @@ export function showEditor(root, { source, key = null, entry = null, folder = ""
       h("div", {}, h("h3", {}, title), drawDiff(theirs, mine, kinds));
     let text = "This key was deleted while you edited it. Do you want to keep it?";
     if (entry?.ttl !== undefined) text += " It would no longer expire.";
-    if (seen) text = "Somebody else has changed this key. Which version do you want to keep?";
+    if (seen) text = "Someone else has changed this key. Which version do you want to keep?";
     if (key === null) text = "This key exists. Which version do you want to keep?";
     const conflict = h(
       "div",
@@ -134,7 +134,7 @@ export function showEditor(root, { source, key = null, entry = null, folder = ""
         { className: "row" },
         h("button", { className: "primary", onclick: onSave }, "Save my version"),
         h("button", { onclick: () => close(target()) }, "Keep the cluster's version"),
-        h("button", { onclick: drawEditor }, "Edit mine further"),
+        h("button", { onclick: drawEditor }, "Keep editing mine"),
       ),
     );
     root.replaceChildren(conflict, problem);

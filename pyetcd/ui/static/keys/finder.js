@@ -10,7 +10,7 @@ import * as v3 from "./v3.js";
 const SEARCH_MILLISECONDS = 150;
 
 const ABOUT_DELETED =
-  "The keys that were deleted last. They can be restored until their history is compacted.";
+  "The most recently deleted keys. They can be restored until their history is compacted.";
 // The URL suffix for a search that includes values
 const VALUES = "?values";
 const NO_DELETED = "There are no deleted keys that can be restored.";
@@ -31,7 +31,7 @@ export class Finder {
     { "aria-pressed": false, onclick: () => this.#choose(true) },
     "Deleted keys",
   );
-  #values = checkbox("In values, too", { onchange: () => this.#updateSoon() });
+  #values = checkbox("Also search values", { onchange: () => this.#updateSoon() });
   #problem = errorLine();
   #message = h("p", { className: "muted small", role: "status" });
   #list = h("div", { className: "place" });

@@ -9,8 +9,8 @@ import { drawValue } from "./value.js";
 
 const SHOWN_VERSIONS = 50;
 const ABOUT_ENDED_LEASE =
-  "The lease of this key has ended. Without one, the key stays until somebody deletes it. If it belongs to a" +
-  " lock or an election, nobody else gets that meanwhile.";
+  "This key's lease no longer exists. Without a lease, the key stays until it is deleted. If it belongs to a" +
+  " lock or an election, no one else can acquire it until then.";
 
 export class History {
   #problem = errorLine();

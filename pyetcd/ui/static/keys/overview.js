@@ -14,7 +14,7 @@ import { aboutLeft } from "./v3.js";
 
 // The v2 API does not list hidden keys.
 const ABOUT_HIDDEN =
-  " Keys whose names begin with an underscore are hidden: they are deleted, too, and do not return.";
+  " Keys whose names begin with an underscore are hidden: they are deleted too, and Undo does not restore them.";
 
 const ABOUT_SIZES = "Sizes are memory use: the name and current value of each key, plus 200 bytes of overhead.";
 

@@ -14,7 +14,7 @@ import { drawTitle } from "./title.js";
 import { drawValue } from "./value.js";
 
 const ABOUT_DELETION = "You can restore it until its history is compacted.";
-const ABOUT_V2_DELETION = "The v2 API keeps no history, so nobody can restore it.";
+const ABOUT_V2_DELETION = "The v2 API keeps no history, so it cannot be restored.";
 
 // Shows a key until `signal` aborts. `onChange` is called after each change by the user, and `onRename` with
 // the name of a copy.
@@ -78,7 +78,7 @@ export function showKey(root, { source, key, signal, onChange, onRename }) {
 
   function afterEdit(_, value, isMerged) {
     isEditing = false;
-    if (isMerged) note.textContent = "Somebody else has changed this key meanwhile. It now has both changes.";
+    if (isMerged) note.textContent = "Someone else changed this key while you were editing it. Both changes were saved.";
     // Show the saved value right away, before the next poll returns it with its revision.
     if (value !== undefined) state = { ...state, entry: { ...state.entry, value } };
     drawContent();
@@ -96,7 +96,7 @@ export function showKey(root, { source, key, signal, onChange, onRename }) {
       async submit() {
         const isDeleted = await source.remove(key, state.entry?.revision ?? "0");
         afterChange();
-        if (!isDeleted) throw new ApiError("Somebody has changed this key meanwhile. Look at it first.");
+        if (!isDeleted) throw new ApiError("Someone has changed this key in the meantime. Review it before deleting it.");
       },
     });
   }
@@ -118,7 +118,7 @@ function describe({ entry, versions }) {
     `revision ${revision}`,
     version && `written ${version === "1" ? "once" : `${version} times`}`,
     size === 1 ? "1-byte value" : `${size.toLocaleString("en")}-byte value`,
-    ttl && `ends in ${duration(ttl)}`,
+    ttl && `expires in ${duration(ttl)}`,
     obstacle && `cannot be edited here, because it ${obstacle}`,
   ]
     .filter(Boolean)

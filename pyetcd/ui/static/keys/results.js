@@ -49,7 +49,7 @@ export function drawResults(rows, { text, onOpen, onRestore, signal }) {
       h("span", {}, ...name),
       ...(group ? [] : drawValueMatch(key)),
       ...(onRestore && origin ? [h("small", { className: "origin" }, origin)] : []),
-      ...(onRestore ? [lease ? h("small", {}, "lease ended") : button] : []),
+      ...(onRestore ? [lease ? h("small", {}, "lease gone") : button] : []),
     );
   };
   const choose = ({ key }) => {

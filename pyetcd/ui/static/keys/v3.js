@@ -135,7 +135,7 @@ export async function origins(range, first, last, signal) {
 
 // Returns when something was changed, and by whom, as text.
 export const originOf = ({ time, user, lease_ended: hasEnded }) =>
-  moment(time, hasEnded ? "its lease has ended" : user);
+  moment(time, hasEnded ? "its lease expired or was revoked" : user);
 
 const before = (revision) => String(BigInt(revision) - 1n);
 
@@ -194,5 +194,5 @@ export const isLiving = async (lease) => (await timeLeft(lease)) >= 0;
 export function aboutLeft(count) {
   if (!count) return "";
   const keys = count === 1 ? "1 key was" : `${count.toLocaleString("en")} keys were`;
-  return ` ${keys} not restored, because the lease has ended.`;
+  return ` ${keys} not restored, because the lease no longer exists.`;
 }

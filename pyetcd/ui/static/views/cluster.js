@@ -17,7 +17,7 @@ import { follow } from "../follow.js";
 import { isRoot } from "../roles.js";
 import { hasButtons } from "../settings.js";
 
-const ONLY_ROOT = "Only users with the role root change the members.";
+const ONLY_ROOT = "Only users with the root role can change the members.";
 
 // A heading for screen readers only
 const outline = (text) => h("h2", { className: "outline" }, text);

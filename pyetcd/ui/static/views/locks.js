@@ -11,8 +11,8 @@ import { memberUrls } from "../settings.js";
 import { duration } from "../time.js";
 
 const EMPTY =
-  "Nobody owns a lock, leads an election or waits for it. This view shows locks and elections of all" +
-  " clients that name their keys as etcd's own ones do.";
+  "There are no active locks or elections. This view shows locks and elections of all" +
+  " clients that name their keys the way etcd's own clients do.";
 const ABOUT_NEXT = "The next program in the queue then gets the lock.";
 const ABOUT_DELETION = `Without a lease, this key never expires. ${ABOUT_NEXT}`;
 const ABOUT_RELEASE = `${ABOUT_NEXT} Make sure that its owner has stopped, because it may not notice the loss.`;
@@ -61,7 +61,7 @@ function drawLock([name, candidates], onChange) {
   // Keys with any other name don't belong to a candidate in this queue.
   const isCandidate = ({ key, lease }) => lease && atob(key) === `${atob(name)}/${BigInt(lease).toString(16)}`;
   const number = candidates.filter((it, index) => index > 0 && isCandidate(it)).length;
-  const queue = number ? `${number.toLocaleString("en")} waiting` : "nobody waits";
+  const queue = number ? `${number.toLocaleString("en")} waiting` : "none waiting";
   const items = candidates.map((it, index) =>
     isCandidate(it) ? drawCandidate(it, index === 0, onChange) : drawBlocker(it, onChange),
   );

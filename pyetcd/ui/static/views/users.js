@@ -58,12 +58,12 @@ async function read(last, signal) {
 
 function authCard({ isEnabled, isComplete, users }, change) {
   if (!isComplete) {
-    const text = "You see only your own user. Users with the role root see and change all.";
+    const text = "You can only see your own user. Users with the root role can see and change all of them.";
     return h("p", { className: "notice" }, text);
   }
   const text = isEnabled
     ? "Authentication is on. Only users can read and change keys."
-    : "Authentication is off. Everybody who reaches this cluster can read and change all keys.";
+    : "Authentication is off. Anyone who can reach this cluster can read and change all keys.";
   const button = isEnabled
     ? dangerButton("Turn off", () => disable(change))
     : changeButton("Turn on", () => enable(users, change));
@@ -78,14 +78,14 @@ function enable(users, change) {
     title: "Turn authentication on",
     content: [
       h("p", {}, "The user root may do everything. Choose its password, and log in with it."),
-      field("Password of root", { name: "password", ...password }),
-      field("The same password again", { name: "again", ...password }),
+      field("Root password", { name: "password", ...password }),
+      field("Repeat the password", { name: "again", ...password }),
       h("p", { className: "muted small" }, v2),
     ],
     action: "Turn on",
     async submit(form) {
       const [password, again] = [form.get("password"), form.get("again")];
-      if (password !== again) throw new ApiError("The two passwords differ.");
+      if (password !== again) throw new ApiError("The passwords do not match.");
       await change(root ? "user/changepw" : "user/add", { name: ROOT, password });
       if (!root?.roles.includes(ROOT)) await change("user/grant", { user: ROOT, role: ROOT });
       await change("enable");
@@ -96,7 +96,7 @@ function enable(users, change) {
 function disable(change) {
   ask({
     title: "Turn authentication off?",
-    content: [h("p", {}, "Everybody who reaches this cluster can then read and change all keys.")],
+    content: [h("p", {}, "Anyone who can reach this cluster can then read and change all keys.")],
     action: "Turn off",
     isDangerous: true,
     submit: () => change("disable"),

@@ -18,7 +18,7 @@ const RETRY_MILLISECONDS = 1000;
 const TYPING_MILLISECONDS = 300;
 // Separates the two fields in the URL. "?" is escaped within each field.
 const FILTER = "?contains=";
-const DENIED = "Your user may not read all these keys. Type the beginning of keys that it may read.";
+const DENIED = "You do not have permission to read all of these keys. Enter a prefix that you can read.";
 
 export function show(root, { path, signal }) {
   let leave = new AbortController();
@@ -128,7 +128,7 @@ export function show(root, { path, signal }) {
     if (!isConnected) return;
     const changes = number === 1 ? "1 change" : `${number.toLocaleString("en")} changes`;
     status.textContent = number
-      ? `${changes} since this page began to watch`
+      ? `${changes} since this watch started`
       : "Waiting for changes …";
   }
 

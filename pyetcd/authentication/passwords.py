@@ -102,8 +102,6 @@ class Bcrypt:
 
 
 class _Check(NamedTuple):
-    """A password and the hash to compare it with."""
-
     password: bytes
     stored: str
     requester: Requester

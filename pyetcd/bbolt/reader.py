@@ -129,7 +129,6 @@ class Database:
         return _Page(kind, count, data)
 
     def _load_root(self, value: bytes) -> _Page:
-        """Return the root page of a bucket."""
         if len(value) < BUCKET.size:
             raise CorruptDatabase("a bucket has no root page")
         root, _ = BUCKET.unpack_from(value)
@@ -166,7 +165,6 @@ class Database:
 
 
 def _children(page: _Page) -> list[int]:
-    """Return the page numbers of a branch's children."""
     end = _end_of_items(page)
     return [number for _, _, number in BRANCH_ITEM.iter_unpack(page.data[PAGE.size : end])]
 

@@ -36,7 +36,6 @@ class Checks(NamedTuple):
     common_names: frozenset[str] = frozenset()
     # If not empty, the certificate must be valid for one of these hosts.
     hosts: frozenset[str] = frozenset()
-    # Serial numbers of revoked certificates.
     revoked: frozenset[int] = frozenset()
 
     def refusal(self, certificate: Certificate, serials: frozenset[int]) -> str:
@@ -106,7 +105,6 @@ class _Connection(ssl.SSLObject):
 
     # The buffer that the event loop sends after each handshake step
     outgoing: ssl.MemoryBIO
-    # The address of the other side.
     remote: str
     # The error with which this server rejected the client, once the alert has been sent
     _refusal: ssl.SSLError | None = None
@@ -198,7 +196,6 @@ def _reason(error: ssl.SSLError) -> str:
 
 
 def _refusing_side(error: ssl.SSLError, reason: str, other: str) -> str:
-    """Describe which side rejected the other."""
     if "alert" in reason:
         is_certificate = "certificate" in reason or "unknown ca" in reason
         return f"{other} refuses {'the certificate of ' if is_certificate else ''}this member"

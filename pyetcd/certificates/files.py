@@ -72,7 +72,6 @@ class TlsFiles(NamedTuple):
     # For outgoing connections, instead of `cert_file` and `key_file`.
     client_cert_file: str = ""
     client_key_file: str = ""
-    # The certificate revocation list
     crl_file: str = ""
     # If not empty, the other side's certificate needs one of these names.
     allowed_names: frozenset[str] = frozenset()

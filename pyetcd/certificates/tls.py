@@ -22,7 +22,6 @@ from pyetcd.certificates.self_signed import create_if_needed
 
 log = logging.getLogger(__name__)
 
-# Interval for checking the files for changes.
 RENEW_SECONDS: Final = 1.0
 # Interval between warnings about certificates that expire soon.
 REMIND_SECONDS: Final = 86400.0
@@ -175,7 +174,6 @@ class Certificates:
                 log.warning("%s %s: cannot read when it expires: %s", flag, path, error)
 
     def _remind(self) -> None:
-        """Warn about certificates that have expired or will expire soon."""
         now = datetime.now(UTC)
         advice = "replace the file, no restart is needed"
         if self._files.self_signed is not None:

@@ -186,7 +186,6 @@ class Settings:
         self.note(logging.WARNING, text, logger="pyetcd.cli")
 
     def _is_changed(self, name: str) -> bool:
-        """Return whether a flag differs from its default."""
         row = self.flags.get(name)
         return row is not None and self.values[name] != _value(row, row.default)
 

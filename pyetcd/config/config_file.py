@@ -133,7 +133,6 @@ def _pairs(mapping: yaml.MappingNode) -> dict[str, yaml.Node]:
 
 
 def _name_of(key: str) -> str:
-    """Normalize the name of a setting or section."""
     return key.strip().lower().replace("_", "-")
 
 

@@ -28,7 +28,6 @@ class Kind(Enum):
     LIMIT = auto()
     # A number with its unit, such as 10m.
     DURATION = auto()
-    # true or false
     SWITCH = auto()
     # Comma-separated URLs, which may include unix sockets
     URLS = auto()

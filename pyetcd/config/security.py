@@ -115,7 +115,6 @@ def read_tls_files(
 
 
 def _files(settings: Settings, prefix: str) -> TlsFiles:
-    """Return the values of the flags with this prefix."""
     port = "peer" if prefix else "client"
     return TlsFiles(
         cert_file=settings.text(f"{prefix}cert-file"),

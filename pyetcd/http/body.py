@@ -45,7 +45,6 @@ class ChunkedBody(Body):
     def __init__(self, limit: int) -> None:
         super().__init__(0)
         self._limit = limit
-        # An incomplete line.
         self._line = b""
         # The total size of the framing so far
         self._overhead = 0

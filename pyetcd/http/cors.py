@@ -133,8 +133,6 @@ def _is_own(origin: bytes, request: Request) -> bool:
 
 
 class _Site(NamedTuple):
-    """The parts of an origin."""
-
     scheme: str
     # "localhost" for all names and addresses of the loopback interface.
     host: str
@@ -165,7 +163,6 @@ def _is_known(host: str, hosts: frozenset[str], members: list[_Site]) -> bool:
 
 
 def _address(host: str) -> IPv4Address | IPv6Address | None:
-    """Parse a host as an IP address, or return None if it is a name."""
     try:
         return ip_address(host)
     except ValueError:

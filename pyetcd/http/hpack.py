@@ -280,7 +280,6 @@ class Decoder:
         self._shrink()
 
     def _shrink(self) -> None:
-        """Evict the oldest fields until the table fits its limit."""
         self._has_table_changed = True
         while self._table_bytes > self._limit:
             field = self._table.pop(0)
@@ -341,7 +340,6 @@ class Encoder:
 
 
 def _count_pseudo_fields(names: list[bytes]) -> int:
-    """Count the pseudo-headers, or return -1 if one is repeated or out of order."""
     pseudo = [name for name in names if name.startswith(b":")]
     is_valid = names[: len(pseudo)] == pseudo and len(set(pseudo)) == len(pseudo)
     return len(pseudo) if is_valid else -1

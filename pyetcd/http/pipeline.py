@@ -57,10 +57,8 @@ class Shared:
     """The state that all connections of a listener share."""
 
     handler: Handler
-    # Receives exceptions raised by handlers.
     on_crash: Callable[[BaseException], None]
     limits: Limits
-    # The current Date header line.
     date: bytes
     # Calls back in the next event-loop iteration; None before the listener starts.
     call_soon: Callable[[Callable[[], None]], object] | None = None
@@ -469,7 +467,6 @@ class Pipeline:
             self.crash(exc)
 
     def _go_on_after(self, request: Request) -> None:
-        """Remove the first pending request and continue with the next one."""
         pending = self._pending
         pending.popleft()
         self.account.release(request.held_bytes)

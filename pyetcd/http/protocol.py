@@ -199,7 +199,6 @@ class Connection:
         return True
 
     def _read_deferred(self, data: bytes, position: int) -> None:
-        """Start the deferred requests."""
         self._pipeline.account.release(len(data))
         if self._ignores_input:
             return
@@ -330,7 +329,6 @@ class Connection:
         self._held_bytes = count
 
     def _discard_incomplete(self) -> None:
-        """Discard the incomplete request."""
         self._head = bytearray()
         self._request = None
         self._body = None

@@ -156,7 +156,6 @@ def without_credentials(text: str) -> str:
 
 
 def _canonical(text: str, allow_unix: bool) -> str:
-    """Check one URL and return its canonical form. Raises UrlError."""
     if text.startswith(":"):
         raise UrlError(f"parse {text}: missing protocol scheme")
     match = _SCHEME.fullmatch(text)

@@ -215,7 +215,6 @@ class Etcd:
                 self._ask(process, "PUT", f"/{member.id:x}", f'{{"peerURLs":["{url}"]}}')
 
     def _change_learners(self, process: Process, members: list[Member]) -> None:
-        """Promote the learner, or add one if there is none."""
         server = self.members[process.server_id].server
         learner = next((it.id for it in members if it.is_learner), 0)
         url = peer_url(next(self._machines))

@@ -64,7 +64,6 @@ class Fingerprint:
 
 
 def _number_of(event: Event | None) -> int:
-    """Return the hash of an event."""
     if event is None:
         return 1
     nodes = repr((event.node, event.prev_node))

@@ -29,8 +29,6 @@ UNLIMITED: Final = Capacity()
 
 
 class _Pipe:
-    """One direction of a link."""
-
     def __init__(self, link: "Link", on_arrival: Callable[[], None]) -> None:
         # Written, but not accepted by the kernel yet.
         self.unsent = bytearray()

@@ -162,7 +162,6 @@ class SimulatedMember:
             link.abort()
 
     def _crashed(self, error: BaseException) -> None:
-        """Abort the run, because a handler has raised an exception."""
         self._crash = error
         self.process.later(0, self._die)
 

@@ -25,7 +25,6 @@ class Load:
     # The largest initial wall clock skew, and the rate of clock jumps
     skew_seconds: float = 0.0
     jump_seconds: float = 0.0
-    # The value of --strict-reconfig-check
     strict_reconfig_check: bool = False
     # The number of v3 clients. The same number of v3 watchers is added.
     v3_clients: int = 0

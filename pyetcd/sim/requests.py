@@ -162,7 +162,6 @@ class KeyRequest:
 
     @property
     def _creates(self) -> bool:
-        """Whether the request creates a missing key."""
         return self.is_write and self._action in ("set", "create") and "refresh" not in self.fields
 
 

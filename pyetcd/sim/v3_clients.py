@@ -215,7 +215,6 @@ class V3Client(Actor):
         return revision
 
     def _read(self, rng: Random) -> None:
-        """Read all keys, linearizably."""
         asked = self._history.answered_revision
 
         def answered(response: RangeResponse) -> None:
@@ -284,7 +283,6 @@ class V3Client(Actor):
         self._ask("Lease.LeaseGrant", LeaseGrantRequest(ttl, lease_id), granted)
 
     def _put_leased(self, rng: Random, lease_id: int) -> None:
-        """Put two keys with the same lease."""
         value = self._new_value()
         keys = [b"lease/%d/%d" % (lease_id, number) for number in (1, 2)]
         puts = [RequestOp(request_put=PutRequest(key, value, lease_id)) for key in keys]

@@ -238,7 +238,6 @@ def encode(event: Event) -> bytes:
 
 
 def _selects(key: bytes, range_end: bytes, changed: bytes) -> bool:
-    """Return whether a range contains a key."""
     if not range_end:
         return changed == key
     return key <= changed and (range_end == ALL or changed < range_end)

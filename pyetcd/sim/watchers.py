@@ -146,7 +146,6 @@ class Watch:
                 yield event
 
     def _find(self, body: bytes) -> Event:
-        """Return the event with this body. Raises Unsafe."""
         index: int = json.loads(body)["node"]["modifiedIndex"]
         event = self._history.events[index] if index <= self._history.last_index else None
         if event is None or event.body() != body:

@@ -42,7 +42,6 @@ class Rotation(NamedTuple):
     maxbackups: int = 0
     # Whether rotated files are named by local time instead of UTC.
     localtime: bool = False
-    # Whether old files are compressed.
     compress: bool = False
 
 
@@ -120,7 +119,6 @@ class LogFile:
         threading.Thread(target=self._clean, args=(rotation, old), daemon=True).start()
 
     def _clean(self, rotation: Rotation, newest: Path) -> None:
-        """Compress the file that was just rotated, and delete those beyond the limits."""
         # Imported lazily to speed up startup.
         import gzip
         import shutil

@@ -41,9 +41,7 @@ class ReadableStore:
         self._pins = Pins()
         # Whether the keys and history were dropped to free memory for an incoming snapshot
         self.is_dropped = False
-        # The number of keys when they were dropped
         self._dropped_count = 0
-        # The number of snapshots installed so far
         self.installs = 0
 
     def check_not_dropped(self) -> None:

@@ -25,7 +25,6 @@ class CallCounts:
         self.versions: dict[bytes, int] = {}
         # Finished calls by gRPC status code
         self.ended = {OK: 0}
-        # Messages, and their sizes
         self.received = 0
         self.received_bytes = 0
         self.sent = 0

@@ -76,7 +76,6 @@ class Gateway:
                 (self.ui_routes if route.pattern.startswith(b"/ui/") else self.routes).append(route)
 
     def _handler(self, row: Row, function: UnaryMethod | StreamMethod) -> Handler:
-        """Return the handler for the requests of a method."""
         method = row.method
         counts = self._counts.setdefault(method.name, CallCounts())
         # Streams and searches run to completion even if the client half-closes the connection.

@@ -106,7 +106,6 @@ class GrpcServer:
             for path, method in SERVICES.items()
             if method.name in methods
         }
-        # Keyed by method name
         self.counts = {route.method.name: route.counts for route in self.routes.values()}
 
     def open(
@@ -359,7 +358,6 @@ class UnaryCall(GrpcCall):
         self._received_bytes = 0
         # The memory charged to the client for these pieces
         self._pieces_bytes = 0
-        # Whether the method has been called
         self._is_running = False
 
     def on_data(self, data: bytes) -> None:
@@ -532,7 +530,6 @@ def _message_size(prefix: bytes) -> int:
 
 
 def _count_fields(call: GrpcCall, route: Route, body: bytes) -> int:
-    """Call `check_fields`, and log a refusal."""
     try:
         return check_fields(route.method.request, body, route.max_fields)
     except V3Error:

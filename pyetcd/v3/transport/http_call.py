@@ -317,7 +317,6 @@ def respond_with_error(request: Request, error: V3Error) -> None:
 
 
 def _status_of(code: int) -> int:
-    """Return the HTTP status for a gRPC status code."""
     return 200 if code == OK else _STATUSES.get(code, 500)
 
 

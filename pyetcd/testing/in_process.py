@@ -3,6 +3,7 @@
 import asyncio
 import logging
 import math
+import os
 from collections.abc import Callable, Coroutine, Iterable
 from dataclasses import replace
 from typing import Any, Final
@@ -67,13 +68,16 @@ class InProcess:
         self.next_write = NextWrite()
         # None while the server does not run.
         self._thread: LoopThread | None = None
+        # `close` raises it, even if a reset has replaced the failed member since.
         self._failure: BaseException | None = None
+        self._has_failed = False
         # Of the first start, if this server is alone; a cluster compares those of its members.
         self._first_membership: object = None
 
     # ------------------------------------------------------------------------------- start, stop
 
     def start(self) -> None:
+        self._has_failed = False
         thread = LoopThread(f"etcd {self.name}")
         try:
             thread.call(self._start())
@@ -148,7 +152,9 @@ class InProcess:
 
     def _fail(self, error: BaseException) -> None:
         log.critical("the etcd server %s has failed", self.name, exc_info=error)
-        self._failure = error
+        if test := os.environ.get("PYTEST_CURRENT_TEST"):
+            error.add_note(f"The etcd server {self.name} failed during {test}.")
+        self._failure, self._has_failed = error, True
 
     # -------------------------------------------------------------------------------- the member
 
@@ -179,7 +185,7 @@ class InProcess:
         self.holders.clear()
         # An added member that does not run would prevent each later write.
         has_other_members = self._first_membership not in (None, self.membership())
-        if self._failure or has_other_members or self._running.predates_gevent:
+        if self._has_failed or has_other_members or self._running.predates_gevent:
             self.erase()
             self.start()
             return

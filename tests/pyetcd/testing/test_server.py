@@ -175,6 +175,22 @@ def test_reset_ends_watches(etcd: Server) -> None:
         assert etcd.watched() == []
 
 
+def test_only_the_first_reset_after_a_crash_restarts_the_server() -> None:
+    server = Server()
+    server.start()
+    backend: Any = server._backend
+    for _ in range(2):
+        crashed = backend._member
+        backend._fail(ZeroDivisionError())
+        server.reset()
+        restarted = backend._member
+        server.reset()
+        assert crashed is not restarted is backend._member
+    # The shared server is closed after the last test, which pytest then blames.
+    with pytest.raises(ZeroDivisionError, match=r"failed during .*::test_only_the_first_reset"):
+        server.close()
+
+
 def test_time_passes_for_leases_and_ttls(etcd: Server) -> None:
     put_for(etcd, "short", ttl=30)
     put_for(etcd, "long", ttl=3600)

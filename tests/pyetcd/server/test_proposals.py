@@ -318,6 +318,16 @@ def test_requests_wait_for_a_majority_again_after_a_long_outage():
         cluster.run(2)
 
 
+def test_half_of_the_voters_is_no_majority():
+    cluster = SimulatedCluster(2)
+    (member,) = cluster.followers
+    cluster.kill(cluster.leader)
+    cluster.run(3)
+    results = propose(member, put("/a"))
+    cluster.run(proposals.PATIENCE_SECONDS + 2 * SWEEP_SECONDS)
+    assert results[0].cause.endswith("has no connection to a majority")
+
+
 def test_timeout_after_the_loss_of_a_leader_names_it():
     cluster = SimulatedCluster()
     member = cluster.followers[0]

@@ -1,16 +1,15 @@
-"""The server of one member, without any knowledge of what clients store.
+"""The API-independent core of a member, built on the `raft` package.
 
-A request takes this way:
+A write passes through these modules:
 
-    server.py       `MemberServer.propose` receives a command from a handler of the API
-    proposals.py    gives it an id, proposes it to raft, and remembers who waits for the result
-    held_writes.py  delays it first if `budget.py` has no room for it yet
+    server.py       `MemberServer.propose` receives a command from an API handler
+    proposals.py    assigns it an ID, proposes it to Raft, and tracks the waiting request
+    held_writes.py  delays it first if `budget.py` cannot admit it yet
     apply.py        applies the committed entry to the replicated state, and returns the result
 
-The keys and users of each version of the API are an `ApiState` (see `apply.py` and `pyetcd/v2`).
-All versions share the members (`membership.py`, `reconfiguration.py`), the encoding of commands
-(`commands.py`), cluster time (`expiry.py`), snapshots and the consistency check. `raft` replicates
-the log.
+Each API version keeps its keys and users in an `ApiState` (see `apply.py` and `pyetcd/v2`). All
+versions share the membership (`membership.py`, `reconfiguration.py`), the command encoding
+(`commands.py`), cluster time (`expiry.py`), snapshots and the consistency check.
 
-Begin with `server.py`.
+Start reading at `server.py`.
 """

@@ -1,6 +1,6 @@
-"""Where a cluster has branched from its predecessor. Backups use this to tell which is current.
+"""Records where a cluster branched from its predecessor, so backups can tell which is current.
 
-A restore writes the record into the first snapshot of the new cluster, and the log entries of
+A restore writes the record into the new cluster's first snapshot, and the log entries of
 `--force-new-cluster` replace it. It reaches other members with the rest of the replicated state.
 """
 
@@ -10,27 +10,27 @@ from typing import Final, NamedTuple
 
 import msgpack
 
-# The request ID of the log entries of --force-new-cluster, which earlier releases ignore
+# The request ID that marks the log entries of --force-new-cluster. Earlier releases ignore it.
 FORCED: Final = int.from_bytes(b"force")
-# Release 1.2 rejects unknown chunks. To it, this is an empty table of revision times, which the
-# real table replaces, so the chunk must come directly before the state of the v3 API.
+# Release 1.2 rejects unknown chunks, so this one looks like an empty table of revision times, which
+# the real table then overwrites. It must therefore directly precede the v3 state.
 _PREFIX: Final = msgpack.packb(("times", (), (("ancestry", None),)))[:-1]
 
 
 class Ancestry(NamedTuple):
-    """The predecessor of a cluster, and the last state that both had in common."""
+    """A cluster's predecessor, and the last state that the two had in common."""
 
     # 0 after a restore from a snapshot or a data directory
     cluster_id: int
     raft_index: int
-    # Of that entry; after `--force-new-cluster`, of the next one
+    # The term of that entry, or of the following entry after `--force-new-cluster`
     term: int
     # 0 after `--force-new-cluster`, which leaves the revision unchanged
     revision: int
 
     @staticmethod
     def decode(value: object) -> "Ancestry | None":
-        """Return the record in a value of msgpack or JSON. Raises ValueError."""
+        """Parse a record from a decoded msgpack or JSON value. Raises ValueError."""
         match value:
             case None:
                 return None
@@ -41,12 +41,12 @@ class Ancestry(NamedTuple):
 
 
 def capture_ancestry(ancestry: Ancestry | None) -> list[bytes]:
-    """Return the chunks for a snapshot."""
+    """Return the snapshot chunks that store the record."""
     return [] if ancestry is None else [_PREFIX + msgpack.packb(ancestry)]
 
 
 def take_ancestry(chunks: Iterator[bytes]) -> tuple[Ancestry | None, Iterator[bytes]]:
-    """Return the record, if it is the next chunk, and the other chunks. Raises ValueError."""
+    """Return the record, if it comes next, and the remaining chunks. Raises ValueError."""
     chunk = next(chunks, None)
     if chunk is None:
         return None, chunks

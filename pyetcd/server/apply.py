@@ -1,12 +1,11 @@
 """Applies committed log entries to the replicated state, and hands results to waiting requests.
 
-`Applier` is the `raft.StateMachine` of a member. Every member applies the same entries and comes to
-the same state, because nothing here reads a clock or uses randomness: the time is the cluster time
-that the leader stamped on the entry. A refused command is a result like any other. Every other
-exception is a bug, and ends the member.
+`Applier` is a member's `raft.StateMachine`. Applying entries is deterministic, so every member
+reaches the same state: the only time used is the cluster time that the leader stamped on the entry.
+A rejected command is a result like any other. Any other exception is a bug and stops the member.
 
-The keys and users of each version of etcd's API are an `ApiState`. The members are here, because
-all versions share them.
+Each version of etcd's API keeps its keys and users in an `ApiState`. The membership is kept here,
+because all versions share it.
 """
 
 import logging
@@ -65,14 +64,14 @@ from raft import (
 
 log = logging.getLogger(__name__)
 
-# The first chunk of a snapshot names its format. A leader also sends snapshots to members of the
-# last release, to which the cluster may roll back. So write something new only once it was used.
+# The first chunk of a snapshot names its format. The previous release must be able to read it, both
+# during an upgrade and after a rollback, so a new format is written only once its feature is used.
 SNAPSHOT_FORMAT = "pyetcd/6"
-# It can also have the times and users of revisions. An earlier release would take them for damage.
+# Adds the times and users of revisions, which an earlier release would mistake for corruption.
 DATED_FORMAT = "pyetcd/7"
-# Its head also has a `UsedFeature`, whose version tells which releases can read the rest.
+# Adds a `UsedFeature` to the header. Its version determines which releases can read the rest.
 FEATURE_FORMAT = "pyetcd/8"
-# Names and URLs may hold bytes that are not UTF-8.
+# Names and URLs may contain bytes that are not valid UTF-8.
 _UNICODE = "surrogateescape"
 
 
@@ -81,11 +80,11 @@ class ApiState(Protocol):
 
     @property
     def commands(self) -> Mapping[type[Command], CommandRow]:
-        """The commands that it executes."""
+        """The commands that this state executes."""
 
     @property
     def auth_revision(self) -> int:
-        """Changes with every change of permissions; 0 while everything is permitted."""
+        """A counter of permission changes; 0 while authentication is disabled."""
 
     @property
     def size(self) -> int:
@@ -93,57 +92,57 @@ class ApiState(Protocol):
 
     @property
     def copied_size(self) -> int:
-        """The bytes that a snapshot copies in one piece: those of users and roles."""
+        """The size of the users and roles, which a snapshot copies all at once."""
 
     @property
     def history_size(self) -> int:
-        """The bytes that count towards the budget for history."""
+        """The bytes that count towards the history budget."""
 
     def execute(self, command: Command, now: int, user: str = "") -> Result:
-        """Execute a command at this cluster time; return its result or its refusal.
+        """Execute a command at cluster time `now`, and return its result or error.
 
-        `user` has sent it; "" if that is unknown.
+        `user` is the sender of the command, or "" if unknown.
         """
 
     def outcome(self, result: Result) -> tuple[int, str]:
-        """Return a number and a text for the consistency check, equal if the states are equal."""
+        """Summarize a result as a number and a string that are equal on consistent members."""
 
     def on_membership_changed(self, hidden_keys: int) -> None:
-        """Note that etcd 2 would have written this many hidden keys about its members."""
+        """Account for the hidden keys that etcd 2 writes for a membership change."""
 
     def next_expiration(self) -> int | None:
-        """Return the cluster time at which something expires next; None if nothing does."""
+        """Return the cluster time of the next expiration, or None if there is none."""
 
     def expire(self, now: int, limit: int) -> None:
-        """Remove at most `limit` keys that have expired, the earliest first."""
+        """Remove up to `limit` expired keys, earliest first."""
 
     def add_reader(self, interrupt: Interrupt) -> PastReader:
-        """Register a client that reads a capture of this moment at its own pace."""
+        """Register a client that reads a point-in-time view of the state at its own pace."""
 
     def capture(self) -> Iterator[bytes]:
-        """Capture the state of this moment; encode it while the chunks are drawn."""
+        """Capture the current state, and return an iterator that encodes it lazily."""
 
     def restore_in_steps(self, chunks: Iterator[bytes]) -> Steps[Callable[[], None]]:
-        """Decode the chunks of a capture; return a function that replaces the state.
+        """Decode a captured state, and return a function that installs it.
 
-        Takes no chunk after those of the capture. Raises ValueError.
+        Consumes only the chunks that belong to this state. Raises ValueError.
         """
 
 
 class Observer(Protocol):
-    """Receives the events that concern more than the replicated state."""
+    """Receives the events whose effects reach beyond the replicated state."""
 
     def on_member_added(self, member: Member) -> None:
         """A member was added."""
 
     def on_member_removed(self, member_id: int) -> None:
-        """A member was removed, perhaps this one."""
+        """A member, possibly this one, was removed."""
 
     def on_member_updated(self, member: Member) -> None:
-        """A member has other peer URLs."""
+        """A member's peer URLs have changed."""
 
     def on_cluster_replaced(self) -> None:
-        """A snapshot has replaced the state, including the members."""
+        """A snapshot has replaced the state, including the membership."""
 
     def on_configured(self, configuration: Configuration) -> None:
         """Raft has a new configuration."""
@@ -155,7 +154,7 @@ class Observer(Protocol):
         """Entries were applied."""
 
     def on_proposal_rejected(self, rejected: Rejected) -> None:
-        """A proposal of this member was rejected, and is in no log."""
+        """One of this member's proposals was rejected before it reached any log."""
 
 
 class Applier:
@@ -163,26 +162,26 @@ class Applier:
 
     Invariants:
       1. `raft_index` is the index of the last applied entry, and never decreases.
-      2. Each waiter gets one result, and is then removed.
+      2. Each waiter receives exactly one result, and is then removed.
       3. `time` is the cluster time of the last applied entry, and never decreases.
     """
 
     def __init__(self, states: Sequence[ApiState], cluster: Membership, observer: Observer) -> None:
         self.states = states
         self.cluster = cluster
-        # None if the cluster began without data
+        # None if the cluster was bootstrapped without data
         self.ancestry: Ancestry | None = None
         self.raft_index = 0
         self.time = 0
         self.consistency_check = ConsistencyCheck()
-        # By request id. The server adds them.
+        # The server's pending proposals, by request ID
         self.waiters: dict[int, Proposal] = {}
-        # The size of the newest snapshot that was written or restored; 0 without one.
+        # The size of the latest snapshot written or restored, or 0 if there is none
         self.snapshot_bytes = 0
-        # A member that reports slow commands sets both: its clock, and what receives a command, its
-        # waiter and the seconds.
+        # To report slow commands, a member sets `clock` and `on_slow_apply`, which receives the
+        # command, its waiter and the duration in seconds.
         self.clock: Callable[[], float] = _no_clock
-        # A command that takes longer is reported. Nothing else runs meanwhile.
+        # Slower commands are reported, because they block the event loop.
         self.slow_seconds = 0.1
         self.on_slow_apply: Callable[[Command, Proposal | None, float], None] = _ignore
         # Called before each batch of entries
@@ -191,33 +190,33 @@ class Applier:
         self.before_restore: Callable[[], object] = _do_nothing
         # How long the last removal of expired keys took
         self.expiry_seconds = 0.0
-        # Of the last command of each batch, by its class and whether it succeeded
+        # Apply latency by command class and success, sampled from the last command of each batch
         self.durations: dict[tuple[type[Command], bool], Durations] = {}
         self._state_of = {kind: state for state in states for kind in state.commands}
         self._observer = observer
 
     def auth_revision(self, command: Command) -> int:
-        """Return the revision of the permissions that apply to a command."""
+        """Return the auth revision of the API that a command belongs to."""
         state = self._state_of.get(type(command))
         return 0 if state is None else state.auth_revision
 
     def next_expiration(self) -> int | None:
-        """Return the cluster time at which something expires next; None if nothing does."""
+        """Return the cluster time of the next expiration, or None if there is none."""
         times = [state.next_expiration() for state in self.states]
         return min((time for time in times if time is not None), default=None)
 
     # --------------------------------------------------------------------------------- entries
 
     def apply(self, entries: list[Entry]) -> int:
-        """Apply entries that change no configuration; return how many.
+        """Apply entries other than configuration changes, and return how many were applied.
 
-        After `SLICE_SECONDS`, the rest waits for another event-loop iteration, because hundreds of
-        large deletions can be committed together.
+        After `SLICE_SECONDS`, the rest is left for a later event-loop iteration, because hundreds
+        of large deletions can be committed together.
         """
         self.before_apply()
         waiters = self.waiters
-        # Only a cluster can compare digests. Configuration entries always count, because each
-        # cluster begins as one member.
+        # A single member has no peers to compare digests with. Configuration entries are always
+        # digested, because every cluster starts with one member.
         is_alone = len(self.cluster.members) == 1
         check = self.consistency_check
         used_version = self.cluster.used_version
@@ -236,7 +235,7 @@ class Applier:
             if entry.kind == NORMAL:
                 waiter = waiters.get(peek_request_id(data))
                 if waiter is not None and waiter.data == data:
-                    # Proposed by this member, which need not decode it.
+                    # This member proposed the entry, so it can skip decoding.
                     del waiters[waiter.request_id]
                     command, auth_revision = waiter.command, waiter.auth_revision
                     user = waiter.user
@@ -253,7 +252,8 @@ class Applier:
                 elif auth_revision == state.auth_revision:
                     result = state.execute(command, self.time, user)
                 else:
-                    # Another member may have permitted it before it learnt of a revocation.
+                    # The proposer may have authorized the command before it learned of a
+                    # revocation.
                     result = PermissionsChanged(waiter.last_sweep if waiter is not None else 0)
                 now = clock()
                 seconds = now - began
@@ -267,7 +267,7 @@ class Applier:
                     number, text = state.outcome(result)
             else:
                 self._observer.on_term_began(entry.term)
-            # After the answer, because clients wait only for that.
+            # Update the digest after responding, to keep it out of the client's latency.
             if is_alone:
                 check.skip(entry.index)
             else:
@@ -283,17 +283,17 @@ class Applier:
         return count
 
     def apply_config(self, entry: Entry, change: ConfigChange) -> bool:
-        """Change the members. Returns False if the change is refused; Raft then ignores it, too."""
+        """Apply a membership change. Return False if it is rejected, so Raft ignores it too."""
         self.raft_index, self.time = entry.index, entry.time
         if not change.changes:
-            # The leader has ended a change of two members, see `ReplaceMember`.
+            # The leader is leaving the joint configuration that a `ReplaceMember` entered.
             self.consistency_check.add(entry.index, entry.data, 0, "")
             self._observer.on_applied()
             return True
         request = _decode(entry.index, change.context)
         self._record_use(request.command)
         if request.request_id == FORCED:
-            # The entries of one --force-new-cluster have a term of their own.
+            # Each run of --force-new-cluster writes its entries in a new term.
             if self.ancestry is None or self.ancestry.term != entry.term:
                 self.ancestry = Ancestry(self.cluster.id, entry.index - 1, entry.term, 0)
         result: Result = None
@@ -312,24 +312,24 @@ class Applier:
         return result is None
 
     def _record_use(self, command: Command) -> None:
-        """Even a rejected command counts, because it stays in the log."""
+        """Record the command's version. Rejected commands count too: they stay in the log."""
         version = version_of(command)
         if version > self.cluster.used_version:
             self.cluster.record_use(UsedFeature(version, type(command).__name__, self.raft_index))
 
     def configured(self, configuration: Configuration) -> None:
-        """Tell the observer."""
+        """Forward a new Raft configuration to the observer."""
         self._observer.on_configured(configuration)
 
     def reject(self, rejected: Rejected) -> None:
-        """Tell the observer."""
+        """Forward a rejected proposal to the observer."""
         self._observer.on_proposal_rejected(rejected)
 
     def check_proposal(self, kind: int, data: bytes) -> None:
-        """Raise ValueError for a proposal that not all members could apply.
+        """Raise ValueError unless every member could apply this proposal.
 
-        The leader calls this before it appends the proposal of another member, because an entry
-        that cannot be applied would stop every member, at each start again.
+        The leader calls this before appending a forwarded proposal, because an entry that cannot be
+        applied would crash every member, and would do so again after every restart.
         """
         user = ""
         if kind == NORMAL:
@@ -348,7 +348,7 @@ class Applier:
         self.check_version(command, user)
 
     def check_version(self, command: Command, user: str = "") -> None:
-        """Raise ValueError if not all members understand a command of this user."""
+        """Raise ValueError unless all members understand this command when `user` sends it."""
         besides = command.replaced_id if isinstance(command, ReplaceMember) else 0
         self.cluster.check_command_version(version_of(command, user), besides=besides)
 
@@ -410,7 +410,7 @@ class Applier:
 
     def _remove(self, command: RemoveMember, now: int, user: str) -> None:
         self.cluster.remove(command.member_id)
-        # etcd deletes one key and creates another, so that no member can have the id again.
+        # etcd deletes the member's key and creates a tombstone, so that the ID is never reused.
         self._advance_indexes(2)
         self._observer.on_member_removed(command.member_id)
 
@@ -421,22 +421,22 @@ class Applier:
     # -------------------------------------------------------------------------------- snapshots
 
     def capture(self) -> Iterator[bytes]:
-        """Capture the state of this moment; encode it while the chunks are drawn."""
+        """Capture the current state, and return an iterator that encodes it lazily."""
         head = encode_head(self.cluster)
         parts: list[Iterable[bytes]] = [state.capture() for state in self.states]
         parts.insert(1, capture_ancestry(self.ancestry))
         return self._counted(chain([head], split(chain.from_iterable(parts))))
 
     def restore(self, meta: SnapshotMeta, chunks: Iterable[bytes]) -> None:
-        """Replace the state by that of a snapshot.
+        """Replace the state with the contents of a snapshot.
 
-        Raises CorruptRecord or UnknownFormat. The old state then remains, except for whatever
-        `before_restore` has freed.
+        Raises CorruptRecord or UnknownFormat, in which case the old state is kept, except for
+        whatever `before_restore` has freed.
         """
         finish(self.restore_in_steps(meta, chunks))
 
     def restore_in_steps(self, meta: SnapshotMeta, chunks: Iterable[bytes]) -> Steps[None]:
-        """Do the same in short steps. The last one changes the state."""
+        """Restore a snapshot in short steps, of which only the last changes the state."""
         name = f"snapshot {meta.id}"
         counted = self._counted(chunks)
         cluster = decode_head(next(counted, b""), name)
@@ -469,9 +469,9 @@ class Applier:
 
 
 def _decode(entry_index: int, data: bytes) -> ProposedCommand:
-    """Return the request of an entry. Raises BadCommand, which stops the member.
+    """Decode the command in an entry. Raises BadCommand, which stops the member.
 
-    A member that skipped the entry would have another state than the others.
+    Skipping the entry instead would make this member diverge from the others.
     """
     try:
         return decode(data)
@@ -480,20 +480,20 @@ def _decode(entry_index: int, data: bytes) -> ProposedCommand:
 
 
 def encode_head(cluster: Membership) -> bytes:
-    """Return the first chunk of a snapshot, which holds the members."""
+    """Return the first chunk of a snapshot, which holds the membership."""
     name = SNAPSHOT_FORMAT if cluster.command_version < USERS_VERSION else DATED_FORMAT
     fields: list[object] = [name, cluster.encode()]
     if cluster.used_feature is not None:
-        # Release 1.2 would take a third field for damage instead of a newer format.
+        # Release 1.2 would report a third field as corruption rather than as a newer format.
         fields = [FEATURE_FORMAT, [cluster.used_feature, cluster.encode()]]
     head: bytes = msgpack.packb(fields, unicode_errors=_UNICODE)
     return head
 
 
 def decode_head(head: bytes, name: str) -> Membership:
-    """Return the members in the first chunk of a snapshot.
+    """Decode the membership from the first chunk of a snapshot.
 
-    Raises CorruptRecord with `name`, or UnknownFormat for a snapshot of another release.
+    Raises CorruptRecord, or UnknownFormat if another release is needed. Both mention `name`.
     """
     try:
         found, content = msgpack.unpackb(head, unicode_errors=_UNICODE)

@@ -1,19 +1,19 @@
 """The memory budgets for replicated state and for history, which both APIs share.
 
-A member checks them before it proposes a write, never while it applies one. So members with
-different limits, or of different releases, still reach the same state, and data that already
-exceeds a limit still loads.
+A member checks them before it proposes a write, never while it applies one. Members with different
+limits or releases therefore reach the same state, and data that already exceeds a limit still
+loads.
 
-    state     up to the quota; further writes are refused
+    state     up to the quota; further writes are rejected
     history   up to `history_allowance`; the rest is compacted
 
-A compaction takes a moment, and frees nothing that a reader, a backup or a snapshot still needs. So
-the history may exceed its allowance by `slack`. Writes receive the slack evenly over
-`PACING_SECONDS`, and wait for their part of it (see `proposals.py`). That gives readers time to
-finish, while small writes hardly notice.
+Compaction takes time, and cannot free anything that a reader, a backup or a snapshot still needs,
+so the history may exceed its allowance by `slack`. The slack is released evenly over
+`PACING_SECONDS`, and each write waits for its portion (see `held_writes.py`). This gives readers
+time to finish while barely delaying small writes.
 
-Writes in flight, which are proposed but not yet applied, reserve space in both budgets. No member
-knows those of the others, so each one may only reserve its share of the free space.
+Writes in flight, which are proposed but not yet applied, reserve space in both budgets. A member
+cannot see the others' writes in flight, so it may only reserve its own share of the free space.
 """
 
 import logging
@@ -30,18 +30,18 @@ from pyetcd.system.throttled_log import ThrottledLog
 
 log = logging.getLogger(__name__)
 
-# The texts of etcd, which clients compare
+# Clients compare these messages, so they must match etcd's.
 NO_SPACE: Final = "etcdserver: mvcc: database space exceeded"
 TOO_MANY_REQUESTS: Final = "etcdserver: too many requests"
 
 # The history limit is a quarter of the quota, within these bounds.
 MIN_HISTORY_BYTES: Final = 16 << 20
 MAX_HISTORY_BYTES: Final = 512 << 20
-# More than any machine has, and still a small integer in compiled code
+# Larger than any machine's memory, but still an unboxed integer in compiled code
 UNLIMITED: Final = 1 << 60
 
-# The log line for each cause of a refusal, with the size of the write, its client, what is in use,
-# and the limit. The causes are the labels of a metric.
+# The log message for each cause of a rejection. Its arguments are the size of the write, the
+# client, the bytes in use and the limit. The keys double as metric labels.
 _NO_SPACE_FOR: Final = "no space for a write of %d bytes from %s, because the data has %d bytes and"
 _REFUSED: Final = "refused a write of %d bytes from %s, because"
 _EXPLANATIONS: Final = {
@@ -65,7 +65,7 @@ _EXPLANATIONS: Final = {
 
 
 class OverBudget(RaftInternal):
-    """A write was not proposed. The cause is NO_SPACE or TOO_MANY_REQUESTS."""
+    """The budget rejected a write before it was proposed, with NO_SPACE or TOO_MANY_REQUESTS."""
 
 
 class StateBudget:
@@ -74,48 +74,48 @@ class StateBudget:
     def __init__(
         self, quota_bytes: int, states: Sequence[SizedState], clock: Callable[[], float]
     ) -> None:
-        """A negative quota is unlimited. `clock` returns seconds."""
+        """A negative `quota_bytes` means no quota. `clock` returns seconds."""
         self._states = states
         self.clock = clock
-        # For all requests that exceed a limit
+        # The throttled log shared by all requests that exceed a limit
         self.refusals = ThrottledLog(log, clock)
-        # The number of refused writes, by cause
+        # The number of rejected writes, by cause
         self.refused_writes = dict.fromkeys(_EXPLANATIONS, 0)
         # Called after each update
         self.listeners: list[Callable[[], object]] = []
         # Called when a write exceeds the quota
         self.on_full: Callable[[], object] = _do_nothing
-        # The responses to refused writes while this member proposes the alarm NOSPACE; else None
+        # Error responses deferred until the proposed NOSPACE alarm is applied; otherwise None
         self.after_alarm: list[Callable[[], object]] | None = None
-        # Whether the alarm NOSPACE is active
+        # Whether the NOSPACE alarm is active
         self.has_alarm = False
         # The container's memory limit
         self.memory_limit = UNLIMITED
         self.size = 0
         self.history_size = 0
-        # The size of this member's writes in flight, and up to which size any further one may start
+        # The size of this member's writes in flight, and the level up to which more start at once
         self.in_flight = 0
         self.in_flight_limit = 0
-        # This member's share of the free space, which can be more than that
+        # This member's share of the free space, which can exceed `in_flight_limit`
         self._share = 0
-        # The number of writes that wait for the budget
+        # The number of writes waiting for the budget
         self.waiting = 0
-        # The members that share the free space; learners do not accept writes
+        # The number of members that share the free space. Learners do not accept writes.
         self.voter_count = 1
         # The unused part of the quota; negative if the state exceeds it
         self.room = 0
         self.configured_quota = quota_bytes if quota_bytes >= 0 else UNLIMITED
-        # Lower than the configured one if the memory limit requires it
+        # The effective quota, which the memory limit can push below the configured one
         self.quota = 0
-        # What state and history may take together
+        # The combined limit on state and history
         self._total = 0
         self._configured_history = 0
-        # What the history may take at the current size of the state, and without a retention
+        # The history budget at the current state size, and the limit if no retention is configured
         self.history_allowance = 0
         self.history_limit = 0
         self.slack = 0
-        # While the history exceeds its allowance: since when, the slack that was left then, what
-        # this member has proposed since, and whether a write has found the slack used up
+        # Pacing state, used while the history exceeds its allowance: the start time, the slack left
+        # at that time, the bytes proposed since, and whether a write has found the slack exhausted
         self._is_pacing = False
         self._paced_since = 0.0
         self._paced_slack = 0
@@ -124,9 +124,9 @@ class StateBudget:
         self.limit_to(UNLIMITED, UNLIMITED)
 
     def limit_to(self, capacity: int, margin: int) -> None:
-        """Keep the state within `capacity`, and the history within the rest of it plus `margin`.
+        """Limit the state to `capacity`, and the history to the remainder plus `margin`.
 
-        The slack is at most another `margin`. UNLIMITED lifts these limits.
+        The slack is capped at another `margin`. UNLIMITED lifts these limits.
         """
         self.quota = min(self.configured_quota, capacity)
         history = min(max(self.quota // 4, MIN_HISTORY_BYTES), MAX_HISTORY_BYTES)
@@ -137,16 +137,16 @@ class StateBudget:
 
     @property
     def reported_quota(self) -> int:
-        """The quota as the APIs show it: -1 if there is none."""
+        """The quota as the APIs report it, or -1 if there is none."""
         return -1 if self.quota == UNLIMITED else self.quota
 
     @property
     def limiting_setting(self) -> str:
-        """What an operator has to raise for a larger quota."""
+        """The setting that an operator must raise to get a larger quota."""
         return "the memory limit" if self.quota < self.configured_quota else "--quota-backend-bytes"
 
     def update(self) -> None:
-        """Measure the state again, because it has changed or time has passed."""
+        """Recompute the budgets after the state has changed or time has passed."""
         self._measure()
         for listener in self.listeners:
             listener()
@@ -173,9 +173,9 @@ class StateBudget:
     # --------------------------------------------------------------------------- waiting writes
 
     def can_start(self, size: int) -> bool:
-        """Return whether a write of `size` bytes may be proposed now, or has to wait.
+        """Return whether a write of `size` bytes may be proposed without waiting.
 
-        If it exceeds the remaining slack, this is noted, and `pressure_seconds` reports it.
+        A write that exceeds the remaining slack is recorded for `pressure_seconds`.
         """
         if not self._is_pacing:
             return self.in_flight <= self.in_flight_limit
@@ -190,15 +190,16 @@ class StateBudget:
         )
 
     def restart_pacing(self) -> None:
-        """Give the readers of the next compaction their own time, because this one is complete."""
+        """Reset pacing after a compaction, so that the next one's readers get the full time."""
         self._is_pacing = False
         self._measure()
 
     def pressure_seconds(self) -> float:
-        """Return for how long the history has slowed writes down, if one is waiting now.
+        """Return how long the history has been delaying writes.
 
-        The result is negative if none is, and infinite if the slack is used up. Writes through
-        other members can do that early, because they do not wait for the readers of this one.
+        The result is negative if no write is waiting, and infinite if the slack is exhausted.
+        Writes through other members can exhaust it early, since they do not wait for this member's
+        readers.
         """
         if self.history_size > self.history_allowance + self.slack:
             return math.inf
@@ -209,7 +210,7 @@ class StateBudget:
     # --------------------------------------------------------------------------------- refusals
 
     def refusal(self, size: int, client: Client) -> str:
-        """Return etcd's error text if there is no space for a write of `size` bytes; else ""."""
+        """Return etcd's error message if a write of `size` bytes does not fit, otherwise ""."""
         if size > self.room:
             cause = "memory_limit" if self.quota < self.configured_quota else "quota"
             self._explain(cause, size, client, self.size, self.quota)
@@ -221,7 +222,7 @@ class StateBudget:
         return NO_SPACE
 
     def refuse(self, size: int, client: Client, done: Callable[[OverBudget], object]) -> None:
-        """Respond to a write that has no space, once its client can find the alarm as the cause."""
+        """Reject a write that does not fit, but only once its client can see the alarm."""
         respond = partial(done, OverBudget(self.refusal(size, client)))
         if self.after_alarm is None:
             respond()
@@ -229,7 +230,7 @@ class StateBudget:
             self.after_alarm.append(respond)
 
     def timeout(self, size: int, client: Client) -> str:
-        """Return etcd's error text for a write that has waited until its deadline."""
+        """Return etcd's error message for a write that timed out waiting for the budget."""
         if self._is_pacing and self.in_flight <= self._share:
             self._explain("history", size, client, self.history_size, self.history_allowance)
         else:

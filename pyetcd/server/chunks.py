@@ -1,8 +1,8 @@
-"""Splits the chunks of a snapshot that are too large for one frame of its file.
+"""Splits snapshot chunks that are too large for one frame of the snapshot file.
 
-All leases, for example, are one chunk. A split chunk is a marker with the number of parts, followed
-by the parts. Chunks that fit stay unchanged, so earlier releases read every snapshot that they
-could have written themselves.
+For example, all leases form a single chunk. A split chunk is written as a marker with the number of
+parts, followed by the parts. Chunks that fit are left unchanged, so earlier releases can read any
+snapshot that they could have written themselves.
 """
 
 from collections.abc import Iterable, Iterator
@@ -11,13 +11,13 @@ from typing import Final
 
 from raft import MAX_CHUNK_BYTES
 
-# No other chunk begins like this, because msgpack never uses the first byte.
+# No other chunk has this prefix, because 0xC1 is not a valid msgpack type byte.
 _MARKER: Final = b"\xc1parts "
 _PART_BYTES: Final = 1 << 20
 
 
 def split(chunks: Iterable[bytes], limit: int = MAX_CHUNK_BYTES) -> Iterator[bytes]:
-    """Yield the chunks, those above the limit in parts."""
+    """Yield the chunks, splitting those that are larger than `limit`."""
     for chunk in chunks:
         if len(chunk) <= limit:
             yield chunk
@@ -30,7 +30,7 @@ def split(chunks: Iterable[bytes], limit: int = MAX_CHUNK_BYTES) -> Iterator[byt
 
 
 def join(chunks: Iterable[bytes]) -> Iterator[bytes]:
-    """Yield the chunks that `split` has received. Raises ValueError."""
+    """Reassemble the chunks that were passed to `split`. Raises ValueError."""
     remaining = iter(chunks)
     for chunk in remaining:
         if not chunk.startswith(_MARKER):

@@ -1,23 +1,23 @@
-"""Commands: the content of log entries, and their encoding.
+"""The commands stored in log entries, and their encoding.
 
-Each command is complete: every member that applies it comes to the same state without a clock or
-randomness. It is encoded as one msgpack array:
+A command is self-contained: every member that applies it reaches the same state, without consulting
+a clock or a random source. It is encoded as one msgpack array:
 
     [kind, request id, command version, auth revision, field, ...]
 
-With authentication, the name of the user who sends the request comes with the auth revision, as
-[auth revision, user]. Such a command has at least the command version 2.
+With authentication enabled, the auth revision is replaced by the pair [auth revision, user], which
+requires command version 2 or later.
 
-A command that has a binary form of its own, such as a request of the v3 API, is the only field.
-The request id connects the result with the request that waits for it on the proposing member; 0 if
-no request waits. Strings may hold bytes that are not UTF-8 (surrogateescape).
+A command with its own binary encoding, such as a v3 API request, is stored as a single field. The
+request ID matches the result to the request waiting on the proposing member, and is 0 if there is
+none. Strings may contain bytes that are not valid UTF-8 (surrogateescape).
 
-This module has the commands that members propose by themselves, and each API has a module with its
-own. A command can be encoded once it is declared; see `declarations.py`.
+This module defines the commands that members propose internally; each API defines its own
+elsewhere. A command must be declared before it can be encoded; see `declarations.py`.
 
-The command version lets members of two releases work together. A member understands the commands of
-all versions up to its `COMMAND_VERSION`, and publishes that number. A command of a later version is
-only proposed when all members understand it (`Cluster.command_version`).
+The command version lets members of two releases work together. Each member publishes its
+`COMMAND_VERSION`, and understands all commands up to that version. A newer command is proposed only
+when all members understand it (`Membership.command_version`).
 """
 
 import sys
@@ -32,44 +32,44 @@ from raft import ADD_LEARNER, ADD_VOTER, REMOVE, Change, ConfigChange
 
 
 class Binary(Protocol):
-    """A command that has a binary form of its own. It must not change after it was proposed."""
+    """A command with its own binary encoding. It must not be modified once proposed."""
 
     def encode(self) -> bytes:
-        """Return the binary form."""
+        """Return the binary encoding."""
 
     @staticmethod
     def decode(data: bytes) -> "Binary":
-        """Read the binary form. Raises ValueError."""
+        """Parse the binary encoding. Raises ValueError."""
 
 
-# An instance of a class that is passed to `declare`: a NamedTuple, or one with a binary form.
+# An instance of a class registered with `declare`: either a NamedTuple or a `Binary`.
 Command: TypeAlias = tuple[Any, ...] | Binary
 
-# The latest version of commands that this release understands. Raise it if you add a command, or
-# change the fields or the effect of one. A changed command is another command with a number of its
-# own, because members of two releases must come to the same state.
+# The highest command version that this release understands. Raise it when you add a command or
+# change the fields or effect of one. A changed command must be declared as a new command with its
+# own number, because members of two releases have to reach the same state.
 COMMAND_VERSION: Final = 3
 
-# The command version that knows the users of commands
+# The first command version in which commands carry their user
 USERS_VERSION: Final = 2
 
 DECLARED: Final[dict[type[Command], CommandRow]] = {}
-# By number: the types in the encoded array, and a function that creates the command from its fields
+# For each command number, the types in the encoded array and a constructor that takes the fields
 _DECODERS: Final[dict[int, tuple[tuple[Any, ...], Callable[..., Command]]]] = {}
 
-# One packer for all commands, because creating it takes as long as using it.
+# The packer is shared, because creating one takes as long as packing a command.
 _pack: Final = msgpack.Packer(unicode_errors="surrogateescape").pack
 
 
 class BadCommand(ValueError):
-    """These bytes are not a command that this member understands; the message says why."""
+    """The data is not a command that this member understands. The message gives the reason."""
 
 
 def declare(*rows: CommandRow, parts: tuple[type, ...] = ()) -> dict[type[Command], CommandRow]:
-    """Register the commands of one state, and return them by class.
+    """Register the commands of one state, and return their rows by class.
 
-    Raises ValueError for an inconsistent row, and if a module has a NamedTuple without a row.
-    `parts` are the NamedTuples of those modules that are not commands.
+    Raises ValueError if a row is inconsistent, or if a module defines a NamedTuple that has no row.
+    `parts` lists the NamedTuples in those modules that are not commands.
     """
     table = {row.kind: row for row in rows}
     for module in {kind.__module__ for kind in table if issubclass(kind, tuple)}:
@@ -94,7 +94,7 @@ def declare(*rows: CommandRow, parts: tuple[type, ...] = ()) -> dict[type[Comman
 
 
 def check_command(command: Command) -> None:
-    """Raise BadCommand if the declared check fails, with the error of whichever API."""
+    """Run the command's declared check, and convert any API's error to BadCommand."""
     try:
         if (check := DECLARED[type(command)].check) is not None:
             check(command)
@@ -103,19 +103,19 @@ def check_command(command: Command) -> None:
 
 
 class Sync(NamedTuple):
-    """Remove everything that has expired by the cluster time of this entry, the earliest first."""
+    """Remove everything that has expired by this entry's cluster time, earliest first."""
 
-    # Of keys per version of the API, because members answer no requests meanwhile.
+    # The maximum number of keys per API version, because removing them blocks all other requests
     limit: int
 
 
 class Publish(NamedTuple):
-    """Tell all members the name and the client URLs of the proposing member."""
+    """Announce the proposing member's name and client URLs to the cluster."""
 
     member_id: int
     name: str
     client_urls: Urls
-    # The latest command version that the member understands.
+    # The highest command version that the member understands
     command_version: int
 
 
@@ -136,58 +136,58 @@ class ReportDigest(NamedTuple):
     """Report a member's digest of a block of entries; see `consistency_check.py`."""
 
     member_id: int
-    # Of the digest. Members compare digests of equal versions only.
+    # The digest version. Members only compare digests of the same version.
     version: int
-    # The last entry of the block.
+    # The index of the last entry in the block
     raft_index: int
     digest: int
 
 
 class AddMember(NamedTuple):
-    """Add a member; the context of a configuration entry."""
+    """Add a voting member. Carried in the context of a configuration entry."""
 
     member_id: int
-    # "" for a member that joins a running cluster, because it publishes its name when it starts.
+    # Empty for a member that joins a running cluster, which publishes its name when it starts
     name: str
     peer_urls: Urls
 
 
 class RemoveMember(NamedTuple):
-    """Remove a member for good; the context of a configuration entry."""
+    """Remove a member permanently. Carried in the context of a configuration entry."""
 
     member_id: int
 
 
 class AddLearner(NamedTuple):
-    """Add a member without a vote; the context of a configuration entry."""
+    """Add a non-voting member. Carried in the context of a configuration entry."""
 
     member_id: int
     peer_urls: Urls
-    # The command is refused if the cluster has so many learners.
+    # The command is rejected if the cluster already has this many learners.
     max_learners: int
 
 
 class PromoteMember(NamedTuple):
-    """Give a learner a vote; the context of a configuration entry."""
+    """Promote a learner to a voter. Carried in the context of a configuration entry."""
 
     member_id: int
 
 
 class ReplaceMember(NamedTuple):
-    """Let a learner take the place of a member that has lost its data.
+    """Replace a member that has lost its data with a learner.
 
-    The learner gets the name and the URLs of that member, which is removed for good. This is the
-    context of a configuration entry.
+    The learner inherits the name and URLs of that member, which is removed permanently. Carried in
+    the context of a configuration entry.
     """
 
     member_id: int
     replaced_id: int
-    # The latest command version that the learner understands.
+    # The highest command version that the learner understands
     command_version: int
 
 
 MemberChange: TypeAlias = AddMember | RemoveMember | AddLearner | PromoteMember | ReplaceMember
-# What they change in raft's configuration
+# The Raft configuration change that each membership command makes
 _RAFT_CHANGES: Final = {
     AddMember: ADD_VOTER,
     RemoveMember: REMOVE,
@@ -198,14 +198,14 @@ _RAFT_CHANGES: Final = {
 
 
 class ProposedCommand(NamedTuple):
-    """A command with the circumstances of its proposal. It is never changed."""
+    """A command together with the metadata of its proposal."""
 
-    # 0 if no request waits for the result.
+    # 0 if no request is waiting for the result
     request_id: int
     command: Command
-    # The state of users and permissions that allowed the command; 0 if auth was disabled.
+    # The revision of users and roles that authorized the command; 0 if auth was disabled
     auth_revision: int = 0
-    # Who sent it; "" if auth was disabled, or if not all members knew the users of commands
+    # The sender; "" if auth was disabled, or if the cluster was below `USERS_VERSION`
     user: str = ""
 
 
@@ -216,7 +216,7 @@ def version_of(command: Command, user: str = "") -> int:
 
 
 def encode(request_id: int, command: Command, auth_revision: int = 0, user: str = "") -> bytes:
-    """Return the data of the log entry that holds a command."""
+    """Encode a command as the payload of a log entry."""
     row = DECLARED[type(command)]
     if user:
         head: Any = (row.number, request_id, version_of(command, user), (auth_revision, user))
@@ -228,7 +228,7 @@ def encode(request_id: int, command: Command, auth_revision: int = 0, user: str 
 
 
 def decode(data: bytes) -> ProposedCommand:
-    """Return the request that was encoded. Raises BadCommand."""
+    """Decode the payload of a log entry. Raises BadCommand."""
     fields = _unpack(data)
     if fields[2] > COMMAND_VERSION:
         raise BadCommand(
@@ -240,11 +240,11 @@ def decode(data: bytes) -> ProposedCommand:
         raise BadCommand(f"not a command: there is no kind {fields[0]}")
     types, create = decoder
     user = ""
-    # `type` first, because most commands have no user, and every follower decodes each command.
+    # The cheap `type` test comes first: followers decode every command, and most have no user.
     if len(fields) > 3 and type(fields[3]) is tuple and _has_type(fields[3], tuple[int, str]):
         auth_revision, user = fields[3]
         fields = (*fields[:3], auth_revision, *fields[4:])
-    # Most commands have plain fields only, which one comparison checks.
+    # Fast path: most commands have only plain fields, which a single comparison can check.
     if tuple(map(type, fields)) != types and not _has_types(fields, types):
         raise BadCommand(f"not a command: wrong fields for kind {fields[0]}: {fields[4:]!r:.60}")
     try:
@@ -255,7 +255,7 @@ def decode(data: bytes) -> ProposedCommand:
 
 
 def config_change(request_id: int, command: MemberChange) -> ConfigChange:
-    """Return the change of raft's configuration that carries a command."""
+    """Return the Raft configuration change that carries a membership command."""
     changes = [Change(_RAFT_CHANGES[type(command)], command.member_id)]
     if isinstance(command, ReplaceMember):
         changes.append(Change(REMOVE, command.replaced_id))
@@ -263,7 +263,7 @@ def config_change(request_id: int, command: MemberChange) -> ConfigChange:
 
 
 def _unpack(data: bytes) -> tuple[Any, ...]:
-    """Return the array that holds a command of any version. Raises BadCommand."""
+    """Unpack the array of a command of any version. Raises BadCommand."""
     try:
         # Lists are decoded as tuples, because the fields of commands are tuples.
         fields = msgpack.unpackb(data, use_list=False, unicode_errors="surrogateescape")
@@ -279,7 +279,7 @@ def _has_types(values: tuple[object, ...], types: tuple[Any, ...]) -> bool:
 
 
 def _has_type(value: object, wanted: Any) -> bool:
-    """Tell whether a value has the type that a field of a command declares."""
+    """Return whether a value matches the type annotation of a command field."""
     if isinstance(wanted, type):
         if issubclass(wanted, tuple):  # a NamedTuple, decoded as a plain tuple
             fields = tuple(wanted.__annotations__.values())

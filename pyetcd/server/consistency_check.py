@@ -1,13 +1,13 @@
-"""The consistency check: members compare digests of their states through the log.
+"""The consistency check, in which members compare digests of their states through the log.
 
-Every member digests each entry that it applies, together with its outcome (`ApiState.outcome`).
+Every member hashes each entry that it applies, together with its outcome (`ApiState.outcome`).
 After each block of `BLOCK_ENTRIES` entries, it proposes the digest as a `ReportDigest` command. A
-member whose digest differs from the majority's has damaged memory, a damaged file or a bug. It must
-not serve its state, and exits. An idle cluster reports nothing.
+member whose digest differs from the majority's has corrupt memory, a corrupt file or a bug, so it
+exits rather than serve its state. An idle cluster reports nothing.
 
-A digest only covers the parts of the state that the entries of its block have changed: a key that
-differs between members is found when it is next written. Digests are not part of snapshots, so a
-member that was restored from one begins with the next block.
+A digest only covers the state that its block's entries changed, so a key that differs between
+members is detected when it is next written. Snapshots do not store digests, so a member restored
+from one resumes checking with the next block.
 """
 
 import logging
@@ -20,22 +20,21 @@ from pyetcd.server.commands import ReportDigest
 
 log = logging.getLogger(__name__)
 
-# Raise this with every change that leads to other digests, such as another `BLOCK_ENTRIES`.
-# Members only compare digests of equal versions. Otherwise the first member of a rolling upgrade
-# would exit.
+# Raise this with any change that affects the digests, such as a different `BLOCK_ENTRIES`. Members
+# only compare digests of the same version; otherwise, the first member to be upgraded would exit.
 DIGEST_VERSION: Final = 2
 BLOCK_ENTRIES: Final = 1_000
 # Reports can arrive late if thousands of entries are in flight.
 BLOCKS_KEPT: Final = 16
-# To save time, digests cover both ends and the length of long data, and the beginning of a
-# replaced value, which an earlier digest covered as data.
+# For speed, a digest covers only the two ends of long data, and only the start of a replaced value,
+# which an earlier digest has already covered as data.
 _END_BYTES: Final = 2_048
 _LONG_BYTES: Final = 2 * _END_BYTES
 _TEXT_CHARACTERS: Final = 64
-# Data is gathered up to this size, and then digested at once. For more than 5 kB, zlib would
-# release Python's interpreter lock, and the event loop would wait to get it back.
+# Data is buffered up to this size and then hashed in one call. Above 5 kB, zlib would release the
+# GIL, and the event loop would have to wait to reacquire it.
 _GATHERED_BYTES: Final = 4_096
-# The digest of the numbers has 30 bits, because Python multiplies larger numbers slowly.
+# The numeric digest is limited to 30 bits, because Python multiplies larger integers more slowly.
 _FACTOR: Final = 31
 _MASK: Final = 0x3FFF_FFFF
 
@@ -54,22 +53,22 @@ class Diverged(Exception):
 
 
 class ConsistencyCheck:
-    """The digests of the newest blocks: this member's own, and the reported ones.
+    """This member's digests of the most recent blocks, and those that members have reported.
 
     Invariants:
-      1. Unless `_is_known` is False, the digests and the gathered data cover every entry since the
-         last multiple of BLOCK_ENTRIES.
+      1. If `_is_known` is True, the digests and the buffered data cover every entry since the last
+         multiple of BLOCK_ENTRIES.
       2. At most BLOCKS_KEPT blocks are kept.
     """
 
     def __init__(self) -> None:
         # Called after each block with DIGEST_VERSION, the last index and the digest.
         self.report: Callable[[int, int, int], None] | None = None
-        # Digests of the entries' data, and of the texts and numbers of their outcomes.
+        # Running digests of the entries' data, and of the strings and numbers in their outcomes
         self._data_digest = 0
         self._text_digest = 0
         self._number_digest = 0
-        # Gathered, and not digested yet.
+        # Buffered input that has not been hashed yet
         self._data: list[bytes] = []
         self._data_bytes = 0
         self._texts: list[str] = []
@@ -78,7 +77,7 @@ class ConsistencyCheck:
         self._reports: dict[int, dict[int, int]] = {}
 
     def add(self, raft_index: int, data: bytes, number: int, text: str) -> None:
-        """Digest an applied entry with the outcome that `ApiState.outcome` returned."""
+        """Hash an applied entry, together with the outcome that `ApiState.outcome` returned."""
         if self._is_known:
             size = len(data)
             if size > _LONG_BYTES:
@@ -95,12 +94,12 @@ class ConsistencyCheck:
             self._end_block(raft_index)
 
     def skip(self, raft_index: int) -> None:
-        """Leave out an entry that was applied by the only member of a cluster."""
+        """Skip an entry that was applied while the cluster had a single member."""
         if self._is_known or raft_index % BLOCK_ENTRIES == 0:
             self.restored(raft_index)
 
     def restored(self, raft_index: int) -> None:
-        """Skip the rest of this block, because the entries in a snapshot are unknown."""
+        """Skip the rest of the current block, whose earlier entries were not hashed."""
         self._begin_block()
         self._is_known = raft_index % BLOCK_ENTRIES == 0
 

@@ -1,4 +1,4 @@
-"""The columns that declare a replicated command, and the values that they can have.
+"""The row type with which replicated commands are declared.
 
 The tables are at the end of `pyetcd/v3/machine/state.py`, `pyetcd/v2/state.py` and `apply.py`.
 """
@@ -9,13 +9,13 @@ from typing import Any, Final, NamedTuple
 
 
 class BlockedBy(Enum):
-    """The alarms that reject a command. NOSPACE lets it pass whenever its `space` is 0."""
+    """The alarms that block a command. NOSPACE never blocks one whose `space` is 0."""
 
     NO_ALARM = 1
-    # For the v3 API, whose state includes the alarms. All members check them when they apply it.
+    # For v3 commands. The alarms are part of the v3 state, so every member checks them on apply.
     CORRUPT = 2
     ANY_ALARM = 3
-    # For other commands. Only the member that proposes it checks the alarm.
+    # For other commands. Only the proposing member checks the alarm.
     NOSPACE = 4
 
 
@@ -26,19 +26,19 @@ NOSPACE: Final = BlockedBy.NOSPACE
 
 
 class CommandRow(NamedTuple):
-    """Everything about one command. No column has a default, so none can be forgotten."""
+    """The declaration of one command. No field has a default, so none can be forgotten."""
 
-    # Part of the log's format: it never changes, and no other command ever gets it.
+    # Part of the log format, so it must never be changed or reused.
     number: int
-    # A NamedTuple, or a class with a binary form
+    # A NamedTuple, or a class with its own binary encoding
     kind: type[Any]
-    # The command version that introduced it
+    # The command version that introduced the command
     version: int
-    # Receives the state, the command, the cluster time and the user ("" if unknown). Returns the
-    # result, or raises the error of its API before it changes anything.
+    # The handler, called with the state, the command, the cluster time and the user ("" if
+    # unknown). It returns the result, or raises its API's error before changing anything.
     apply: Callable[[Any, Any, int, str], Any]
-    # Raises an error for fields that `apply` cannot handle; None if their types are enough.
+    # Raises an error for field values that `apply` cannot handle; None if type checks suffice.
     check: Callable[[Any], object] | None
-    # Returns about how many bytes it can add to the state; None if it never adds any.
+    # Estimates how many bytes the command can add to the state; None if it never adds any.
     space: Callable[[Any], int] | None
     blocked_by: BlockedBy

@@ -1,8 +1,8 @@
-"""Finds what expires next: a path of the v2 API, or a lease of the v3 API.
+"""A priority queue of expiration times, for v2 paths and v3 leases.
 
-A dictionary has the expiration of each item. A heap orders them, and may also have stale entries.
-Items that expire at the same time are in their own order, so that all members remove them in the
-same order. The heap is rebuilt when more than half of it is stale, so a renewal needs no memory.
+A dictionary holds each item's expiration. A heap orders them, and may also contain stale entries.
+Ties are broken by the items' natural order, so that all members remove them in the same order. The
+heap is rebuilt when more than half of it is stale, so renewals cannot grow it without bound.
 """
 
 from collections.abc import Iterable, Iterator
@@ -11,12 +11,12 @@ from typing import Generic, TypeVar
 
 T = TypeVar("T", str, int)
 
-# Smaller heaps are not rebuilt.
+# The number of stale entries that never triggers a rebuild
 _SMALLEST_REBUILD = 1000
 
 
 class ExpirationQueue(Generic[T]):
-    """The expirations of items.
+    """Items ordered by their expiration times.
 
     Invariants:
       1. Every pair of item and expiration in `_expirations` is in `_heap`.
@@ -30,11 +30,11 @@ class ExpirationQueue(Generic[T]):
         self._heap: list[tuple[int, T]] = []
 
     def __len__(self) -> int:
-        """Return the number of items that expire."""
+        """Return the number of items that have an expiration."""
         return len(self._expirations)
 
     def __iter__(self) -> Iterator[T]:
-        """Return the items, the one that expires first at the beginning."""
+        """Iterate over the items in order of expiration."""
         pairs = sorted([(moment, item) for item, moment in self._expirations.items()])
         return (item for _, item in pairs)
 
@@ -52,15 +52,15 @@ class ExpirationQueue(Generic[T]):
         self._forget_stale()
 
     def remove_all(self, items: Iterable[T]) -> None:
-        """Remove the expirations of some items, most of which may have none."""
+        """Remove the given items, ignoring those that are not in the queue."""
         expirations = self._expirations
         count = len(expirations)
         for item in filter(expirations.__contains__, items):
             del expirations[item]
         removed = count - len(expirations)
         if removed > max(_SMALLEST_REBUILD, count // 10):
-            # Otherwise `first` could have to remove all of their entries one by one, which takes
-            # ten times as long.
+            # Otherwise, `first` might have to pop all the stale entries one by one, which is ten
+            # times slower.
             self._rebuild()
         else:
             self._forget_stale()

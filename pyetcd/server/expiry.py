@@ -1,12 +1,12 @@
-"""Cluster time, and the removal of keys whose TTL has passed.
+"""Cluster time, and the removal of expired keys.
 
-Each log entry has a cluster time, which the leader's raft stamps on it. Between entries, a member
-estimates it. When a key has expired, the leader proposes `Sync`, and every member removes all keys
-that have expired by the time of that entry.
+The leader stamps a cluster time on each log entry, and members estimate it between entries. When a
+key expires, the leader proposes `Sync`, and every member removes the keys that have expired by the
+time of that entry.
 
-The next leader continues from the time of the last entry. Therefore the leader proposes `Sync` at
-least every `IDLE_SECONDS` while any key has a TTL: a change of the leader extends a TTL by little
-more than that.
+A new leader continues from the time of the last entry. While any key has a TTL, the leader
+therefore proposes `Sync` at least every `IDLE_SECONDS`, so that a leader change extends a TTL by
+little more than that.
 """
 
 import asyncio
@@ -22,19 +22,19 @@ from pyetcd.step_size import StepSize
 
 CHECK_SECONDS: Final = 0.25
 IDLE_SECONDS: Final = 5.0
-# The keys that one Sync removes at most: a few milliseconds of work for every member. Watchers can
-# multiply that by thousands. So the first Sync removes FIRST_LIMIT keys, and the next one twice as
-# many, or half as many if the last one took longer than SYNC_SECONDS.
+# The most keys that one Sync removes, which is a few milliseconds of work per member. Watchers can
+# multiply that cost by thousands, so the limit starts at FIRST_LIMIT and doubles with each Sync, or
+# halves if the previous one took longer than SYNC_SECONDS.
 SYNC_LIMIT: Final[StepSize] = 1_000
 FIRST_LIMIT: Final[StepSize] = 32
 SYNC_SECONDS: Final = 0.004
 
 
 class Expiry:
-    """Estimates cluster time, and removes expired keys while this member leads.
+    """Estimates cluster time, and removes expired keys while this member is the leader.
 
     Invariants:
-      1. At most one `Sync` of this member is in flight.
+      1. This member has at most one `Sync` in flight.
     """
 
     def __init__(self, applier: Applier, pending: Pending, node: RaftNode) -> None:
@@ -57,15 +57,15 @@ class Expiry:
             self._timer.cancel()
 
     def now(self) -> int:
-        """Return the cluster time: that of the last applied entry, plus the time since then.
+        """Return the cluster time of the last applied entry, plus the time elapsed since.
 
-        If there was no entry for IDLE_SECONDS, then either no key has a TTL, or there is no leader
-        and cluster time stands still.
+        The estimate stops advancing after IDLE_SECONDS without an entry, because then either no key
+        has a TTL, or there is no leader and cluster time is paused.
         """
         return self._applier.time + round(min(self._idle_seconds(), IDLE_SECONDS) * 1e9)
 
     def on_applied(self) -> None:
-        """Note that entries were applied just now."""
+        """Record that entries have just been applied."""
         self._applied_at = self._loop.time()
 
     def _idle_seconds(self) -> float:
@@ -77,7 +77,7 @@ class Expiry:
         self._sync()
         expiration = self._applier.next_expiration()
         left_seconds = (expiration - self.now()) / 1e9 if expiration is not None else 0
-        # At most CHECK_SECONDS, because a client may set a key that expires earlier.
+        # Wait at most CHECK_SECONDS, because a client may set a key that expires sooner.
         delay = left_seconds if 0 < left_seconds < CHECK_SECONDS else CHECK_SECONDS
         self._timer = self._loop.call_later(delay, self._check)
 
@@ -96,5 +96,5 @@ class Expiry:
                 self._limit = max(self._limit // 2, 1)
             else:
                 self._limit = min(self._limit * 2, SYNC_LIMIT)
-            # More keys may have expired. Later, because entries are being applied.
+            # More keys may have expired. Defer the check, because entries are still being applied.
             self._loop.call_soon(self._sync)

@@ -1,7 +1,7 @@
-"""Writes that wait for the budget before they are proposed.
+"""Holds writes back until the budget allows them to be proposed.
 
-They wait while the writes in flight may fill the quota, and while the history is paced; see
-`budget.py`. Their clients' connection budget pays for them, and their usual deadline applies.
+A write waits while the writes in flight could fill the quota, or while the history is paced; see
+`budget.py`. It is charged to its client's connection budget, and its usual deadline applies.
 """
 
 from collections import deque
@@ -24,7 +24,7 @@ class _Held:
 
 
 class HeldWrites:
-    """The waiting writes of one member, in the order of their arrival. None of them is in a log."""
+    """A member's waiting writes, in arrival order. None of them has been proposed yet."""
 
     def __init__(
         self,
@@ -41,9 +41,9 @@ class HeldWrites:
 
     def add(self, proposal: Proposal, client: Client) -> None:
         """Start a write that needs space, now or as soon as the budget allows it."""
-        # The encoded copy is dropped, because it would double the memory of a waiting write.
+        # Discard the encoded copy, which would double the memory that a waiting write uses.
         size = len(encode(0, proposal.command))
-        # A v3 command is the decoded request, for which its transport has charged already.
+        # A v3 command is the decoded request itself, which its transport has already charged for.
         charge = size if isinstance(proposal.command, tuple) else 0
         if self._budget.can_start(size):
             self._begin(proposal)
@@ -53,10 +53,10 @@ class HeldWrites:
             self._refuse(proposal, OverBudget(TOO_MANY_REQUESTS))
 
     def sweep(self, sweep: int) -> None:
-        """Refuse the writes that are due, and let small ones overtake a large one that waits."""
+        """Reject overdue writes, and let small writes overtake a large one that is waiting."""
         if not self._queue:
             return
-        # Nothing else notices that time has passed, or that a reader has ended.
+        # No other event updates the budget when time passes or a reader finishes.
         self._budget.update()
         for held in self._take_all():
             if held.client.has_left or held.proposal.last_sweep <= sweep:
@@ -92,13 +92,13 @@ class HeldWrites:
         if held.client.has_left:
             cause = TOO_MANY_REQUESTS
         elif budget.room <= 0 or budget.has_alarm:
-            # The writes before it have filled the quota. Its own size cannot decide that, because
-            # it includes what is not stored, such as comparisons.
+            # Earlier writes have filled the quota. This write's encoded size is no guide to whether
+            # it fits, because it includes data that is not stored, such as comparisons.
             cause = budget.refusal(held.size, held.client)
         self._end(held, cause)
 
     def _end(self, held: _Held, cause: str) -> None:
-        """Start a write, or refuse it if there is a cause."""
+        """Start a write, or reject it if `cause` is not empty."""
         held.client.release(held.charge)
         if cause:
             self._refuse(held.proposal, OverBudget(cause))

@@ -1,7 +1,7 @@
-"""The interfaces through which a server uses raft and the connections to its peers.
+"""The interfaces through which a server uses Raft and its peer connections.
 
-`raft.Node` and `raft.transport.Transport` implement them. So does `pyetcd/sim/node.py`, for the
-simulation.
+They are implemented by `raft.Node` and `raft.transport.Transport`, and by `pyetcd/sim/node.py` in
+the simulation.
 """
 
 from collections.abc import Callable, Iterable
@@ -16,7 +16,7 @@ class RaftNode(Protocol):
 
     @property
     def core(self) -> Core:
-        """Raft's state. Only read it."""
+        """Raft's state, which callers must not modify."""
 
     @property
     def leadership(self) -> Leadership:
@@ -24,62 +24,62 @@ class RaftNode(Protocol):
 
     @property
     def disk_durations(self) -> DiskDurations:
-        """How long writes to the disk have taken."""
+        """Disk latency measurements."""
 
-    # Heartbeats that left a whole interval too late
+    # The number of heartbeats that were sent a whole interval late
     late_heartbeats: int
 
     def propose(self, data: bytes) -> None:
         """Propose an entry. Raises ProposalDropped or Stopped."""
 
     def propose_config(self, change: ConfigChange) -> None:
-        """Propose a change of the members. Raises ProposalDropped or Stopped."""
+        """Propose a membership change. Raises ProposalDropped or Stopped."""
 
     def read_index(self, done: Callable[[], None]) -> None:
-        """Call `done` when all entries that are committed now are applied. Raises Stopped."""
+        """Call `done` once all entries committed so far are applied. Raises Stopped."""
 
     def save_snapshot(self, given_up: Callable[[], None]) -> bool:
-        """Begin a snapshot. Return False if one is being written, or if nothing has changed.
+        """Start a snapshot. Return False if one is in progress or nothing has changed.
 
         `given_up` is called if the disk is full.
         """
 
     def limit_log(self, max_bytes: int) -> None:
-        """Drop old entries from memory, before a snapshot contains them, above this size."""
+        """Evict entries beyond `max_bytes` from memory, even if no snapshot covers them yet."""
 
     async def transfer_leadership(self, transferee: int, timeout_seconds: float) -> None:
-        """Transfer the leadership. Raises RaftError or TimeoutError."""
+        """Transfer leadership to `transferee`. Raises RaftError or TimeoutError."""
 
     def campaign(self) -> None:
         """Start an election now."""
 
     def receive(self, envelopes: list[Envelope]) -> None:
-        """Process messages of other members."""
+        """Process messages from other members."""
 
     def report_unreachable(self, server_id: int) -> None:
-        """Note that messages to this server are lost."""
+        """Report that messages to a server are being lost."""
 
     def report_reachable(self, server_id: int) -> None:
-        """Note that messages reach this server again."""
+        """Report that a server is reachable again."""
 
     def report_receiving(self, server_id: int) -> None:
-        """Note that a part of a large message from this server has arrived."""
+        """Report that part of a large message from a server has arrived."""
 
     def report_leader_lost(self) -> None:
         """Start an election soon, because the leader has probably stopped."""
 
     def report_snapshot(self, server_id: int, delivered: bool) -> None:
-        """Note whether a snapshot has reached this server."""
+        """Report whether a snapshot was delivered to a server."""
 
 
 class RaftObserver(Protocol):
-    """Follows what raft does on this member.
+    """Observes Raft's activity on this member.
 
-    The event loop calls it after raft has continued, so that a bug in it cannot end the member.
+    Its methods run as separate event-loop callbacks, so that a bug in them cannot stop the member.
     """
 
     def on_envelopes(self, envelopes: list[Envelope]) -> None:
-        """Messages of other members have arrived."""
+        """Messages from other members have arrived."""
 
     def on_leadership(self, leadership: Leadership) -> None:
         """The term, the leader or the role has changed."""
@@ -90,28 +90,28 @@ class Peers(Protocol):
 
     @property
     def peer_ids(self) -> list[int]:
-        """The connected or dialled members, sorted."""
+        """The sorted IDs of the members that are connected or being dialed."""
 
     def active_since(self, peer_id: int) -> float | None:
-        """Return when the connection to this member began, in the loop's time; None without one."""
+        """Return the loop time at which the connection to a peer was established, or None."""
 
     def hears(self, peer_id: int) -> bool:
-        """Tell whether the member has a connection to this one."""
+        """Return whether a peer has an inbound connection to this member."""
 
     def is_connected(self, peer_id: int) -> bool:
-        """Tell whether messages can be exchanged in both directions."""
+        """Return whether messages can be exchanged in both directions."""
 
     def introduction(self, peer_id: int) -> str:
-        """Return what the member said about itself when it last connected."""
+        """Return the introduction that a peer sent in its most recent handshake."""
 
     def stats(self, peer_id: int) -> PeerStats | None:
-        """Return the counters of this member's connection."""
+        """Return the traffic counters for a peer."""
 
     def add_peer(self, peer_id: int, urls: list[str]) -> None:
         """Connect to a member, or replace its URLs."""
 
     def update_peer(self, peer_id: int, urls: list[str]) -> None:
-        """Replace the URLs of a member, unless it is unknown."""
+        """Replace a peer's URLs, ignoring unknown peers."""
 
     def remove_peer(self, peer_id: int) -> None:
         """Close the connections to a member."""

@@ -1,4 +1,4 @@
-"""Remembers the latest leaders, and why each one has replaced the last."""
+"""Records the most recent leader changes and their reasons."""
 
 from collections import deque
 from collections.abc import Callable
@@ -12,19 +12,19 @@ REPLACED: Final = "the last leader has handed over, or was too slow"
 
 
 class LeaderChange(NamedTuple):
-    """The beginning of a leadership, as one member has seen it."""
+    """The start of a leader's tenure, as observed by one member."""
 
     # Nanoseconds since the epoch
     at: int
     term: int
     leader: int
-    # For so long, the member knew no leader; 0 for the first one, which may have led before.
+    # How long the member had no leader; 0 for the first leader, which may predate its startup
     seconds_without: float
     reason: str
 
 
 class LeaderChanges:
-    """The latest leaders of a cluster."""
+    """The recent history of a cluster's leaders."""
 
     def __init__(
         self,
@@ -32,25 +32,25 @@ class LeaderChanges:
         wall_clock: Callable[[], int],
         now: Callable[[], float],
     ) -> None:
-        """`is_reachable` tells whether this member has a connection to another one."""
-        # The oldest first
+        """`is_reachable` returns whether this member is connected to the given member."""
+        # Oldest first
         self.latest: deque[LeaderChange] = deque(maxlen=MAX_REMEMBERED)
         self._is_reachable = is_reachable
         self._wall_clock = wall_clock
         self._now = now
-        # When the last leader was lost; None while there is one
+        # When the last leader was lost, or None while there is a leader
         self._lost_at: float | None = now()
         self._reason = FIRST
 
     def note(self, term: int, leader: int) -> None:
-        """Note the present leader, which is 0 while there is none."""
+        """Record the current leader, or 0 if there is none."""
         last = self.latest[-1].leader if self.latest else 0
         if last and self._lost_at is None and leader != last:
             self._reason = REPLACED if self._is_reachable(last) else UNREACHABLE
         if not leader:
             self._lost_at = self._now() if self._lost_at is None else self._lost_at
             return
-        # A member that was cut off finds the same leader again.
+        # A member that was partitioned may rediscover the same leader, which is not a change.
         if not last or (term, leader) != (self.latest[-1].term, last):
             without = self._now() - self._lost_at if last and self._lost_at is not None else 0.0
             change = LeaderChange(self._wall_clock(), term, leader, without, self._reason)

@@ -1,8 +1,8 @@
-"""Moves the leadership to the healthy member with the highest `--leader-priority`.
+"""Transfers leadership to the healthy member with the highest `--leader-priority`.
 
-Any voter can win an election; the winner then hands over by an ordinary leadership transfer. Each
-member names its priority in the handshake of its peer connections, which earlier releases ignore,
-so nothing about priorities is in the log.
+Any voter can win an election; the winner then hands over with an ordinary leadership transfer. Each
+member announces its priority in the peer handshake, where earlier releases ignore it, so priorities
+never appear in the log.
 """
 
 import asyncio
@@ -16,12 +16,12 @@ from pyetcd.version import VERSION
 
 log = logging.getLogger(__name__)
 
-# A member must be healthy for this many election timeouts before it receives the leadership.
+# A member must be healthy for this many election timeouts before it is made the leader.
 WAIT_ELECTION_TIMEOUTS: Final = 5
-# The wait doubles, up to this time, whenever a member fails to take over or leads for less than
-# this time. Otherwise one that keeps crashing would interrupt writes twice with each crash.
+# The wait doubles, up to this limit, whenever a member fails to take over or leads for less than
+# this time. Otherwise, a member in a crash loop would interrupt writes twice with each crash.
 STABLE_SECONDS: Final = 600.0
-# How long priorities are suspended after an operator has moved the leadership against them.
+# How long priorities are suspended after an operator overrides them with `move-leader`.
 SUSPENSION_SECONDS: Final = 600.0
 
 _PRIORITY: Final = re.compile(r" leader-priority=([0-9]{1,20})\b")
@@ -31,19 +31,19 @@ MoveLeader = Callable[[int, Callable[[bool], None]], None]
 
 
 def introduce(priority: int) -> str:
-    """Return what a member says about itself when it connects to a peer."""
+    """Return the introduction that a member sends in its peer handshake."""
     return f"{VERSION} leader-priority={priority}" if priority else VERSION
 
 
 class _Streak(NamedTuple):
-    """A period in which a member was in some state, without reconnecting."""
+    """An uninterrupted period that a member has spent in one state, on one connection."""
 
     connected_at: float | None
     began: float
 
 
 class LeaderPriority:
-    """Watches the followers while this member leads, and leadership changes at all times."""
+    """Tracks leader changes and, while this member is the leader, the health of its followers."""
 
     def __init__(
         self,
@@ -61,30 +61,30 @@ class LeaderPriority:
         self._loop = asyncio.get_running_loop()
         self._timer: asyncio.TimerHandle | None = None
         self._is_stopped = False
-        # The last known leader, and since when it leads.
+        # The last known leader, and when it took over
         self._leader = 0
         self._leader_since = 0.0
-        # The wait of each member that has failed as a leader.
+        # The increased wait of each member that has failed as a leader
         self._waits: dict[int, float] = {}
         # The followers that were healthy at the last check, and the commit index at that time.
         self._healthy: dict[int, _Streak] = {}
         self._commit_index = 0
-        # The member that handed over to this one although its priority is not lower; 0 for none.
+        # The previous leader, if it handed over despite an equal or higher priority; otherwise 0
         self._predecessor = 0
         self._suspension = _Streak(None, 0.0)
         self._is_moving = False
 
     def stop(self) -> None:
-        """Start no more transfers."""
+        """Stop initiating leadership transfers."""
         self._is_stopped = True
         self._cancel_check()
 
     def rank(self, follower: int) -> int:
-        """Return the priority of a follower as a successor, which is 0 unless it is healthy."""
+        """Return a follower's priority as a successor, or 0 if it is not healthy."""
         return self._priority_of(follower) if follower in self._healthy else 0
 
     def on_leadership(self) -> None:
-        """Note a new leader, term or role."""
+        """Handle a change of leader, term or role."""
         leadership, now = self._node.leadership, self._loop.time()
         if leadership.leader not in (0, self._leader):
             if now - self._leader_since >= STABLE_SECONDS:
@@ -116,7 +116,7 @@ class LeaderPriority:
         core = self._node.core
         predecessor = core.status().followers.get(self._predecessor)
         if predecessor is not None and predecessor.is_impaired:
-            self._predecessor = 0  # It handed over because of its disk, not for an operator.
+            self._predecessor = 0  # Its disk caused the handover, not an operator.
         if self._is_moving or self._is_suspended(now) or not core.can_commit:
             return
         candidates = [
@@ -132,7 +132,7 @@ class LeaderPriority:
         return 0 if self._node.core.disk_stalled else self._priority
 
     def _find_healthy(self, now: float) -> dict[int, _Streak]:
-        """Return the voters whose disks work, and hold what was committed at the last check."""
+        """Return the voters that have working disks and were up to date at the last check."""
         core, healthy = self._node.core, {}
         for follower, progress in core.status().followers.items():
             if (
@@ -150,7 +150,7 @@ class LeaderPriority:
     def _is_suspended(self, now: float) -> bool:
         """Return whether this member leads because of a recent `move-leader`.
 
-        A leader that shuts down hands over in the same way, but then loses its connection.
+        A leader that is shutting down hands over in the same way, but then disconnects.
         """
         connected_at, began = self._suspension
         return (

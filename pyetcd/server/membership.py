@@ -1,11 +1,11 @@
-"""The members of a cluster: ids, names, URLs, and the rules for changing them.
+"""Cluster membership: the members' IDs, names and URLs, and the rules for changing them.
 
-Commands in the log change the members, in the same order everywhere. So nothing here reads a clock
-or uses randomness, and iteration is in the order of ids. A change that breaks a rule raises
-MembershipError and changes nothing, on every member.
+Every member applies the same membership commands in the same order, so this code must be
+deterministic: it uses no clock or randomness, and iterates in ID order. An invalid change raises
+MembershipError on every member and has no effect.
 
-A member's id is etcd's hash of its peer URLs and the cluster's token, so that members compute equal
-ids without communication. 0 is never a member.
+A member's ID is etcd's hash of its peer URLs and the cluster token, so that all members compute the
+same IDs without communicating. 0 is never a valid ID.
 """
 
 import hashlib
@@ -31,7 +31,7 @@ MAX_REMOVED: Final = 100_000
 
 
 class MembershipError(Exception):
-    """A refused change of the members, with etcd's message."""
+    """A rejected membership change, with etcd's error message."""
 
     message = ""
 
@@ -41,19 +41,19 @@ class MembershipError(Exception):
 
 
 class IdRemoved(MembershipError):
-    """The id belongs to a removed member, and is never used again."""
+    """The ID belongs to a removed member and cannot be reused."""
 
     message = "etcdserver: ID removed"
 
 
 class IdExists(MembershipError):
-    """A member has this id already."""
+    """A member with this ID already exists."""
 
     message = "etcdserver: ID exists"
 
 
 class IdNotFound(MembershipError):
-    """No member has this id."""
+    """No member has this ID."""
 
     message = "etcdserver: ID not found"
 
@@ -65,19 +65,19 @@ class PeerUrlExists(MembershipError):
 
 
 class NotEnoughStartedMembers(MembershipError):
-    """The change would leave fewer started members than a quorum (`-strict-reconfig-check`)."""
+    """The change would leave fewer started members than a quorum (`--strict-reconfig-check`)."""
 
     message = "etcdserver: re-configuration failed due to not enough started members"
 
 
 class UnhealthyCluster(MembershipError):
-    """The change would leave no quorum of connected members (`-strict-reconfig-check`)."""
+    """The change would leave no quorum of connected members (`--strict-reconfig-check`)."""
 
     message = "etcdserver: unhealthy cluster"
 
 
 class TooManyLearners(MembershipError):
-    """The cluster has as many learners as `-max-learners` allows."""
+    """The cluster already has as many learners as `--max-learners` allows."""
 
     message = "etcdserver: too many learner members in cluster"
 
@@ -89,13 +89,13 @@ class NotLearner(MembershipError):
 
 
 class LearnerNotReady(MembershipError):
-    """The learner does not have the leader's log yet."""
+    """The learner has not caught up with the leader's log yet."""
 
     message = "etcdserver: can only promote a learner member which is in sync with leader"
 
 
 class TooManyRemoved(MembershipError):
-    """The cluster remembers `MAX_REMOVED` removed members."""
+    """The cluster has reached the limit of `MAX_REMOVED` removed members."""
 
     message = (
         "etcdserver: too many members were removed from this cluster: to add another one, restore "
@@ -113,31 +113,31 @@ class LastMember(MembershipError):
 
 
 class BadMembers(ValueError):
-    """Bytes from a peer or the disk do not describe members."""
+    """Membership data from a peer or from disk is malformed."""
 
 
 class Member(NamedTuple):
-    """One member."""
+    """The replicated attributes of a cluster member."""
 
     id: int
-    # "" until the member starts and publishes it.
+    # Empty until the member starts and publishes its name.
     name: str
-    # At least one, sorted.
+    # Sorted, and never empty.
     peer_urls: Urls
     # Empty until the member publishes them.
     client_urls: Urls = ()
-    # The latest command version that the member understands; 0 until it publishes that.
+    # The highest command version that the member understands; 0 until it is published.
     command_version: int = 0
-    # A learner receives the log, but has no vote.
+    # A learner receives the log but does not vote.
     is_learner: bool = False
 
     @property
     def is_started(self) -> bool:
-        """Whether the member has ever started, and so published its name."""
+        """Whether the member has ever started and published its name."""
         return self.name != ""
 
     def client_json(self) -> bytes:
-        """Return the JSON object of `/v2/members`."""
+        """Return the member's JSON object for `/v2/members`."""
         fields = {
             "id": f"{self.id:x}",
             "name": self.name,
@@ -147,7 +147,7 @@ class Member(NamedTuple):
         return go_json(fields).encode()
 
     def peer_json(self) -> bytes:
-        """Return the JSON object of `/members`. Its id is a number, and empty fields are absent."""
+        """Return the JSON object for `/members`, with a numeric ID and no empty fields."""
         fields: dict[str, object] = {"id": self.id, "peerURLs": self.peer_urls}
         if self.name:
             fields["name"] = self.name
@@ -158,7 +158,7 @@ class Member(NamedTuple):
         return go_json(fields).encode()
 
     def encode(self) -> list[object]:
-        """Return the member as values for msgpack."""
+        """Return the member as a list that msgpack can serialize."""
         return [
             self.id,
             self.name,
@@ -170,7 +170,7 @@ class Member(NamedTuple):
 
     @staticmethod
     def decode(value: object) -> "Member":
-        """Return the member that `encode` has encoded. Raises BadMembers."""
+        """Rebuild a member from the result of `encode`. Raises BadMembers."""
         match value:
             case [
                 int(member),
@@ -193,10 +193,10 @@ class Member(NamedTuple):
 
 @dataclass(slots=True)
 class Membership:
-    """The members after a certain log entry.
+    """The cluster's members as of a given log entry.
 
     Invariants:
-      1. No id is both in `members` and in `removed`; 0 is in neither.
+      1. No ID is in both `members` and `removed`, and 0 is in neither.
       2. No peer URL belongs to two members.
     """
 
@@ -206,19 +206,20 @@ class Membership:
     # The etcd version in `/version`, such as "2.3.0"; None until a leader sets it.
     version: str | None = None
     # Commands up to this version may be proposed. It decreases when a member is rolled back, but
-    # not below a version that was used.
+    # never below a version that has been used.
     command_version: int = 1
     # None until a command above `UNRECORDED_VERSION` is applied
     used_feature: UsedFeature | None = None
-    # Of members that were removed while this one ran. For people only, so no snapshot has them.
+    # The names of members removed since this process started. For display only, so not in
+    # snapshots.
     former_names: dict[int, str] = field(default_factory=dict, compare=False)
-    # The members that have replaced one without data while this one ran, with its ID. For people
-    # only, too.
+    # Maps each member that replaced a lost one since this process started to the ID it replaced.
+    # Also for display only.
     replaced: dict[int, int] = field(default_factory=dict, compare=False)
 
     @staticmethod
     def initial(urls_map: Mapping[str, Urls], token: str) -> "Membership":
-        """Return the cluster of `-initial-cluster` and `-initial-cluster-token`.
+        """Return the membership defined by `--initial-cluster` and `--initial-cluster-token`.
 
         Raises IdExists if two members have the same URLs.
         """
@@ -232,15 +233,15 @@ class Membership:
 
     @property
     def used_version(self) -> int:
-        """The command version above which the log and the snapshots contain nothing."""
+        """The highest command version that the log and the snapshots may contain."""
         return UNRECORDED_VERSION if self.used_feature is None else self.used_feature.version
 
     def in_order(self) -> list[Member]:
-        """Return the members sorted by id."""
+        """Return the members sorted by ID."""
         return [self.members[member] for member in sorted(self.members)]
 
     def by_name(self, name: str) -> Member | None:
-        """Return the member with this name; of several, the one with the lowest id."""
+        """Return the member with this name, choosing the lowest ID if there are several."""
         return next((member for member in self.in_order() if member.name == name), None)
 
     def client_urls(self) -> list[str]:
@@ -316,7 +317,7 @@ class Membership:
         return learner
 
     def update(self, member: int, peer_urls: Urls) -> None:
-        """Replace the peer URLs of a member, which keeps its id. Raises MembershipError."""
+        """Replace a member's peer URLs without changing its ID. Raises MembershipError."""
         self._check_is_member(member)
         self._check_urls_are_free(member, peer_urls)
         changed = self.members[member]._replace(peer_urls=peer_urls)
@@ -324,7 +325,7 @@ class Membership:
         log.log(NOTICE, "update member %x %s in cluster %x", member, _go(changed), self.id)
 
     def publish(self, member: int, name: str, client_urls: Urls, command_version: int) -> bool:
-        """Store the data that a member has published; return False if it was removed meanwhile."""
+        """Store a member's published attributes. Return False if it has since been removed."""
         known = self.members.get(member)
         if known is None:
             log.warning("skipped updating attributes of removed member %x", member)
@@ -351,9 +352,9 @@ class Membership:
         self.command_version = max(self.command_version, feature.version)
 
     def check_command_version(self, version: int, *, besides: int = 0) -> None:
-        """Raise ValueError if not all members understand commands of this version.
+        """Raise ValueError unless all members understand commands of this version.
 
-        `besides` is a member that the command removes.
+        `besides` is a member to ignore because the command removes it.
         """
         others = [it.command_version for it in self.members.values() if it.id != besides]
         if version > self.command_version and not (besides and version <= min(others, default=0)):
@@ -363,7 +364,7 @@ class Membership:
             )
 
     def set_version(self, version: str) -> None:
-        """Set the etcd version that `/version` shows."""
+        """Set the etcd version that `/version` reports."""
         if self.version is None:
             log.log(NOTICE, "set the initial cluster version to %s", major_minor(version))
         elif version != self.version:
@@ -376,14 +377,14 @@ class Membership:
         self.version = version
 
     def encode(self) -> list[object]:
-        """Return the cluster as values for msgpack. Equal clusters give equal values."""
+        """Return the membership as a canonical list that msgpack can serialize."""
         members = [member.encode() for member in self.in_order()]
         removed = sorted(self.removed)
         return [self.id, self.version or "", self.command_version, members, removed]
 
     @staticmethod
     def decode(value: object) -> "Membership":
-        """Return the cluster that `encode` has encoded. Raises BadMembers."""
+        """Rebuild a membership from the result of `encode`. Raises BadMembers."""
         match value:
             case [int() as cluster, str() as version, int() as commands, [*members], [*removed]]:
                 decoded = [Member.decode(member) for member in members]
@@ -396,7 +397,7 @@ class Membership:
                 raise BadMembers(f"not a cluster: {value!r:.100}")
 
     def check(self) -> None:
-        """Assert the invariants above."""
+        """Assert the class invariants."""
         both = self.members.keys() & self.removed
         assert not both, f"members {sorted(both)} are removed"
         assert 0 not in self.members, "0 is a member"
@@ -411,7 +412,7 @@ class Membership:
             self.command_version = lowest
 
     def _check_is_new(self, member: Member) -> None:
-        """Raise MembershipError if the id or a peer URL is taken."""
+        """Raise MembershipError if the ID or a peer URL is already taken."""
         if member.id in self.removed:
             raise IdRemoved(member.id)
         if member.id in self.members:
@@ -433,11 +434,11 @@ class Membership:
 
 
 def member_id(peer_urls: Iterable[str], token: str, *, added_at_seconds: int | None = None) -> int:
-    """Return the id of a member.
+    """Compute a member's ID.
 
-    The id of a member that is added to a running cluster includes the Unix time in seconds. So a
-    machine that is removed and added again is a new member. It is an exact number in every program,
-    because one member chooses it. Each founder computes the ids of all, as earlier releases do.
+    For a member added to a running cluster, the hash includes the Unix time, so a machine that is
+    removed and added again becomes a new member. Such an ID is chosen by one member, so it can be
+    truncated to `MAX_EXACT_ID`. Initial IDs cannot: every member and release must compute the same.
     """
     text = "".join(sorted(peer_urls)) + token
     if added_at_seconds is not None:
@@ -447,12 +448,12 @@ def member_id(peer_urls: Iterable[str], token: str, *, added_at_seconds: int | N
 
 
 def cluster_id(member_ids: Iterable[int]) -> int:
-    """Return the id of a cluster that starts with these members."""
+    """Compute the ID of a cluster that is bootstrapped with these members."""
     return _first_8_bytes(b"".join(member.to_bytes(8, "big") for member in sorted(member_ids)))
 
 
 def members_from_peer_json(body: bytes) -> list[Member]:
-    """Return the members in the body of a peer's `/members`. Raises BadMembers."""
+    """Parse the body of a peer's `/members` response. Raises BadMembers."""
     try:
         parsed = json.loads(body)
     except (ValueError, RecursionError) as error:
@@ -463,7 +464,7 @@ def members_from_peer_json(body: bytes) -> list[Member]:
     for item in parsed:
         if not isinstance(item, dict):
             raise BadMembers(f"not a member: {item!r:.100}")
-        # Absent and null mean empty, as in Go.
+        # Missing and null fields count as empty, as in Go.
         name = item.get("name") or ""
         urls = [item.get(key) or [] for key in ("peerURLs", "clientURLs")]
         is_learner = item.get("isLearner", False)
@@ -485,10 +486,10 @@ def _checked_id(value: object) -> int:
 
 
 def _first_8_bytes(text: bytes) -> int:
-    # As in etcd. Security does not depend on it.
+    # SHA-1 is used to match etcd's IDs, not for security.
     return int.from_bytes(hashlib.sha1(text, usedforsecurity=False).digest()[:8], "big")
 
 
 def _go(member: Member) -> str:
-    """Return the peer URLs in the format of etcd's log."""
+    """Format the peer URLs as etcd does in its log."""
     return f"[{' '.join(member.peer_urls)}]"

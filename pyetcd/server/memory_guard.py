@@ -1,15 +1,15 @@
-"""Derives a member's budgets from the memory limit of its container, and follows that limit.
+"""Derives a member's budgets from its container's memory limit, and tracks changes to it.
 
 The top quarter of the limit is headroom. The process, its data and its history share the rest:
 
     | process | data and history | connections | history | slack | requests being processed |
                                  ^ ceiling: 1/2      1/8     1/8    1/4 of the headroom
 
-The quota counts a key as little more than its bytes, which is accurate for large values. Small keys
-need up to half as much again, and so can a fragmented heap. Rather than assume the worst case for
-everybody, the guard measures the process whenever the data has grown. If it has reached the
-ceiling, the budgets stop at what the member holds at that moment. Only writes lead to that check,
-and it excludes the memory of connections, so readers cannot lower the quota.
+The quota charges a key little more than its size, which is accurate for large values. Small keys
+need up to 50% more, and so can a fragmented heap. Rather than always assume the worst case, the
+guard measures the process whenever the data has grown. If it has reached the ceiling, the budgets
+are capped at what the member currently holds. Only writes trigger this check, and it excludes
+connection memory, so readers cannot lower the quota.
 """
 
 import logging
@@ -25,8 +25,8 @@ from pyetcd.system.memory import anonymous_memory, release_free_memory
 log = logging.getLogger(__name__)
 
 CHECK_SECONDS: Final = 2.0
-# Requests do not get smaller with the limit, so a small container has this much headroom, but at
-# most half of its limit.
+# Requests do not shrink with the limit, so even a small container gets this much headroom, up to
+# half of its limit.
 MIN_HEADROOM_BYTES: Final = 64 << 20
 # Slightly less than an empty member needs, so that the plan never refuses data that would fit
 PROCESS_BYTES: Final = 24 << 20
@@ -37,25 +37,25 @@ MEASURED_BYTES: Final = 1 << 20
 class Plan(NamedTuple):
     """How a memory limit is divided, in bytes."""
 
-    # What the process may use apart from its connections
+    # The memory that the process may use, excluding its connections
     ceiling: int
-    # What data and history may take below the ceiling
+    # The part of the ceiling that is available to data and history
     capacity: int
-    # What the history may take in addition, and its slack
+    # The history's extra allowance above the ceiling, and also the size of its slack
     margin: int
-    # What connections may take even if the data has reached the ceiling
+    # The memory guaranteed to connections, even if the data has reached the ceiling
     connections: int
 
 
 def plan_for(limit: int) -> Plan:
-    """Divide a memory limit."""
+    """Divide a memory limit among the budgets."""
     headroom = min(max(limit // 4, MIN_HEADROOM_BYTES), limit // 2)
     ceiling, margin = limit - headroom, headroom // 8
     return Plan(ceiling, max(ceiling - PROCESS_BYTES, margin), margin, headroom // 2)
 
 
 class MemoryGuard:
-    """Sets the budgets of a member that has its process to itself."""
+    """Sets the budgets of a member that does not share its process."""
 
     def __init__(
         self,
@@ -65,7 +65,7 @@ class MemoryGuard:
         read_limit: Callable[[], int | None],
         measure: Callable[[], int] = anonymous_memory,
     ) -> None:
-        """`read_limit` returns None without a limit, and `measure` returns 0 if it fails."""
+        """`read_limit` returns None if there is no limit, and `measure` returns 0 on failure."""
         self._server = server
         self._budget = server.budget
         self._config = config
@@ -73,13 +73,13 @@ class MemoryGuard:
         self._read_limit = read_limit
         self._measure = measure
         self._plan = plan_for(UNLIMITED)
-        # The capacity of the plan, or less if the data was measured to need more than it counts
+        # The planned capacity, or less if the data was measured to use more memory than estimated
         self._capacity = UNLIMITED
-        # The memory at which the capacity is lowered next
+        # The memory usage at which the capacity will next be lowered
         self._mark = UNLIMITED
         # The smallest size of data and history since the last measurement
         self._measured_at = 0
-        # Their largest size since `_recover` has returned memory to the kernel
+        # Their peak size since `_recover` last returned memory to the kernel
         self._largest = 0
 
     def start(self) -> None:
@@ -131,7 +131,7 @@ class MemoryGuard:
         self._connections.resize(self._connection_limit(max(self._plan.ceiling - own_memory, 0)))
 
     def _connection_limit(self, unused: int) -> int:
-        """Return the budget of connections, which borrow half of the memory that is unused."""
+        """Return the connection budget, which borrows half of the unused memory."""
         config = self._config
         if config.is_connection_quota_given:
             return config.connection_quota_bytes
@@ -141,7 +141,7 @@ class MemoryGuard:
     # ----------------------------------------------------------------------------- measurements
 
     def _own_memory(self) -> int:
-        """Return what the process needs without its connections, once it saves a snapshot."""
+        """Return the memory that the process needs during a snapshot, excluding connections."""
         copied = sum(state.copied_size for state in self._server.applier.states)
         return self._measure() - self._connections.used + copied
 
@@ -152,7 +152,7 @@ class MemoryGuard:
             self._measured_at = min(self._measured_at, total)
             return
         self._measured_at, self._largest = total, max(self._largest, total)
-        # While a member replays its log, that log is in memory as well.
+        # Skip the measurement during log replay, when the log itself inflates memory usage.
         if budget.memory_limit != UNLIMITED and self._server.is_ready:
             if (own := self._own_memory()) >= self._mark:
                 release_free_memory()
@@ -162,11 +162,11 @@ class MemoryGuard:
 
     def _stop_growth(self, total: int, own_memory: int) -> None:
         budget, plan, quota = self._budget, self._plan, self._budget.quota
-        # A process reuses what it has freed, so only further growth shows that even less fits.
+        # The process reuses freed memory, so only further growth justifies another reduction.
         self._mark = own_memory + plan.margin
-        # The history pays for the excess.
+        # Take the excess out of the history budget.
         fitting = max(total - (own_memory - plan.ceiling), budget.size + plan.margin)
-        # An overwrite needs free quota, so the data may grow a little if there is no history.
+        # Overwrites need free quota, so let the data grow slightly even if there is no history.
         held = max(total, budget.size + plan.margin // 4)
         self._set_capacity(max(min(fitting, held, self._capacity), plan.margin))
         if budget.quota < quota:
@@ -181,7 +181,7 @@ class MemoryGuard:
     def _on_timer(self) -> None:
         self._server.call_later(CHECK_SECONDS, self._on_timer)
         if not self._measure():
-            return  # Out of file descriptors, so the limit would seem to be gone.
+            return  # Out of file descriptors, so the limit cannot be read either.
         self._follow_limit()
         if self._budget.memory_limit != UNLIMITED:
             if self._capacity < self._plan.capacity:
@@ -193,7 +193,7 @@ class MemoryGuard:
         """Raise a lowered capacity by the memory that has become free."""
         budget, plan = self._budget, self._plan
         total = budget.size + budget.history_size
-        # Not every time, because it blocks the event loop.
+        # Releasing memory blocks the event loop, so do it only when it is likely to help.
         if total + plan.margin < self._largest or budget.size + plan.margin > self._capacity:
             self._largest = total
             release_free_memory()

@@ -1,7 +1,7 @@
 """Queues the retries of concurrent changes to users and roles.
 
-Each applied change makes all others void that were proposed before it. If all of them were proposed
-again at once, a hundred changes would need five thousand log entries.
+Each applied change invalidates all others that were proposed before it. If they were all retried at
+once, a hundred changes would need five thousand log entries.
 """
 
 from collections import deque
@@ -16,13 +16,13 @@ from pyetcd.server.waiters import Done, Result
 
 
 class PermissionChanges:
-    """The changes of one API that this member proposes."""
+    """Proposes this member's user and role changes for one API."""
 
     def __init__(self, server: MemberServer) -> None:
         self._server = server
-        # Each one checks the permission again, and then calls `propose` or answers with an error.
+        # Queued retries. Each rechecks the permission, then calls `propose` or returns an error.
         self._waiting: deque[Callable[[], object]] = deque()
-        # The number of retries without a result
+        # The number of retries in flight
         self._under_way = 0
 
     def propose(self, command: Command, done: Done, last_sweep: int, client: Client) -> None:
@@ -33,20 +33,20 @@ class PermissionChanges:
         self._server.propose(command, done, last_sweep, client)
 
     def retry(self, attempt: Callable[[], object]) -> None:
-        """Call `attempt` when the retries before it have their results."""
+        """Call `attempt` once all earlier retries have completed."""
         self._waiting.append(attempt)
         self._server.call_later(0, self._continue)
 
     def _continue(self, *, waits: bool = True) -> None:
         if self._waiting and not (waits and self._under_way):
-            # First, so that an attempt that fails does not stop the others.
+            # Schedule the next attempt first, so that an exception here does not stall the queue.
             self._server.call_later(0, partial(self._continue, waits=waits))
             self._waiting.popleft()()
 
     def _end(self, done: Done, result: Result) -> None:
         self._under_way -= 1
-        # If the cluster does not answer, the others must not wait for one time limit each.
+        # If the cluster is unresponsive, run the rest together rather than time out one by one.
         waits = not isinstance(result, RaftInternal)
-        # Later, so that writes that the change has made void are proposed before the next one
+        # Deferred, so that writes invalidated by this change are retried before the next change.
         self._server.call_later(0, partial(self._continue, waits=waits))
         done(result)

@@ -1,23 +1,23 @@
-"""Requests that wait for the log: proposals until they are applied, reads until they are confirmed.
+"""Tracks pending requests: proposals until they are applied, and reads until they are confirmed.
 
-A request gets its result by request id, never by log index, because another entry may take that
-index. No request has a task, future or timer of its own: one slow timer, the sweep, times out all
-requests that are due.
+Results are matched to requests by request ID, never by log index, because another entry may end up
+at that index. Requests have no task, future or timer of their own. Instead, one coarse timer, the
+sweep, times out all overdue requests.
 
-A proposal can be lost with its leader. It is safe to propose it again as soon as the first proposal
-can never be applied:
+A proposal can be lost when its leader fails. It is safe to retry once the original can no longer be
+applied:
 
-- A leader appends only proposals of its own term, and forwarding keeps the term of a proposal.
-- Terms in a log never decrease, and each leader begins with an entry of its own term.
-- So once an entry of a later term is applied here, older proposals that are not applied never will
-  be.
+- A leader only appends proposals from its own term, and forwarding preserves a proposal's term.
+- Terms in a log never decrease, and each leader starts with an entry of its own term.
+- Therefore, once an entry of a later term is applied here, older proposals that have not been
+  applied never will be.
 
-The second proposal has a new request id, so that a late rejection of the first one does not affect
-it. After a snapshot from the leader, no member can tell which proposals it contains. Those requests
-time out, and their clients learn that the outcome is unknown.
+The retry has a new request ID, so a late rejection of the original does not affect it. A member
+that installs a snapshot from the leader cannot tell which proposals it contains. Those requests
+time out, which tells their clients that the outcome is unknown.
 
-Nothing is proposed again after its deadline, or after its client has left. Otherwise, a write would
-take effect long after its client was told that it failed.
+A proposal is never retried after its deadline or after its client has disconnected. Otherwise, a
+write could take effect long after its client was told that it failed.
 """
 
 import asyncio
@@ -54,19 +54,19 @@ from raft import (
 log = logging.getLogger(__name__)
 
 SWEEP_SECONDS: Final = 0.25
-# How long clients wait for a member that has lost the majority. Elections are shorter.
+# How long clients wait on a member that has lost its quorum. An election takes less time.
 PATIENCE_SECONDS: Final = 3.0
-# Proposals that reached no log are retried this often, until they time out.
+# Proposals that never reached a log are retried at this interval until they time out.
 RETRY_SECONDS: Final = 0.05
-# No client's budget counts the proposals of clients that have left. So much of them keeps waiting
-# for a result, which a client that has closed only its own side of the connection can still read.
+# Proposals of disconnected clients are not charged to any budget. Up to this many bytes of them are
+# kept, because a client that has only half-closed its connection can still read the result.
 MAX_ABANDONED_BYTES: Final = 16 << 20
 
-# Raft keeps a read that has timed out until it can confirm it. Beyond this number, new reads are
-# not passed on, and time out as well.
+# Raft keeps a timed-out read until it can confirm it. Once it holds this many, new reads are no
+# longer passed to it and simply time out.
 MAX_ABANDONED_READS: Final = 100_000
 
-# What a proposal reserves besides its data: as much as a lease needs, and more than a key
+# The overhead that a proposal reserves on top of its data: enough for a lease or a key
 _PROPOSAL_BYTES: Final = 600
 
 # Later than any sweep.
@@ -79,12 +79,12 @@ W = TypeVar("W", bound=Waiter)
 
 
 class Pending:
-    """The requests that wait for the log on this member.
+    """The requests on this member that are waiting for Raft.
 
     Invariants:
-      1. Each request gets exactly one result, within the request timeout. Only a confirmed read
-         has no limit, because it waits for nothing but its turn.
-      2. A proposal whose place is QUEUED is in no log, and never will be unless it is retried.
+      1. Each request gets exactly one result within the request timeout. A confirmed read is exempt
+         from the timeout, because it only waits to be scheduled.
+      2. A QUEUED proposal is not in any log, and never will be unless it is retried.
     """
 
     def __init__(
@@ -103,12 +103,12 @@ class Pending:
     ) -> None:
         """`waiters` is shared with the applier; see `RequestIds` for `first_request`.
 
-        Requests that wait longer than `slow_seconds` are remembered.
+        Requests that wait longer than `slow_seconds` are recorded as slow.
         """
         self._loop = asyncio.get_running_loop()
-        # Of one proposal per sweep, because reading the clock for each one costs too much.
+        # Latency, sampled once per sweep because reading the clock for every proposal is too slow
         self.durations = Durations()
-        # The number of proposals that timed out or were refused.
+        # The number of proposals that timed out or were rejected.
         self.failed = 0
         # The number of reads that timed out.
         self.failed_reads = 0
@@ -121,42 +121,42 @@ class Pending:
         self._transport = transport
         self._member_id = member_id
         self._timeouts = Timeouts(member_id, node, transport, timeout_seconds)
-        # For so many sweeps, this member has had no connection to a majority.
+        # The number of consecutive sweeps in which this member could not reach a quorum
         self._cut_off_sweeps = 0
         self._timeout_sweeps = round(timeout_seconds / SWEEP_SECONDS)
         self._readers: dict[int, Waiter] = {}
-        # The number of reads that Raft has, including those that have timed out
+        # The number of reads pending in Raft, including those that have timed out
         self._unconfirmed_reads = 0
         self._ids = RequestIds(member_id, first_request)
-        # Kept, because creating the bound method for each request costs too much.
+        # Cached, to avoid creating a bound method for every request.
         self._on_bug = self._answer_after_bug
-        # The number of sweeps so far: the clock for `last_sweep`.
+        # The number of sweeps so far, which serves as the clock for `last_sweep` deadlines
         self.sweeps = 0
         self.slow = SlowRequests(waiters, self._readers, node, self._ids, wall_clock, slow_seconds)
         self._sweep_timer: asyncio.TimerHandle | None = None
         self._retry_timer: asyncio.TimerHandle | None = None
-        # The result of all further requests, if the member has failed, left the cluster or stopped.
+        # The error for all further requests once the member has failed, been removed or stopped
         self._ended: RaftInternal | None = None
 
     def start(self) -> None:
-        """Start the sweeps."""
+        """Start the sweep timer."""
         self._sweep_timer = self._loop.call_later(SWEEP_SECONDS, self._sweep)
         self.slow.start()
 
     @property
     def count(self) -> int:
-        """The number of proposals that wait."""
+        """The number of pending proposals, including those held back by the budget."""
         return len(self._waiters) + self._budget.waiting
 
     def stop(self) -> None:
-        """Stop the timers. Call `end` as well."""
+        """Stop the timers. The caller must also call `end`."""
         self.slow.stop()
         for timer in (self._sweep_timer, self._retry_timer):
             if timer is not None:
                 timer.cancel()
 
     def end(self, cause: str) -> None:
-        """Answer all waiting and all further requests with an error. The first cause stays."""
+        """Fail all pending and future requests. Repeated calls keep the first cause."""
         if self._ended is None:
             self._ended = RaftInternal(cause)
         for waiter in _take_due(self._waiters, _LAST_SWEEP) + self._held.take_all():
@@ -182,8 +182,8 @@ class Pending:
     ) -> None:
         """Propose a command; see `MemberServer.propose`.
 
-        `last_sweep` is the deadline, if the request has waited before. With `may_wait`, the
-        command of a client waits until the budget allows it.
+        `last_sweep` is the original deadline if this is a retry. With `may_wait`, a client's
+        command is held back until the budget admits it.
         """
         if self._ended is not None:
             self._loop.call_soon(done, self._ended)
@@ -203,7 +203,7 @@ class Pending:
             self._reserve_and_start(proposal)
 
     def propose_change(self, command: MemberChange, done: Done, client: Client | None) -> None:
-        """Propose a change of the members."""
+        """Propose a membership change."""
         if self._ended is not None:
             self._loop.call_soon(done, self._ended)
             return
@@ -212,9 +212,9 @@ class Pending:
     def read_index(
         self, done: ReadDone, client: Client | None = None, request: object = None
     ) -> None:
-        """Call `done` when all writes that any member has acknowledged so far are applied here.
+        """Call `done` once every write that any member has acknowledged is applied here.
 
-        `client` and its `request` are remembered if that takes long.
+        `client` and `request` are recorded if the read is slow.
         """
         if self._ended is not None:
             self._loop.call_soon(done, self._ended)
@@ -227,18 +227,18 @@ class Pending:
         try:
             self._node.read_index(partial(self._confirm_read, request_id))
         except Stopped:
-            pass  # `end` answers it soon.
+            pass  # `end` will fail the read shortly.
 
     # ---------------------------------------------------------------------- events of the log
 
     def on_rejected(self, rejected: Rejected) -> None:
-        """Retry a proposal that a leader refused, or refuse it if a retry is useless."""
+        """Retry a proposal that the leader rejected, or fail it if a retry cannot help."""
         data = rejected.data
         if rejected.kind == CONFIG:
             try:
                 data = decode_change(data).context
             except ValueError as error:
-                # Another member sent it, so it can be anything.
+                # The data comes from another member, so it may be malformed.
                 log.warning("ignored the rejection of an unknown proposal: %s", error)
                 return
         proposal = self._waiters.get(peek_request_id(data))
@@ -250,7 +250,7 @@ class Pending:
             self._drop(proposal, rejected.reason)
 
     def on_term_began(self, term: int) -> None:
-        """Propose again what was proposed in earlier terms and is not applied."""
+        """Retry the proposals from earlier terms that were never applied."""
         waiters = self._waiters
         lost = [
             proposal
@@ -269,7 +269,7 @@ class Pending:
                 proposal.place = Place.UNKNOWN
 
     def on_leader_changed(self, leader: int) -> None:
-        """Retry proposals if there is a leader (not 0)."""
+        """Retry queued proposals if there is a new leader. `leader` is 0 if there is none."""
         if leader == 0:
             self._timeouts.on_leader_lost()
         elif self._retry_timer is not None:
@@ -286,7 +286,7 @@ class Pending:
         self._loop.call_soon(proposal.answer, refusal)
 
     def _start(self, proposal: Proposal) -> None:
-        """Propose a command with a new request id."""
+        """Propose a command under a new request ID."""
         request_id = proposal.request_id = self._ids.next()
         if proposal.kind == NORMAL:
             proposal.data = encode(
@@ -303,7 +303,7 @@ class Pending:
             self._queue(proposal)
 
     def _reaches_leader(self) -> bool:
-        """Tell whether a proposal would reach a leader. Otherwise, the message would be lost."""
+        """Return whether the leader is reachable, so that a proposal would not be lost."""
         leader = self._node.core.leader
         return leader == self._member_id or self._transport.active_since(leader) is not None
 
@@ -319,9 +319,9 @@ class Pending:
             self._drop(proposal, str(error))
 
     def _drop(self, proposal: Proposal, reason: str) -> None:
-        """Retry or refuse a proposal that is in no log."""
+        """Retry or fail a proposal that did not reach any log."""
         if reason == NO_ROOM:
-            # Otherwise, one full disk would be no reason.
+            # Another member's full disk would not block writes on its own.
             is_own = self._node.core.disk_full
             owner = f"member {self._member_id:x}" if is_own else "too many members"
             self._refuse(proposal, RaftInternal(f"etcdserver: {NO_ROOM} of {owner}"))
@@ -334,7 +334,7 @@ class Pending:
     def _refuse(self, proposal: Proposal, refusal: RaftInternal | MembershipError) -> None:
         if self._waiters.pop(proposal.request_id, None) is not None:
             self.failed += 1
-            # Not now, because `propose` may not have returned yet.
+            # Deferred, because `propose` may not have returned yet.
             self._loop.call_soon(proposal.answer, refusal)
 
     def _queue(self, proposal: Proposal) -> None:
@@ -343,7 +343,7 @@ class Pending:
             self._retry_timer = self._loop.call_later(RETRY_SECONDS, self._retry)
 
     def _retry(self) -> None:
-        """Propose what is in no log, as soon as there is a leader."""
+        """Submit the queued proposals if a leader is reachable, or schedule another attempt."""
         if self._retry_timer is not None:
             self._retry_timer.cancel()
             self._retry_timer = None
@@ -356,7 +356,7 @@ class Pending:
             self._queue(first)
 
     def _is_worthwhile(self, proposal: Proposal) -> bool:
-        """Return False, and drop the proposal, if its client has left."""
+        """Return whether the proposal's client is still connected, and drop it if not."""
         client = proposal.client
         if client is None or not client.has_left:
             return True
@@ -376,14 +376,14 @@ class Pending:
             reader.answer(None)
 
     def _sweep(self) -> None:
-        """Time out all requests that are due."""
+        """Time out all overdue requests."""
         self._sweep_timer = self._loop.call_later(SWEEP_SECONDS, self._sweep)
         self.sweeps += 1
         self._sample_due = True
         for waiter in _take_due(self._waiters, self.sweeps):
             self.failed += 1
             error = self._timeouts.error()
-            # Clients retry after NotSent, so it is only for a proposal that is in no log.
+            # Clients retry after NotSent, so it is only safe for a proposal that is not in any log.
             is_unsent = waiter.place is Place.QUEUED and not self._node.core.leader
             waiter.answer(NotSent(error.cause) if is_unsent else error)
         for reader in _take_due(self._readers, self.sweeps):
@@ -396,7 +396,7 @@ class Pending:
             self._refuse_unsent()
 
     def _drop_abandoned(self) -> None:
-        """Free the proposals of clients that have left, which pile up while nothing commits."""
+        """Free the proposals of disconnected clients, which pile up while nothing commits."""
         size = 0
         for proposal in list(self._waiters.values()):
             if proposal.place is Place.QUEUED:
@@ -407,7 +407,7 @@ class Pending:
                     self._refuse(proposal, self._timeouts.error())
 
     def _refuse_unsent(self) -> None:
-        """Refuse what only waits for a majority, so that clients ask another member."""
+        """Fail unsent proposals and unconfirmed reads, so that clients fail over."""
         text = f"etcdserver: member {self._member_id:x} has no connection to a majority"
         for request_id, proposal in list(self._waiters.items()):
             if proposal.place is Place.QUEUED:
@@ -419,16 +419,16 @@ class Pending:
             reader.answer(NotSent(text))
 
     def _answer_after_bug(self, done: Done, bug: Exception) -> None:
-        """Report a bug of the handler `done`, and let it answer with an error."""
+        """Report an exception from the handler `done`, then call it again with an error."""
         context = {"message": "cannot respond to a request", "exception": bug}
         self._loop.call_exception_handler(context)
         try:
             done(RaftInternal("etcdserver: internal error"))
         except Exception:
-            pass  # answered before the exception, or the same bug again
+            pass  # It had already responded, or hit the same bug again.
 
     def _timed(self, done: Done) -> Done:
-        """Measure how long this proposal takes, and no other until the next sweep."""
+        """Wrap `done` to measure this proposal's latency, as the only sample of this sweep."""
         self._sample_due = False
         started = time.perf_counter()
 
@@ -440,7 +440,7 @@ class Pending:
 
 
 def _client_has_left() -> RaftInternal:
-    """Return the error for a client that may have closed only its own side of the connection."""
+    """Return the error for a disconnected client, which may still read it after a half-close."""
     return RaftInternal("etcdserver: the client has left before a leader could execute the request")
 
 

@@ -1,35 +1,35 @@
-"""What the stores of both APIs offer to responses that show the state of an earlier moment.
+"""The interface between both APIs' stores and responses that stream a point-in-time view.
 
-Such a response keeps old data in memory for as long as its client takes to read it, so a store can
-interrupt it. The cheapest readers give way first: stalled clients as soon as a write waits for
-them, then the member's own backup, and only then clients that make progress.
+Such a response pins old data in memory until its client has read it, so a store can interrupt it.
+The most expendable readers are interrupted first: stalled clients as soon as they delay a write,
+then the member's own backup, and only then clients that are making progress.
 """
 
 from collections.abc import Callable
 from typing import Final, Protocol, TypeAlias
 
-# For how long a backup, and a client that makes progress, may slow writes down
+# How long a backup and an active client, respectively, may delay writes
 BACKUP_SECONDS: Final = 3.0
 PACING_SECONDS: Final = 30.0
 
-# Asks a reader to end. It receives one of the reasons below, which the log appends to "client,
-# which", and for how many seconds writes have been slowed down. That is infinite if it must end.
+# Asks a reader to stop. The arguments are one of the reasons below, which the log appends to
+# "client, which", and how many seconds writes have been delayed (infinite if the reader must stop).
 Interrupt: TypeAlias = Callable[[str, float], None]
 KEEPS_HISTORY: Final = "keeps more history in memory than its budget allows"
 KEEPS_REPLACED_KEYS: Final = "reads keys that a snapshot from the leader is replacing"
 
 
 def must_give_way(seconds: float, *, is_stalled: bool) -> bool:
-    """Return whether a client loses its response after slowing writes down for this long."""
+    """Return whether to abort a response that has delayed writes for this long."""
     return is_stalled or seconds >= PACING_SECONDS
 
 
 class PastReader(Protocol):
-    """Can be interrupted until `release`, or until nobody refers to this object."""
+    """A registered reader, which can be interrupted until it is released or garbage-collected."""
 
     def release(self) -> None:
-        """Tell the store that the response has ended. A second call does nothing."""
+        """Tell the store that the response is finished. Further calls have no effect."""
 
 
-# Registers a response with a store, whose state of this moment it shows
+# Registers a response as a reader of a store's current state
 AddReader: TypeAlias = Callable[[Interrupt], PastReader]

@@ -1,11 +1,11 @@
-"""Lets clients wait until this member has caught up with what was committed when it started.
+"""Holds client requests until this member has applied everything committed before it started.
 
-Before that, the member may lack keys, and the users that protect them. A majority must confirm that
-nothing is missing. The state on the disk alone does not suffice: it may lack the last entries that
-this member has applied, for example a user whose permission was revoked.
+Until then, the member may be missing keys, or the users that protect them. A quorum must confirm
+that nothing is missing. The state on disk is not enough, because it may lack the last entries that
+this member applied, such as the revocation of a permission.
 
-Clients wait a short time, because most starts are short. After that, they get an error with the
-reason at once, and can ask another member.
+Requests wait briefly, since startup is usually quick. After that, they fail immediately with the
+reason, so that clients can fail over to another member.
 """
 
 import asyncio
@@ -20,18 +20,18 @@ from pyetcd.server.proposals import Pending, ReadDone
 
 log = logging.getLogger(__name__)
 
-# Shorter than the timeout of most clients, so that they learn the reason.
+# Shorter than most client timeouts, so that clients receive the reason.
 PATIENCE_SECONDS: Final = 3.0
-# How often the log says why there is no leader.
+# How often the reason for having no leader is logged.
 COMPLAINT_SECONDS: Final = 30.0
 
 
 class Readiness:
-    """Whether this member serves clients, and the requests that wait for that.
+    """Tracks whether this member is ready to serve clients, and holds requests until it is.
 
     Invariants:
-      1. A member that serves clients continues to do so until it fails or stops.
-      2. A request waits for PATIENCE_SECONDS at most.
+      1. Once ready, a member stays ready until it fails or stops.
+      2. A request waits for at most PATIENCE_SECONDS.
     """
 
     def __init__(
@@ -44,9 +44,9 @@ class Readiness:
     ) -> None:
         """`cluster` returns the members as of the last applied entry."""
         self.is_ready = False
-        # What clients wait for.
+        # Why the member is not ready yet
         self.reason = "the member has not caught up since its start"
-        # For those that wait longer than clients do.
+        # Set once the member is ready, for callers that wait without a timeout
         self.opened = asyncio.Event()
         self._member_id = member_id
         self._pending = pending
@@ -55,20 +55,20 @@ class Readiness:
         self._cluster = cluster
         self._loop = asyncio.get_running_loop()
         self._waiting: list[ReadDone] = []
-        # Why other members refuse connections with this one, by their ids.
+        # The reason why each peer rejects this member's connections, by peer ID
         self._rejections: dict[int, str] = {}
-        # The answer to all requests when their patience is over.
+        # The error for all requests once PATIENCE_SECONDS have passed
         self._refusal: RaftInternal | None = None
         self._has_ended = False
-        # `_lose_patience` runs then.
+        # The timer for `_lose_patience`
         self._timer: asyncio.TimerHandle | None = None
-        # While there is no leader, `_complain` runs then.
+        # The timer for `_complain`, which runs while there is no leader
         self._complaint: asyncio.TimerHandle | None = None
-        # The last line about what is missing, and when to log it again.
+        # The last warning that was logged, and when to repeat it
         self._last_complaint = "", 0.0
 
     def start(self, on_caught_up: Callable[[], None]) -> None:
-        """Call `on_caught_up` when everything is applied that was committed before this call."""
+        """Call `on_caught_up` once everything committed before this call has been applied."""
 
         def confirmed(error: EtcdError | None) -> None:
             if error is None:
@@ -80,7 +80,7 @@ class Readiness:
         self._timer = self._loop.call_later(PATIENCE_SECONDS, self._lose_patience)
 
     def open(self) -> None:
-        """Serve clients from now on."""
+        """Start serving clients."""
         if self.is_ready or self._has_ended:
             return
         self.is_ready = True
@@ -89,7 +89,7 @@ class Readiness:
         self._answer(None)
 
     def end(self, cause: str) -> None:
-        """Refuse all requests, because the member has failed or stops."""
+        """Reject all requests, because the member has failed or is stopping."""
         if self._has_ended:
             return
         self._has_ended = True
@@ -101,22 +101,22 @@ class Readiness:
         self._answer(self._refusal)
 
     def wait(self, done: ReadDone) -> None:
-        """Call `done` when clients are served, or with the reason why they are not."""
+        """Call `done` once the member is ready, or with an error that explains why it is not."""
         if self.is_ready or self._refusal is not None:
             self._loop.call_soon(done, None if self.is_ready else self._refusal)
         else:
             self._waiting.append(done)
 
     def on_rejected(self, peer_id: int, reason: str) -> None:
-        """Note that another member refuses connections with this one."""
+        """Record why a peer rejects this member's connections."""
         self._rejections[peer_id] = reason
 
     def on_reachable(self, peer_id: int) -> None:
-        """Note that another member accepts connections."""
+        """Record that a peer accepts connections again."""
         self._rejections.pop(peer_id, None)
 
     def on_leader(self, leader: int) -> None:
-        """Note the present leader, or 0. If there is none for long, the log says why."""
+        """Track the current leader (0 for none), and log the reason if there is none for long."""
         if leader and self._complaint is not None:
             self._complaint.cancel()
             self._complaint = None
@@ -125,19 +125,19 @@ class Readiness:
             self._complaint = self._loop.call_later(PATIENCE_SECONDS, self._complain)
 
     def leader_problem(self) -> str:
-        """Return why this member cannot change the cluster."""
+        """Return why this member cannot act as the leader."""
         leader = self._node.leadership.leader
         return f"{leader:x} leads" if leader else f"there is no leader: {self._missing()}"
 
     def _complain(self) -> None:
-        """Log what this member waits for, now and then while it waits."""
+        """Periodically log what this member is waiting for."""
         if self._has_ended or (self.is_ready and self._node.leadership.leader):
             self._complaint = None
             return
         text = self.reason
         if self.is_ready:
             text = f"member {self._member_id:x} cannot accept writes: {self._missing()}"
-        # A member that hangs is noticed later than one that has ended.
+        # The reason can change: a hung peer takes longer to detect than one that has exited.
         last, again_at = self._last_complaint
         if text != last or self._loop.time() >= again_at:
             self._last_complaint = text, self._loop.time() + COMPLAINT_SECONDS
@@ -147,24 +147,24 @@ class Readiness:
     def _answer(self, error: RaftInternal | None) -> None:
         waiting, self._waiting = self._waiting, []
         for done in waiting:
-            # Not now, because a bug in one handler must not affect the others.
+            # Use separate callbacks, so that a bug in one handler cannot affect the others.
             self._loop.call_soon(done, error)
 
     def _lose_patience(self) -> None:
-        """Refuse requests until the member is ready, and log the reason when it changes."""
+        """Reject requests until the member is ready, and log the reason whenever it changes."""
         if self.is_ready or self._has_ended:
             return
         reason = f"member {self._member_id:x} does not serve clients yet: {self._missing()}"
         if self.reason != reason:
             self.reason = reason
-            self.on_leader(1)  # ends the wait for the next complaint
+            self.on_leader(1)  # cancels the pending `_complain` timer
             self._complain()
         self._refusal = RaftInternal(f"etcdserver: {reason}")
         self._answer(self._refusal)
         self._timer = self._loop.call_later(PATIENCE_SECONDS, self._lose_patience)
 
     def _missing(self) -> str:
-        """Return what this member waits for, and which members refuse it or are out of reach."""
+        """Describe what this member is waiting for, naming unreachable or rejecting peers."""
         leader = self._node.leadership.leader
         if leader and self._node.core.disk_full:
             return "its disk has no space for the entries that it has missed; free some (see df)"
@@ -172,7 +172,7 @@ class Readiness:
             return f"it is still copying the log of the leader {leader:x}"
         own, peers = self._member_id, self._peers
         voters = self._node.core.configuration.voters or peers.peer_ids
-        # A member that was replaced has refused, too, and is not needed any more.
+        # Ignore rejections by former voters, such as a member that has been replaced.
         if refusals := [text for it, text in self._rejections.items() if it in voters]:
             return refusals[0]
         lost = [it for it in voters if it != own and not peers.is_connected(it)]
@@ -191,7 +191,7 @@ class Readiness:
         )
 
     def _describe(self, member_ids: list[int]) -> str:
-        """Return the ids, names and addresses of some members."""
+        """Format the IDs, names and peer URLs of the given members."""
         members = self._cluster().members
         return ", ".join(
             f"{it:x} ({members[it].name or 'not started'} at {' '.join(members[it].peer_urls)})"

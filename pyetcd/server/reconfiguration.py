@@ -1,7 +1,7 @@
-"""The rules of `-strict-reconfig-check`, as in etcd 3.6.
+"""The rules of `--strict-reconfig-check`, as in etcd 3.6.
 
-They refuse a change after which a majority would depend on members that have never started, or that
-this member cannot reach. Learners do not count, because they have no vote.
+They reject a change after which the quorum would depend on members that have never started, or that
+this member cannot reach. Learners are ignored, because they do not vote.
 """
 
 import logging
@@ -21,16 +21,16 @@ log = logging.getLogger(__name__)
 
 
 def check_change(change: MemberChange, members: Iterable[Member], connected: Set[int]) -> None:
-    """Raise MembershipError if the change is too dangerous.
+    """Raise MembershipError if the change would put the quorum at risk.
 
-    `connected` has the IDs of the members that can be reached, and of this one.
+    `connected` contains the IDs of the reachable members, including this one.
     """
     voters = {member.id for member in members if not member.is_learner}
     started = {member.id for member in members if member.id in voters and member.is_started}
     connected = connected & voters
     match change:
         case AddMember() | AddLearner() if len(voters) == 1:
-            pass  # A cluster is restored by adding members to the only one that is left.
+            pass  # Recovery rebuilds a cluster by adding members to its sole survivor.
         case AddMember(member_id):
             _require_started(len(started), len(voters) + 1, member_id)
             _require_connected(len(connected), len(voters) + 1, member_id)
@@ -45,7 +45,7 @@ def check_change(change: MemberChange, members: Iterable[Member], connected: Set
             if member_id in connected:
                 _require_connected(len(connected) - 1, rest, member_id)
         case RemoveMember() | ReplaceMember():
-            pass  # A learner, or no member, which is refused later.
+            pass  # Either a learner, or an unknown member, which is rejected on apply.
 
 
 def _require_started(started: int, voters: int, member_id: int) -> None:

@@ -1,11 +1,11 @@
-"""Names the flags to correct when another member refuses a connection."""
+"""Suggests which flags to correct when a peer rejects a connection."""
 
 from typing import Final
 
-# How a member refuses one of another cluster.
+# The reason with which a member rejects a peer from another cluster
 CLUSTER_MISMATCH: Final = "cluster ID mismatch"
 
-# The beginnings of the refusals in `raft.transport`.
+# Advice, keyed by the start of the rejection message in `raft.transport`
 _FLAGS: Final = {
     CLUSTER_MISMATCH: (
         "--initial-cluster and --initial-cluster-token must be the same on all members, and"
@@ -23,10 +23,10 @@ _PEER_URLS: Final = (
 
 
 def name_flags(refusal: str, *, is_list_of_flags: bool) -> str:
-    """Return which flags the user has to correct, or "".
+    """Return advice on which flags to correct, or "" if there is none.
 
-    `is_list_of_flags` tells whether the members are still those of `-initial-cluster`. Later, a
-    member that lags behind dials some that were replaced meanwhile, and no flag is wrong.
+    `is_list_of_flags` is whether the membership still comes from `--initial-cluster`. After that,
+    an ID mismatch only means that a lagging member has dialed one that has since been replaced.
     """
     if _ID_MISMATCH in refusal:
         return _PEER_URLS if is_list_of_flags else ""

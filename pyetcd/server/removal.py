@@ -8,16 +8,16 @@ from pyetcd.server.interfaces import Peers, RaftNode
 
 log = logging.getLogger(__name__)
 
-# A removed member keeps running for this time, and then until another member knows of the removal.
+# A removed member keeps running for at least this long, and until a peer knows of the removal.
 REMOVAL_SECONDS: Final = 1.0
-# After its removal, a member can still apply pending requests within this time, or never.
+# Requests that have no result this long after the removal will never get one.
 LAST_RESULTS_SECONDS: Final = 0.1
 
 _REMOVED: Final = "the member has been permanently removed from the cluster"
 
 
 class Removal:
-    """Whether this member was removed, and its last second."""
+    """Tracks whether this member was removed, and runs its delayed shutdown."""
 
     def __init__(
         self,
@@ -27,7 +27,7 @@ class Removal:
         on_removed: Callable[[], None],
         call_later: Callable[[float, Callable[[], object]], None],
     ) -> None:
-        """`end_requests` answers all requests with an error. `on_removed` must stop the member."""
+        """`end_requests` fails all requests. `on_removed` must stop the member."""
         self.has_begun = False
         self._node = node
         self._peers = peers
@@ -37,7 +37,7 @@ class Removal:
         self._is_known = False
 
     def begin(self) -> None:
-        """Shut down soon."""
+        """Log the removal and schedule the shutdown."""
         if self.has_begun:
             return
         self.has_begun = True
@@ -57,15 +57,15 @@ class Removal:
         self._call_later(REMOVAL_SECONDS, self._shut_down_if_known)
 
     def on_refused(self) -> None:
-        """Shut down, because another member says that this one was removed."""
+        """Shut down, because a peer reports that this member was removed."""
         self._is_known = True
         self.begin()
 
     def _shut_down_if_known(self) -> None:
         """Shut down if another member knows that the removal is committed.
 
-        If this member led the cluster, it may be the only one that knows. The others may need it to
-        elect a leader: they ask for its vote, and its answer includes the commit index.
+        If this member was the leader, it may be the only one that knows. The others may then need
+        it to elect a leader, because its response to their vote requests carries the commit index.
         """
         another_leads = self._peers.active_since(self._node.leadership.leader) is not None
         if another_leads or self._is_known:

@@ -47,37 +47,37 @@ from pyetcd.server.waiters import Done, Result
 
 log = logging.getLogger(__name__)
 
-# The first words of an answer; a reason follows the last two.
+# The prefixes of a response. LATER and REFUSED are followed by a reason.
 ACCEPTED: Final = "accepted"
 LATER: Final = "later: "
 REFUSED: Final = "refused: "
-# How often a learner asks for its vote while it copies the data.
+# How often a learner requests its promotion while it is catching up
 VOTE_SECONDS: Final = 0.2
-# The pause after any other refusal.
+# The delay before retrying after any other rejection
 RETRY_SECONDS: Final = 2.0
 
 _REQUEST: Final = "replace"
 
 
 class ReplaceRequest(NamedTuple):
-    """The request of a member without data, which is the text of a handshake."""
+    """An empty member's request to replace its previous ID, sent in the peer handshake."""
 
     replaced_id: int
-    # The latest command version that the new member understands.
+    # The highest command version that the new member understands
     command_version: int
-    # Whether a member has dialed the URL of the old member, and has reached the new one.
+    # Whether a peer has dialed the old member's URL and reached the new member
     is_reached: bool
-    # Of `-initial-cluster-token`, see `hash_token`.
+    # The hash of `--initial-cluster-token`; see `hash_token`
     token_hash: int
 
     def encode(self) -> str:
-        """Return the text."""
+        """Return the request as a handshake string."""
         fields = f"{self.replaced_id:x} {self.command_version} {int(self.is_reached)}"
         return f"{_REQUEST} {fields} {self.token_hash:x}"
 
     @staticmethod
     def decode(text: str) -> "ReplaceRequest | None":
-        """Return the request in a text, or None if it contains something else."""
+        """Parse a handshake string, returning None if it is not a replacement request."""
         match text.split(" "):
             case [word, replaced, version, reached, token] if word == _REQUEST:
                 try:
@@ -90,7 +90,7 @@ class ReplaceRequest(NamedTuple):
 
 
 def hash_token(token: str) -> int:
-    """Return a number that tells whether two members have the same `-initial-cluster-token`."""
+    """Hash `--initial-cluster-token`, so that members can compare their tokens."""
     return member_id((), token)
 
 
@@ -118,19 +118,19 @@ class LocalMember(Protocol):
 
 
 class Replacements:
-    """Answers the requests of members without data. Only the leader accepts them."""
+    """Handles replacement requests from empty members. Only the leader accepts them."""
 
     def __init__(self, server: LocalMember) -> None:
         self._server = server
-        # The new member whose change is in flight; 0 without one.
+        # The ID of the new member whose change is in flight, or 0
         self._adding = 0
-        # Why the last change was refused, for some seconds.
+        # Why the last change was rejected; cleared after RETRY_SECONDS
         self._problem = ""
 
     def answer(self, text: str, new_id: int) -> str:
-        """Return the answer to the text of a handshake; "" if it is no such request.
+        """Return the response to a handshake string, or "" if it is not a replacement request.
 
-        After ACCEPTED, the new member finds itself in the list of members.
+        After ACCEPTED, the new member waits for its ID to appear in the member list.
         """
         request = ReplaceRequest.decode(text)
         if request is None:
@@ -185,13 +185,13 @@ class Replacements:
 
 
 class OwnVote:
-    """Asks for the vote of this member, if it is a learner that has the data."""
+    """Requests this member's promotion from learner to voter once it has caught up."""
 
     def __init__(self, server: LocalMember) -> None:
         self._server = server
 
     def ask(self) -> None:
-        """Propose the promotion of this member until it has a vote."""
+        """Propose this member's promotion, retrying until it succeeds."""
         server = self._server
         if server.is_learner and not server.was_removed:
             server.promote_member(server.member_id, self._on_answered)

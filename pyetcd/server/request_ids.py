@@ -1,43 +1,43 @@
-"""Request ids, in etcd's layout."""
+"""Request IDs, which use the same layout as etcd's."""
 
 from struct import Struct
 from typing import Final
 
 _unpack_uint64: Final = Struct(">Q").unpack_from
-# msgpack's first byte of a 64-bit integer. Request ids begin with 16 bits of the member's id, which
-# makes them that long.
+# msgpack's type byte for a 64-bit integer. Request IDs need that width because they start with 16
+# bits of the member ID.
 _UINT64_TAG: Final = 0xCF
 
 
 class RequestIds:
-    """Generates ids that no other request of this member has, even after a restart.
+    """Generates request IDs that are unique to this member, even across restarts.
 
-    An id has 2 bytes of the member's id and a 6-byte counter.
+    An ID consists of 2 bytes of the member ID and a 6-byte counter.
     """
 
     __slots__ = ("_counter", "_prefix")
 
     def __init__(self, member: int, first: int) -> None:
-        """`first` must be random, because a wall clock may show the same time after each start."""
+        """`first` must be random, because the wall clock may read the same at every start."""
         self._prefix = (member & 0xFFFF) << 48
         self._counter = first
 
     def next(self) -> int:
-        """Return a new id, which is never 0."""
+        """Return a new, nonzero ID."""
         self._counter += 1
         return self.newest
 
     @property
     def newest(self) -> int:
-        """The last id. Later ones are larger, except once in years."""
+        """The most recent ID. IDs increase until the counter wraps, which takes years."""
         return self._prefix | (self._counter & 0xFFFF_FFFF_FFFF)
 
 
 def peek_request_id(data: bytes) -> int:
-    """Return the request id of an encoded command without decoding it, or 0 if that is impossible.
+    """Read the request ID of an encoded command without decoding it, or return 0 on failure.
 
-    For bytes that `commands.encode` did not make, the result is arbitrary: compare the data before
-    you use it.
+    The result is arbitrary for data that did not come from `commands.encode`, so callers must also
+    compare the data.
     """
     if len(data) < 11 or data[2] != _UINT64_TAG:
         return 0

@@ -1,9 +1,9 @@
-"""The server of one member: proposes the requests of clients, and does the member's own work.
+"""A member's server, which proposes client requests and runs the member's background work.
 
-The handlers of the API call `MemberServer`. `proposals.py` matches results to requests, and
-`apply.py` produces them. Some of the member's own work is here: it publishes its name, and follows
-changes of the membership. The rest is in `readiness.py`, `first_election.py`, `expiry.py`,
-`snapshots.py` and `removal.py`. Everything runs in the thread of the event loop.
+API handlers call `MemberServer`. `apply.py` produces results, and `proposals.py` matches them to
+requests. This module also publishes the member's name and reacts to membership changes. Other
+background work is in `readiness.py`, `first_election.py`, `expiry.py`, `snapshots.py` and
+`removal.py`. Everything runs on the event-loop thread.
 """
 
 import asyncio
@@ -76,11 +76,11 @@ from raft.transport import MemberRemoved
 
 log = logging.getLogger(__name__)
 
-# How long to wait before the member publishes itself again, for example if a disk is full.
+# The delay before retrying a failed Publish, for example while a disk is full
 PUBLISH_SECONDS: Final = 5.0
 
 
-# Returns the connections to the other members and the raft node of a server. Both are not started.
+# Creates a server's peer transport and Raft node, without starting either.
 Connect: TypeAlias = Callable[["MemberServer"], tuple[Peers, RaftNode]]
 
 
@@ -101,24 +101,24 @@ class MemberServer:
         first_request: int,
         on_removed: Callable[[], None],
     ) -> None:
-        """`connect` receives the server before its other parts exist, and may only read `applier`.
+        """`connect` receives the partially constructed server, and may only read `applier`.
 
-        `known_members` are those of the first start: the log names the members, but a joining
-        member has no log yet. `wall_clock` returns nanoseconds since the epoch. `on_removed` must
-        stop the member. See `RequestIds` for `first_request`.
+        `known_members` are the members at the first start, which a joining member needs because it
+        has no log yet. `wall_clock` returns nanoseconds since the epoch. `on_removed` must stop the
+        member. See `RequestIds` for `first_request`.
         """
         self.config = config
         self.member_id = member
         self.name = name
         self.cluster_id = cluster.id
-        # For clients to read. No decision depends on it.
+        # For timestamps shown to clients. No decision depends on the wall clock.
         self.wall_clock = wall_clock
         self.started_at = wall_clock()
         self.applier = Applier(states, cluster, self)
         self.traffic = Traffic()
-        # Set while a web page shows this member.
+        # Set while the web UI is displaying this member.
         self.observer: RaftObserver | None = None
-        # In seconds of the event loop's clock; 0 if there was no leader yet.
+        # Event-loop time in seconds, or 0 if there has been no leader yet
         self.leader_since = 0.0
         self.leader_changes = 0
         self.is_learner = False
@@ -145,10 +145,10 @@ class MemberServer:
         self._readiness = Readiness(
             member, self.pending, self.node, self.transport, lambda: self.applier.cluster
         )
-        # Set when this member serves clients.
+        # Set once this member is ready to serve clients.
         self.ready = self._readiness.opened
         self._expiry = Expiry(self.applier, self.pending, self.node)
-        # In nanoseconds. It can stand still while there are no entries, see `Expiry.now`.
+        # Returns nanoseconds, and can pause while there are no entries; see `Expiry.now`.
         self.cluster_time = self._expiry.now
         self._snapshots = MemberSnapshots(
             self.applier,
@@ -166,24 +166,24 @@ class MemberServer:
             self.move_leader,
         )
         self._transfers: set[asyncio.Task[None]] = set()
-        # Answers members that have lost their data.
+        # Handles requests from members that have lost their data.
         self.replacements = Replacements(self)
         self._own_vote = OwnVote(self)
         self._removal = Removal(
             self.node, self.transport, self._end_requests, on_removed, self.call_later
         )
         self._stopping = False
-        # By number, until their time has come. The timers of the event loop know only this.
+        # Pending callbacks by number. Timers refer only to this dict, so `close` can drop them all.
         self._calls: dict[int, Callable[[], object]] = {}
         self._last_call = 0
         self._is_closed = False
-        # Whether the others have confirmed the name and URLs since this start.
+        # Whether this member's name and URLs have been committed since it started
         self.is_published = False
-        # Called when this member leads, and has applied all entries of earlier terms
+        # Called when this member has become the leader and applied all entries of earlier terms
         self.on_leading: Callable[[], object] = _do_nothing
         # Called after each batch of entries has been applied
         self.after_apply: list[Callable[[], object]] = []
-        # Why this member has failed; "" while it works.
+        # Why this member has failed, or "" if it has not
         self.failure = ""
         for known in known_members:
             self.on_member_added(known)
@@ -193,16 +193,16 @@ class MemberServer:
         self.pending.start()
         self._expiry.start()
         self._snapshots.start()
-        # Not earlier, because the entries from disk were reported before the restart.
+        # Enable reports only now: the entries replayed from disk were reported before the restart.
         self.applier.consistency_check.report = self._report_digest
         self._first_election.check()
         self._readiness.start(self._publish)
 
     async def transfer_leadership(self) -> None:
-        """Prepare to stop: if this member leads, hand over to a follower.
+        """Prepare to stop by handing leadership to a follower, if this member is the leader.
 
-        That is the healthy one with the highest priority, or else the most advanced one. Requests
-        are answered meanwhile.
+        The healthy follower with the highest priority is chosen, and ties go to the most up-to-date
+        one. Requests are still served in the meantime.
         """
         self._stopping = True
         self._first_election.stop()
@@ -222,7 +222,7 @@ class MemberServer:
             await self._transfer_to(max(active)[-1])
 
     async def _transfer_to(self, transferee: int) -> bool:
-        """Let another member lead; return whether it does."""
+        """Transfer leadership to another member, and return whether that succeeded."""
         try:
             await self.node.transfer_leadership(
                 transferee, self.config.election_milliseconds / 1000
@@ -234,7 +234,7 @@ class MemberServer:
         return True
 
     def stop(self) -> None:
-        """Answer all waiting requests with an error, and stop all timers."""
+        """Fail all pending requests and stop all timers."""
         self._stopping = True
         self._first_election.stop()
         self._priority.stop()
@@ -244,14 +244,13 @@ class MemberServer:
         self._end_requests("etcdserver: server stopped")
 
     def fail(self, error: BaseException) -> None:
-        """Answer all present and future requests with the error that has ended this member."""
+        """Fail all pending and future requests with the error that stopped this member."""
         self._stopping = True
         self._priority.stop()
         self.failure = f"member {self.member_id:x} has failed: {error}"
         self._end_requests(f"etcdserver: {self.failure}")
 
     def _end_requests(self, cause: str) -> None:
-        """Answer all present and future requests with an error."""
         self._readiness.end(cause)
         self.pending.end(cause)
 
@@ -264,12 +263,12 @@ class MemberServer:
 
     @property
     def leader(self) -> int:
-        """The id of the leader; 0 if none is known."""
+        """The leader's ID, or 0 if no leader is known."""
         return self.node.leadership.leader
 
     @property
     def is_leader(self) -> bool:
-        """Whether this member leads."""
+        """Whether this member is the leader."""
         return self.node.leadership.role == "leader"
 
     @property
@@ -279,26 +278,26 @@ class MemberServer:
 
     @property
     def is_ready(self) -> bool:
-        """Whether this member has caught up since its start, and serves clients."""
+        """Whether this member has caught up since it started, and is serving clients."""
         return self._readiness.is_ready
 
     @property
     def was_removed(self) -> bool:
-        """Whether the cluster has removed this member, which shuts down soon."""
+        """Whether the cluster has removed this member, which is about to shut down."""
         return self._removal.has_begun
 
     @property
     def start_problem(self) -> str:
-        """What clients wait for while this member is not ready."""
+        """Why this member is not ready to serve clients yet."""
         return self._readiness.reason
 
     @property
     def leader_problem(self) -> str:
-        """Why this member cannot change the cluster: another one leads, or what it waits for."""
+        """Why this member cannot act as the leader: either another one is, or there is none."""
         return self._readiness.leader_problem()
 
     def wait_ready(self, done: ReadDone) -> None:
-        """Call `done` when this member serves clients, or with the reason why it does not."""
+        """Call `done` once this member is ready, or with an error that explains why it is not."""
         self._readiness.wait(done)
 
     @property
@@ -316,17 +315,18 @@ class MemberServer:
         client: Client | None = None,
         user: str = "",
     ) -> None:
-        """Propose a command, and call `done` with its result when it is applied here.
+        """Propose a command, and call `done` with its result once it is applied on this member.
 
-        The result is RaftInternal if the cluster did not answer in time; the command may still be
-        applied later. It is RaftInternal at once, and nothing was written, if too many disks are
-        full. It is PermissionsChanged if permissions changed meanwhile. The caller then checks them
-        again, and proposes the command again with the same `last_sweep`, so that the first deadline
-        holds.
+        Instead of the command's own result, `done` may receive:
 
-        A client's command that needs space is OverBudget if it exceeds the quota, or waits too long
-        for the budget. A command that has reached no leader is dropped when its `client` has left.
-        The history names the `user`, if all members understand that.
+        - RaftInternal if the request timed out, in which case the command may still be applied. If
+          too many disks are full, it arrives immediately and nothing was written.
+        - PermissionsChanged if permissions changed in the meantime. The caller must recheck them
+          and retry with the same `last_sweep`, which preserves the original deadline.
+        - OverBudget if a client's command exceeds the quota or waits too long for the budget.
+
+        A command that has not reached a leader is dropped when its `client` disconnects. The
+        history records `user` if all members support that.
         """
         if not self._is_understood(command, done):
             return
@@ -338,8 +338,8 @@ class MemberServer:
                 budget.refuse(size, client, done)
                 return
             if budget.has_alarm and row.blocked_by is ANY_ALARM:
-                # Only for the log and the metric. The write is refused when it is applied, unless
-                # another member has already deactivated the alarm.
+                # Only log and count the rejection here. The write is rejected on apply, unless
+                # another member has already cleared the alarm.
                 budget.refusal(size, client)
         auth_revision = self.applier.auth_revision(command)
         if user and self.cluster.command_version < USERS_VERSION:
@@ -350,7 +350,7 @@ class MemberServer:
     def read_index(
         self, done: ReadDone, client: Client | None = None, request: object = None
     ) -> None:
-        """Call `done` when all writes that any member has acknowledged so far are applied here."""
+        """Call `done` once every write that any member has acknowledged is applied here."""
         self.pending.read_index(done, client, request)
 
     def add_member(
@@ -374,7 +374,7 @@ class MemberServer:
         return Member(new_id, "", peer_urls, is_learner=is_learner)
 
     def promote_member(self, member: int, done: Done, client: Client | None = None) -> None:
-        """Give a learner a vote; `done` receives None or a MembershipError."""
+        """Promote a learner to a voter; `done` receives None or a MembershipError."""
         self._change_members(PromoteMember(member), done, client)
 
     def remove_member(self, member: int, done: Done, client: Client | None = None) -> None:
@@ -385,7 +385,7 @@ class MemberServer:
             self._change_members(RemoveMember(member), done, client)
 
     def replace_member(self, change: ReplaceMember, done: Done) -> None:
-        """Let a learner take the place of a lost member; `done` is as in `remove_member`."""
+        """Replace a lost member with a learner; `done` receives None or a MembershipError."""
         self._change_members(change, done, None)
 
     def update_member(
@@ -395,23 +395,23 @@ class MemberServer:
         self.propose(UpdateMember(member, peer_urls), done, client=client)
 
     def move_leader(self, transferee: int, done: Callable[[bool], None]) -> None:
-        """Let another voting member lead; call `done` with whether it does.
+        """Transfer leadership to another voter, and call `done` with whether that succeeded.
 
-        Only the leader can do this.
+        This only works on the leader.
         """
 
         async def move() -> None:
             done(transferee == self.member_id or await self._transfer_to(transferee))
 
-        # The event loop keeps no reference to a task.
+        # The event loop only holds weak references to tasks.
         task = self._loop.create_task(move())
         self._transfers.add(task)
         task.add_done_callback(self._transfers.discard)
 
     def call_later(self, seconds: float, callback: Callable[[], object]) -> None:
-        """Call `callback` in a later event-loop iteration, even for 0 seconds.
+        """Call `callback` in a later event-loop iteration, even if `seconds` is 0.
 
-        Nothing is called after `close`.
+        No callbacks run after `close`.
         """
         if self._is_closed:
             return
@@ -420,14 +420,14 @@ class MemberServer:
         self._loop.call_later(seconds, _call, self._calls, self._last_call)
 
     def close(self) -> None:
-        """Drop the calls of `call_later`. The event loop would keep this member in memory."""
+        """Drop pending `call_later` callbacks, which would keep this member in memory."""
         self._is_closed = True
         self._calls.clear()
 
     def _is_understood(self, command: Command, done: Done) -> bool:
-        """Refuse a command that not all members understand, and return False."""
+        """Return whether all members understand a command. If not, fail it through `done`."""
         if self.cluster.command_version >= COMMAND_VERSION:
-            return True  # the usual case; otherwise, an upgrade is not complete
+            return True  # Only an unfinished upgrade needs the check below.
         try:
             self.applier.check_version(command)
         except ValueError as error:
@@ -467,8 +467,8 @@ class MemberServer:
         if isinstance(result, EtcdError):
             if NO_ROOM not in result.cause:
                 log.error("publish error: %s", result.cause)
-            # Clients can read, because this member has caught up. But it may have dropped its keys
-            # for a snapshot since.
+            # This member has caught up, so it can serve reads, unless it has since dropped its keys
+            # to install a snapshot.
             if not self.node.core.restoring:
                 self._readiness.open()
             self.call_later(PUBLISH_SECONDS, self._publish)
@@ -480,14 +480,14 @@ class MemberServer:
             " ".join(self.config.advertise_client_urls),
             self.cluster_id,
         )
-        # Scripts for etcd 2 wait for the line above, those for etcd 3 for one of these.
+        # Startup scripts for etcd 2 wait for the line above; those for etcd 3 may wait for this.
         log.info("published local member to cluster through raft")
         self._readiness.open()
         if self.config.initial_cluster_state == AUTO:
             self._own_vote.ask()
 
     def _report_digest(self, version: int, raft_index: int, digest: int) -> None:
-        # Not now, because entries are being applied.
+        # Deferred, because entries are still being applied.
         self._loop.call_soon(self._propose_digest, version, raft_index, digest)
 
     def _propose_digest(self, version: int, raft_index: int, digest: int) -> None:
@@ -495,7 +495,7 @@ class MemberServer:
         try:
             self.node.propose(encode(0, command))
         except RaftError as error:
-            # No retry, because the next block has a report, too.
+            # There is no need to retry, because the next block produces another report.
             log.debug("did not report the digest of entry %d: %s", raft_index, error)
 
     # ---------------------------------------------------------------------- events of the applier
@@ -519,10 +519,10 @@ class MemberServer:
         if member_id == self.member_id:
             self._leave()
         elif self.transport.active_since(member_id) is None:
-            # At once, because another member may run at its URLs now.
+            # Block it immediately, because another member may already be running at its URLs.
             self.transport.mark_removed([member_id])
         else:
-            # Later, so that the removed member still receives the entry that removes it.
+            # Wait, so that the removed member still receives the entry that removes it.
             self.call_later(REMOVAL_SECONDS, lambda: self.transport.mark_removed([member_id]))
 
     def on_cluster_replaced(self) -> None:
@@ -547,21 +547,20 @@ class MemberServer:
 
     def on_term_began(self, term: int) -> None:
         self.pending.on_term_began(term)
-        # Only now a new leader knows all committed entries, which may include a SetVersion.
+        # Only now has a new leader applied all committed entries, which may include a SetVersion.
         if self.is_leader:
             if self.cluster.version is None:
                 self.propose(SetVersion(CLUSTER_VERSION), lambda _: None)
             self.on_leading()
 
     def _leave(self) -> None:
-        """Shut down soon, because this member was removed."""
         if not self._stopping:
             self._removal.begin()
 
     # ------------------------------------------------------------------------- events of raft
 
     def on_leadership(self, leadership: Leadership) -> None:
-        """Note a new leader, term or role."""
+        """Handle a change of leader, term or role."""
         self.traffic.on_leadership_changed()
         self.pending.on_leader_changed(leadership.leader)
         self.leaders.note(leadership.term, leadership.leader)
@@ -574,11 +573,11 @@ class MemberServer:
             self._loop.call_soon(self.observer.on_leadership, leadership)
 
     def on_envelopes(self, envelopes: list[Envelope]) -> None:
-        # More precise than the loop's clock, which has whole milliseconds.
+        # The event loop's clock only has millisecond resolution.
         now = time.monotonic()
         if self.observer is not None:
             self._loop.call_soon(self.observer.on_envelopes, envelopes)
-        # Before the counting, because clients may wait for the result of these messages.
+        # Deliver the messages before updating statistics, because clients may be waiting on them.
         self.node.receive(envelopes)
         traffic = self.traffic
         for envelope in envelopes:
@@ -594,7 +593,7 @@ class MemberServer:
         self._check_leader(peer_id)
 
     def on_reachable(self, peer_id: int) -> None:
-        # Start scripts of containers wait for this text.
+        # Container startup scripts wait for this message.
         log.info("established TCP streaming connection with remote peer %x", peer_id)
         self._readiness.on_reachable(peer_id)
         self.node.report_reachable(peer_id)
@@ -609,9 +608,9 @@ class MemberServer:
         return member_id == self.member_id or self.transport.is_connected(member_id)
 
     def _check_leader(self, peer_id: int) -> None:
-        """Look for another leader if both connections to this one are lost.
+        """Trigger an election if both connections to the leader are lost.
 
-        They break together when its process ends. If only one breaks, the leader still runs.
+        Both break when the leader's process exits. If only one breaks, the leader is still running.
         """
         if (
             peer_id == self.node.core.expected_leader
@@ -632,7 +631,7 @@ class MemberServer:
             reason += f"; {flags}"
         self._readiness.on_rejected(peer_id, reason)
         if CLUSTER_MISMATCH in reason:
-            # Start scripts of containers look for this field, to let the member join again.
+            # Container startup scripts look for this field to decide that the member must rejoin.
             log.warning(
                 "request sent was ignored by remote peer %x due to cluster ID mismatch",
                 peer_id,

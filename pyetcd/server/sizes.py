@@ -1,4 +1,4 @@
-"""Estimates the memory that parts of the replicated state need."""
+"""Memory estimates for parts of the replicated state."""
 
 from typing import Protocol
 
@@ -12,12 +12,12 @@ class SizedState(Protocol):
 
     @property
     def history_size(self) -> int:
-        """The bytes that count towards the budget for history."""
+        """The bytes that count towards the history budget."""
 
 
 def text_size(text: str) -> int:
-    """Return an upper bound on the bytes of a string's characters.
+    """Return an upper bound on the memory that a string's characters occupy.
 
-    A single character outside ASCII can make Python store all of them in four bytes.
+    A single non-ASCII character can make Python use four bytes for every character.
     """
     return len(text) if text.isascii() else 4 * len(text)

@@ -1,7 +1,7 @@
-"""Remembers the latest slow requests, and what each of them waited for.
+"""Records the most recent slow requests, and what each of them waited for.
 
-Quick requests cost nothing: a timer looks for those that wait already, and only these are followed
-until their end. Changes that take long to apply are reported by `Applier`.
+Fast requests incur no overhead: a timer scans for requests that are already waiting, and only those
+are tracked to completion. `Applier` reports the commands that are slow to apply.
 """
 
 import asyncio
@@ -19,54 +19,53 @@ from pyetcd.server.waiters import Done, Proposal, Result, Waiter
 
 log = logging.getLogger(__name__)
 
-# The longest and the shortest time between two looks. Only a request that waits for a whole period
-# is followed.
+# Bounds on the scan interval. A request is tracked only after it has waited for a whole interval.
 LOOK_SECONDS: Final = 0.1
 MIN_LOOK_SECONDS: Final = 0.01
-# How many requests are remembered, and how many of one second. Otherwise, one slow write to the
-# disk could replace all others.
+# How many requests are kept, in total and per second. Without the second limit, one slow disk write
+# could evict all other records.
 MAX_REMEMBERED: Final = 100
 MAX_PER_SECOND: Final = 5
-# A write that takes longer is the disk's fault.
+# If disk writes take longer than this on average, delays are attributed to the disk.
 _SLOW_WRITE_SECONDS: Final = 0.02
-# The event loop was busy with something else if the timer is so late.
+# If the timer fires this late, the event loop was busy with other work.
 _LATE_SECONDS: Final = 0.05
 
 
 class Cause(Enum):
     """What a request waited for."""
 
-    # The disk of this member
+    # This member's disk
     DISK = "disk"
     # The other members, and their disks
     MAJORITY = "majority"
-    # The election of a leader
+    # A leader election
     LEADER = "leader"
     OTHERS = "other requests"
-    # It was applied, which takes long if it changes many keys.
+    # Applying the request, which is slow if it changes many keys
     ITSELF = "its own work"
 
 
 class SlowRequest(NamedTuple):
-    """One slow request."""
+    """The record of a slow request."""
 
     # Nanoseconds since the epoch
     ended_at: int
     seconds: float
-    # The method of the v3 API, such as "Put", or that of HTTP, such as "PUT"
+    # The v3 API method, such as "Put", or the HTTP method, such as "PUT"
     kind: str
     # The first key, or the path of an HTTP request
     key: bytes
-    # As in a request of the v3 API: empty for one key
+    # Empty for a single key, as in a v3 request
     range_end: bytes
-    # The client's `host:port`; "" for a request of a member, or through another member
+    # The client's `host:port`; "" for an internal request or one sent through another member
     client: str
-    # The longest one
+    # The cause that accounts for most of the delay
     cause: Cause
 
 
 class SlowRequests:
-    """Follows the slow requests of one member."""
+    """Tracks the slow requests of one member."""
 
     def __init__(
         self,
@@ -77,16 +76,16 @@ class SlowRequests:
         wall_clock: Callable[[], int],
         slow_seconds: float,
     ) -> None:
-        """`writes` and `reads` have the waiting requests by id, in the order of their ids.
+        """`writes` and `reads` map IDs to the pending requests, in ascending order of ID.
 
-        Those that wait longer than `slow_seconds` are remembered. The time before the first look at
-        a request does not count.
+        Requests that wait longer than `slow_seconds` are recorded. Their waiting time is counted
+        from the first scan that sees them.
         """
         self.slow_seconds = slow_seconds
         self._look_seconds = min(max(slow_seconds, MIN_LOOK_SECONDS), LOOK_SECONDS)
-        # The oldest first
+        # Oldest first
         self.latest: deque[SlowRequest] = deque(maxlen=MAX_REMEMBERED)
-        # All since the start, and those that were slow to apply
+        # The total number of slow requests since startup, and of those that were slow to apply
         self.count = 0
         self.slow_applies = 0
         self._waiting = writes, reads
@@ -96,24 +95,24 @@ class SlowRequests:
         self._loop = asyncio.get_running_loop()
         self._timer: asyncio.TimerHandle | None = None
         self._looked_at = self._loop.time()
-        # The newest request at the last look
+        # The ID of the newest request at the last scan
         self._last_id = ids.newest
-        # The second of the newest ones, and their number
+        # The current second, and the number of slow requests in it, for MAX_PER_SECOND
         self._second = 0
         self._of_second = 0
         self._last_writes = (0, 0.0)
 
     def start(self) -> None:
-        """Begin to look for slow requests."""
+        """Start scanning for slow requests."""
         self._timer = self._loop.call_later(self._look_seconds, self._look)
 
     def stop(self) -> None:
-        """Look no more."""
+        """Stop scanning."""
         if self._timer is not None:
             self._timer.cancel()
 
     def on_slow_apply(self, command: object, waiter: Proposal | None, seconds: float) -> None:
-        """Note how long a change took, before its answer. `waiter` is that of its client."""
+        """Record a slow apply, before `waiter`, if there is one, receives the result."""
         self.slow_applies += 1
         if waiter is None:
             self._add(command, None, seconds, Cause.ITSELF)
@@ -121,7 +120,7 @@ class SlowRequests:
             self._follow(waiter, self._loop.time()).waits[Cause.ITSELF] = seconds
 
     def _look(self) -> None:
-        """Follow the requests that have waited since the last look."""
+        """Track the requests that have been waiting since the last scan."""
         self._timer = self._loop.call_later(self._look_seconds, self._look)
         now, since = self._loop.time(), self._looked_at
         cause: Cause | None = None
@@ -145,7 +144,7 @@ class SlowRequests:
         return done
 
     def _cause(self, seconds: float) -> Cause:
-        """Return what has held up requests since the last look."""
+        """Return what has delayed requests since the last scan."""
         core = self._node.core
         if seconds > self._look_seconds + _LATE_SECONDS:
             return Cause.OTHERS
@@ -161,15 +160,15 @@ class SlowRequests:
         return Cause.MAJORITY if len(core.configuration.voters) > 1 else Cause.OTHERS
 
     def _writes(self) -> tuple[int, float]:
-        """Return the number of writes to the disk since the start, and their seconds."""
+        """Return the number of disk writes since startup, and their total duration."""
         writes = self._node.disk_durations.writes
         return sum(writes.counts), writes.total_seconds
 
     def on_end(self, followed: "_Followed") -> None:
-        """Remember a request that was followed, if it was slow."""
+        """Record a tracked request that has completed, if it was slow."""
         cause = max(followed.waits, key=followed.waits.__getitem__)
         seconds = max(self._loop.time() - followed.since, followed.waits[cause])
-        # A change that was slow to apply has a limit of its own.
+        # Slow applies have already passed their own threshold.
         if seconds >= self.slow_seconds or Cause.ITSELF in followed.waits:
             self._add(followed.request, followed.client, seconds, cause)
 
@@ -186,7 +185,7 @@ class SlowRequests:
         peer = "" if client is None else client.remote_address
         slow = SlowRequest(ended_at, seconds, kind, key, range_end, peer, cause)
         self.latest.append(slow)
-        # Begins with etcd's words, which people search for.
+        # The message starts like etcd's, because that is what operators search for.
         log.warning(
             "apply request took too long: %s %s%s from %s took %.2f s, because it waited for %s",
             kind,
@@ -199,16 +198,17 @@ class SlowRequests:
 
 
 class _Followed:
-    """Takes the place of the function that receives the result of a slow request."""
+    """Wraps the `done` callback of a tracked request."""
 
     __slots__ = ("_done", "_slow", "client", "request", "since", "waits")
 
     def __init__(self, slow: SlowRequests, waiter: Waiter, since: float) -> None:
-        # Not the waiter, which refers to this object: a cycle would keep the request in memory.
+        # The waiter refers to this object, so storing it would create a cycle that pins the
+        # request.
         self.request = waiter.request
         self.client = waiter.client
         self.since = since
-        # Seconds by cause
+        # The seconds spent waiting, by cause
         self.waits: dict[Cause, float] = {}
         self._slow: SlowRequests | None = slow
         self._done: Done = waiter.done

@@ -11,31 +11,31 @@ from pyetcd.server.interfaces import RaftNode
 from pyetcd.step_size import StepSize
 from raft import SnapshotPolicy
 
-# The log must grow by this share of the last snapshot first. So the bytes written for snapshots
-# stay proportional to those written by clients, however large the state is. A restart reads all of
-# that log into memory.
+# The log must first grow by this fraction of the last snapshot, which keeps snapshot I/O
+# proportional to client writes, however large the state is. A restart reads that whole log into
+# memory.
 LOG_SHARE: Final = 1 / 3
-# A few large values fill the memory long before there are `--snapshot-count` of them.
+# Large values can exhaust memory long before the log has `--snapshot-count` entries.
 MAX_LOG_BYTES: Final = 64 << 20
 # Unless `--snapshot-count` is given, the log must also reach this size, or this multiple of the
 # default count. Otherwise a small state that changes quickly would be written every second.
 MIN_LOG_BYTES: Final = 16 << 20
 MAX_COUNTS: Final = 10
-# The newest part of the log stays in memory for followers that were briefly away: this size, or
-# this share of the last snapshot if that is more.
+# The tail of the log stays in memory for followers that briefly disconnect: either this size or
+# this fraction of the last snapshot, whichever is larger.
 KEPT_LOG_BYTES: Final[StepSize] = 48 << 20
 KEPT_LOG_SHARE: Final = 0.05
-# The only member of a cluster keeps less, since a member that joins can start from a snapshot.
+# A single-member cluster keeps less, since a joining member can start from a snapshot.
 KEPT_ALONE_BYTES: Final[StepSize] = 256 << 10
-# In a small container, neither size may exceed this share of the memory limit. However large the
-# last snapshot is, twice that share starts the next one, so that a full member can restart.
+# In a small container, MAX_LOG_BYTES and KEPT_LOG_BYTES are capped at this fraction of the memory
+# limit. A log of twice that size always triggers a snapshot, so that a full member can restart.
 MEMORY_SHARE: Final = 1 / 16
 # How often to check whether a follower needs a snapshot, while part of the log is only on disk
 POLL_SECONDS: Final = 0.25
 
 
 class MemberSnapshots(SnapshotPolicy):
-    """Begins a snapshot when the log has grown enough since the last one, or fills the disk."""
+    """Starts a snapshot when the log has grown enough since the last one, or fills the disk."""
 
     def __init__(
         self,
@@ -65,7 +65,7 @@ class MemberSnapshots(SnapshotPolicy):
         )
         if len(self._applier.cluster.members) == 1:
             kept = min(kept, KEPT_ALONE_BYTES)
-        # In batches, because each eviction moves the rest of the log.
+        # Evict in batches, because each eviction shifts the rest of the log.
         if core.log.size_since(0) > kept + kept // 16:
             self._raft.limit_log(kept)
         if core.log.base.index > core.snapshot_index and not self._is_polling:

@@ -1,4 +1,4 @@
-"""Encodes a snapshot record that contains large dictionaries, such as all users, in short steps."""
+"""Incrementally encodes snapshot records that contain large dictionaries, such as all users."""
 
 from collections.abc import Callable, Iterator
 from heapq import merge
@@ -18,7 +18,7 @@ class Table(NamedTuple):
     """A dictionary with immutable values, which is encoded as a list of rows sorted by name."""
 
     items: dict[str, Any]
-    # Receives a name and its value
+    # Builds a row from a name and its value
     row: Callable[[str, Any], Any]
 
     def frozen(self) -> "Table":
@@ -26,7 +26,7 @@ class Table(NamedTuple):
         return Table(self.items.copy(), self.row)
 
     def rows(self) -> Iterator[Any]:
-        """Yield the rows. The first one takes the time for sorting."""
+        """Yield the rows, sorting all names before the first one."""
         for name in sorted(self.items):
             yield self.row(name, self.items[name])
 
@@ -37,16 +37,16 @@ def expand(record: list[object]) -> list[object]:
 
 
 def pack_in_steps(record: list[object]) -> Iterator[bytes]:
-    """Capture a record now, and encode `expand(record)` as one chunk while the result is drawn.
+    """Capture a record now, and return an iterator that lazily encodes it as one chunk.
 
-    An empty chunk precedes it for each step. Snapshot files omit those.
+    The chunk encodes `expand(record)`. Each earlier step yields an empty chunk, which is not saved.
     """
     return _pack([it.frozen() if isinstance(it, Table) else it for it in record])
 
 
 def _pack(record: list[object]) -> Iterator[bytes]:
     packer = msgpack.Packer(unicode_errors="surrogateescape")
-    # Unlike a bytearray, this yields its content without a copy, which can take most of the quota.
+    # Unlike a bytearray, BytesIO returns its contents, which can be most of the quota, uncopied.
     packed = BytesIO()
     packed.write(packer.pack_array_header(len(record)))
     for field in record:

@@ -1,4 +1,4 @@
-"""Finds the probable cause when the cluster has not answered a request in time."""
+"""Diagnoses the probable cause of a request timeout."""
 
 import asyncio
 
@@ -7,7 +7,7 @@ from pyetcd.server.interfaces import Peers, RaftNode
 
 
 class Timeouts:
-    """Creates etcd's errors for timeouts."""
+    """Builds etcd's timeout errors."""
 
     def __init__(
         self, member_id: int, node: RaftNode, transport: Peers, timeout_seconds: float
@@ -20,16 +20,16 @@ class Timeouts:
         self._leader_lost_at = 0.0
 
     def on_leader_lost(self) -> None:
-        """Note that no leader is known since now."""
+        """Record that the leader has just been lost."""
         self._leader_lost_at = self._loop.time()
 
     def is_cut_off(self) -> bool:
-        """Tell whether this member has no leader, and no connection to a majority."""
+        """Return whether this member has no leader and cannot reach a quorum."""
         now = self._loop.time()
         return not self._node.core.leader and not self._was_connected(0, since=now)
 
     def error(self) -> RaftInternal:
-        """Return the error for a request that has waited for the whole timeout."""
+        """Return the error for a request that has timed out."""
         began = self._loop.time() - self._timeout_seconds
         leader = self._node.core.leader
         cause = "etcdserver: request timed out"
@@ -40,7 +40,7 @@ class Timeouts:
         return RaftInternal(cause)
 
     def _was_connected(self, leader: int, *, since: float) -> bool:
-        """Tell whether the leader was reachable; if this member leads, whether a quorum was."""
+        """Return whether the leader, or else a quorum, has been connected since `since`."""
         own = self._member_id
 
         def is_reached(member: int) -> bool:

@@ -1,7 +1,7 @@
-"""Counts the traffic with the other members, for `/v2/stats/self` and `/v2/stats/leader`.
+"""Peer traffic statistics for `/v2/stats/self` and `/v2/stats/leader`.
 
-Every message is counted, so counting costs a few additions only. The numbers that clients read are
-computed when they ask. Times are seconds of a monotonic clock, and are arguments.
+Every message is counted, so counting is kept to a few additions, and derived figures are computed
+on request. Callers pass in the time, in seconds on a monotonic clock.
 """
 
 import math
@@ -14,9 +14,9 @@ from raft import Append, Durations, Envelope, Transport
 
 # etcd computes rates from this many messages.
 RATE_MESSAGES: Final = 200
-# A peer that was silent for longer has a rate of 0.
+# The rate drops to 0 after a peer has been silent for this long.
 RATE_SECONDS: Final = 1.0
-# etcd shows this minimum if there is no latency yet.
+# The minimum latency that etcd reports before the first measurement
 NO_MINIMUM: Final = float(1 << 63)
 
 
@@ -30,7 +30,7 @@ class Traffic:
         self.sent = 0
         self.received_rate = Rate()
         self.sent_rate = Rate()
-        # By follower.
+        # Replication latency, by follower ID
         self.latencies: dict[int, Latency] = {}
 
     def on_append_received(self, size_bytes: int, now: float) -> None:
@@ -39,7 +39,7 @@ class Traffic:
         self.received_rate.add(size_bytes, now)
 
     def on_append_sent(self, follower: int, last_index: int, size_bytes: int, now: float) -> None:
-        """Count an Append to a follower; `last_index` is that of its last entry, or 0."""
+        """Count an Append to a follower. `last_index` is 0 if it has no entries."""
         self.sent += 1
         self.sent_rate.add(size_bytes, now)
         latency = self.latencies.get(follower)
@@ -63,13 +63,13 @@ class Traffic:
 
 
 class Rate:
-    """The rate of the last messages, and of their bytes."""
+    """Message and byte rates, computed over the most recent messages."""
 
     __slots__ = ("_bytes", "_marks")
 
     def __init__(self) -> None:
         self._bytes = 0
-        # The time of each message, and the total bytes up to it.
+        # The time of each message, and the cumulative byte count at that time
         self._marks: deque[tuple[float, int]] = deque(maxlen=RATE_MESSAGES)
 
     def add(self, size_bytes: int, now: float) -> None:
@@ -91,23 +91,23 @@ class Rate:
 
 @dataclass(slots=True, eq=False, repr=False)
 class Latency:
-    """Milliseconds between Appends to one follower and their acknowledgements.
+    """The time from sending an Append to a follower until its acknowledgement, in milliseconds.
 
-    One Append is timed at a time.
+    Only one Append is timed at once.
     """
 
     current: float = 0.0
     average: float = 0.0
     minimum: float = NO_MINIMUM
     maximum: float = 0.0
-    # The last entry of the Append that is being timed, or 0.
+    # The last index of the Append that is being timed, or 0
     timed_index: int = 0
     timed_since: float = 0.0
-    # All measurements, for metrics.
+    # A histogram of all measurements, for metrics
     durations: Durations = field(default_factory=Durations)
     _count: int = 0
-    # Welford's sum of squared distances from the average. It is more precise than the difference
-    # of two large sums.
+    # The sum of squared deviations from the mean (Welford's algorithm), which is numerically more
+    # stable than the difference of two large sums.
     _spread: float = 0.0
 
     def add(self, milliseconds: float) -> None:
@@ -123,12 +123,12 @@ class Latency:
 
     @property
     def standard_deviation(self) -> float:
-        """The standard deviation of all measurements; 0 without any."""
+        """The standard deviation of all measurements, or 0 if there are none."""
         return math.sqrt(self._spread / self._count) if self._count else 0.0
 
 
 class CountedTransport:
-    """A `raft.Transport` that counts the Appends that it sends. The server counts received ones."""
+    """A `raft.Transport` that counts outgoing Appends. The server counts incoming ones."""
 
     def __init__(self, transport: Transport, traffic: Traffic) -> None:
         self._send = transport.send

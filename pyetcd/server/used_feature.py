@@ -1,7 +1,7 @@
-"""The record that ends the chance of a rollback: the first use of a new command version.
+"""Records the first use of a new command version, after which a rollback is impossible.
 
-Upgrading all members only permits new commands. Until one of them is applied, the log and the
-snapshots stay readable for the previous release.
+Upgrading all members only permits new commands. Until one of them is applied, the previous release
+can still read the log and the snapshots.
 """
 
 from typing import Final, NamedTuple
@@ -20,7 +20,7 @@ class UsedFeature(NamedTuple):
 
     @staticmethod
     def decode(value: object) -> "UsedFeature":
-        """Return the record in a value of msgpack. Raises ValueError."""
+        """Parse a record from a decoded msgpack value. Raises ValueError."""
         match value:
             case [int(version), str(command), int(raft_index), *_]:
                 return UsedFeature(version, command, raft_index)
@@ -28,5 +28,5 @@ class UsedFeature(NamedTuple):
                 raise ValueError("invalid record of a used feature")
 
     def describe(self) -> str:
-        """Return what has happened, as a clause."""
+        """Describe the record in a clause that can be embedded in a message."""
         return f"log entry {self.raft_index} used {self.command} (command version {self.version})"

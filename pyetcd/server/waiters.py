@@ -1,4 +1,4 @@
-"""Requests that wait for their result. `proposals.py` keeps them, and `apply.py` answers them."""
+"""Requests awaiting a result. `proposals.py` tracks them, and `apply.py` completes them."""
 
 from collections.abc import Callable
 from enum import Enum
@@ -8,27 +8,27 @@ from pyetcd.scheduler import Client
 from pyetcd.server.budget import StateBudget
 from pyetcd.server.commands import Command
 
-# The result of `ApiState.execute`; None or a MembershipError for a change of the members;
-# PermissionsChanged; or an EtcdError if the cluster did not answer in time.
+# The result of `ApiState.execute`; None or a MembershipError for a membership change;
+# PermissionsChanged; or an EtcdError if the request timed out.
 Result: TypeAlias = Any
 Done: TypeAlias = Callable[[Result], None]
 
 
 class PermissionsChanged:
-    """The result of a command that was not applied, because users or roles changed meanwhile.
+    """The result of a command that was skipped because users or roles changed in the meantime.
 
-    The proposer must check the permission again and propose the command again.
+    The proposer must recheck the permission and retry the command.
     """
 
     __slots__ = ("last_sweep",)
 
     def __init__(self, last_sweep: int) -> None:
-        """`last_sweep` is the deadline of the waiting request; 0 if none waits."""
+        """`last_sweep` is the deadline of the waiting request, or 0 if there is none."""
         self.last_sweep = last_sweep
 
 
 class Waiter:
-    """A request that waits for the log; see `pyetcd/server/proposals.py`."""
+    """A request that is waiting for Raft; see `pyetcd/server/proposals.py`."""
 
     __slots__ = ("_on_bug", "client", "done", "last_sweep", "request")
 
@@ -40,19 +40,19 @@ class Waiter:
         client: Client | None,
         request: object,
     ) -> None:
-        """`on_bug` receives `done` and its exception. The request times out in this sweep.
+        """`sweep` is the deadline. If `done` raises, `on_bug` receives it and the exception.
 
-        `client` is None for a request of the member itself.
+        `client` is None for the member's internal requests.
         """
         self.done = done
         self._on_bug = on_bug
         self.last_sweep = sweep
         self.client = client
-        # A message of the client, or the command that it led to
+        # The client's message, or the command derived from it
         self.request = request
 
     def answer(self, result: Result) -> None:
-        """Give the request its result. A bug in its handler must not end the member."""
+        """Deliver the result, without letting a bug in the handler stop the member."""
         try:
             self.done(result)
         except Exception as bug:
@@ -60,18 +60,18 @@ class Waiter:
 
 
 class Place(Enum):
-    """Where a proposal can be."""
+    """What is known about a proposal's presence in the log."""
 
-    # It may be in the log of the leader of its term.
+    # It may be in the log of the leader of the term in which it was proposed.
     PROPOSED = 1
-    # It is in no log, and waits for a leader.
+    # It is not in any log, and is waiting for a leader.
     QUEUED = 2
-    # The snapshot that was restored may contain it.
+    # It may be included in a snapshot that this member has installed.
     UNKNOWN = 3
 
 
 class Proposal(Waiter):
-    """A proposed command whose request waits until it is applied."""
+    """A proposed command whose request is waiting for it to be applied."""
 
     __slots__ = (
         "auth_revision",
@@ -102,15 +102,15 @@ class Proposal(Waiter):
         self.auth_revision = auth_revision
         # As in `commands.ProposedCommand`
         self.user = user
-        # Raft's kind of the entry
+        # The Raft entry kind: NORMAL or CONFIG
         self.kind = kind
-        # The data of the entry, with this ID
+        # The entry's payload, which includes `request_id`
         self.data = b""
         self.request_id = 0
         self.place = Place.QUEUED
-        # The term in which it was proposed last
+        # The term in which it was last proposed
         self.term = 0
-        # The budget in which it holds `reserved` bytes until it is answered
+        # The budget in which the proposal holds `reserved` bytes until it completes
         self.budget: StateBudget | None = None
         self.reserved = 0
 

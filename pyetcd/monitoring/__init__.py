@@ -1,14 +1,14 @@
-"""Pages for operators and monitoring systems, whatever API their cluster's clients use.
+"""HTTP endpoints for operators and monitoring systems, independent of the client API version.
 
-`pages.py` has `/version`, `/members`, `/debug/vars`, the log level, and the pages of the peer port.
-`health_checks.py` has `/health`, `/livez` and `/readyz`. `metrics.py` has a member's own metrics;
-each API adds its own. `metric.py` says what a metric is. `prometheus.py` and `exposition.py` write
-them in the text format of Prometheus, also for the proxy. `alerts.yaml` and `dashboard.py` are for
-the users of these metrics. `activity.py` has the counters of an API that the web UI shows.
+`pages.py` serves `/version`, `/members`, `/debug/vars`, the log level and the peer port's pages.
+`health_checks.py` serves `/health`, `/livez` and `/readyz`. `metric.py` defines the metric types,
+`metrics.py` collects a member's core metrics, and each API adds its own. `prometheus.py` and
+`exposition.py` render them for Prometheus, also in the proxy. `alerts.yaml` and `dashboard.py`
+provide alerts and a Grafana dashboard. `activity.py` defines the API counters for the web UI.
 
-`cluster_health.py` serves `/health/cluster`: it collects each member's `report.py`, and
-`quorum.py` and `verdict.py` judge them. `tolerance.py` has one member's view of who can fail.
-`rollback.py` tells whether the cluster can return to the previous release.
+`cluster_health.py` serves `/health/cluster` by collecting each member's report (`report.py`), which
+`quorum.py` and `verdict.py` evaluate. `tolerance.py` computes one member's view of the failure
+tolerance. `rollback.py` reports whether the cluster can roll back to the previous release.
 
-Relies on `pyetcd.server` and `pyetcd.http`. `pyetcd/pages.py` has the table of paths.
+This package depends on `pyetcd.server` and `pyetcd.http`. The routes are in `pyetcd/pages.py`.
 """

@@ -1,13 +1,13 @@
-"""How much clients use one API of a member."""
+"""Usage counters for one of a member's APIs."""
 
 from typing import NamedTuple
 
 
 class Activity(NamedTuple):
-    """Counters whose differences are rates, and the current number of watches."""
+    """Cumulative read and write counts, and the current number of watches."""
 
-    # Applied writes of all members' clients.
+    # Writes applied, whichever member received them
     writes: int
-    # Reads through this member since its start.
+    # Reads served by this member since it started
     reads: int
     watches: int

@@ -1,4 +1,4 @@
-"""The metric of certificates, which lets a monitoring system warn before they expire."""
+"""The certificate expiry metric, which lets a monitoring system warn ahead of time."""
 
 from collections.abc import Iterator
 
@@ -7,8 +7,8 @@ from pyetcd.monitoring.metric import Metric, gauges
 
 
 def certificate_metrics(*ports: Certificates) -> Iterator[Metric]:
-    """Yield when the certificates of these ports expire."""
-    # Ports may share a file, and Prometheus refuses a page that has a row twice.
+    """Yield the expiry times of these ports' certificates."""
+    # Ports may share a file, and Prometheus rejects a scrape that contains duplicate series.
     expiries = {path: expiry for port in ports for path, expiry in port.expiries.items()}
     yield gauges(
         "pyetcd_certificate_expiry_timestamp_seconds",

@@ -1,7 +1,7 @@
 """Serves `/health/cluster`: collects the reports of all members, and responds with the verdict.
 
-The reports travel over the peer ports, so a client only has to reach one member. Nothing here needs
-a quorum, which is also why the page is public: nobody can log in without one.
+Reports are fetched through the peer ports, so a client only has to reach one member. The page works
+without a quorum. That is also why it is public: logging in requires a quorum.
 """
 
 import asyncio
@@ -20,16 +20,16 @@ from raft.transport.dialing import StepTimeout, step_timeout
 
 # How long a member may take to report, unless the election timeout is longer
 REPORT_SECONDS: Final = 2.0
-# A member that is not connected is only asked in order to find the cause, so it gets less time.
+# A disconnected member is only probed to diagnose the cause, so it gets a shorter timeout.
 _CAUSE_SECONDS: Final = 1.0
-# The kernel completes the earlier steps of a request even while the process is paused.
+# A timeout in these steps suggests a frozen process, since the kernel handles the earlier ones.
 _STEPS_OF_THE_PROCESS: Final = ("TLS handshake", "HTTP request")
 # The pause between two rounds, so that clients cannot flood the peers through this page
 _PAUSE_SECONDS: Final = 0.25
 
 
 class ClusterHealth:
-    """The handlers for the verdict, and for the report of this member."""
+    """The handlers for the cluster's verdict and for this member's report."""
 
     def __init__(self, server: MemberServer, reporter: Reporter, get: Get) -> None:
         """`get` sends requests to peer URLs."""
@@ -107,7 +107,7 @@ class ClusterHealth:
         return best
 
     async def _ask(self, silent: Observed, url: str, seconds: float) -> Observed:
-        """Return `silent` with what the member at a peer URL says."""
+        """Fetch the report from a peer URL, and return `silent` updated with the outcome."""
         clock = self._server.wall_clock
         sent = clock() / 1e9
         try:

@@ -1,8 +1,8 @@
-"""The dashboard for Grafana, as one row for each panel."""
+"""The Grafana dashboard, generated from a table of panels."""
 
 from typing import Any, Final, NamedTuple
 
-# The columns of Grafana, and the size of a panel
+# The width of Grafana's grid, and the size of a panel in grid units
 _COLUMNS: Final = 24
 _WIDTH: Final = 8
 _HEIGHT: Final = 7
@@ -10,13 +10,13 @@ _DATASOURCE: Final = {"type": "prometheus", "uid": "${datasource}"}
 
 
 class Panel(NamedTuple):
-    """A diagram with one or more expressions, by the text of their legends."""
+    """A graph of one or more PromQL expressions, keyed by their legends."""
 
     title: str
-    # A name of Grafana, such as "s" for seconds
+    # A Grafana unit name, such as "s" for seconds
     unit: str
     expressions: dict[str, str]
-    # What a high value means
+    # The panel's description, which helps to interpret its values
     about: str = ""
 
 

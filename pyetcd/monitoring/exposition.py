@@ -1,4 +1,4 @@
-"""Writes metrics in the text format of Prometheus, by its own library."""
+"""Renders metrics in the Prometheus text format, using the official client library."""
 
 from collections.abc import Iterable, Iterator
 from itertools import accumulate
@@ -18,12 +18,12 @@ from raft import Durations
 
 
 def exposition(functions: Iterable[Collect]) -> bytes:
-    """Return the current metrics of some functions, and those of the process."""
+    """Render the metrics that `functions` yield, followed by the process metrics."""
     registry = CollectorRegistry(auto_describe=False)
     collector = _Collector(functions)
     registry.register(collector)
     ProcessCollector(registry=registry)
-    # The library writes each number as a fraction. Scripts look for whole numbers.
+    # The library formats every number as a float, but scripts expect integers.
     page = generate_latest(registry).replace(b".0\n", b"\n")
     for name in collector.short_counters:
         page = page.replace(b"# TYPE %b gauge\n" % name, b"# TYPE %b counter\n" % name)
@@ -33,8 +33,8 @@ def exposition(functions: Iterable[Collect]) -> bytes:
 class _Collector(Collector):
     def __init__(self, functions: Iterable[Collect]) -> None:
         self._functions = functions
-        # Counters whose names do not end with "_total", which the library would add. They are
-        # written as gauges first.
+        # Counters without a "_total" suffix. The library would append one, so they are rendered as
+        # gauges and their type is corrected afterwards.
         self.short_counters: list[bytes] = []
 
     def collect(self) -> Iterator[Family]:
@@ -62,8 +62,8 @@ def _family(metric: Metric | Histogram) -> Family:
 
 
 def _buckets(durations: Durations, units: int) -> list[tuple[str, float]]:
-    """Return the upper bound of each bucket, and the number of durations up to it."""
-    # Whole numbers without a fraction, as Go writes them
+    """Return the upper bound and the cumulative count of each bucket."""
+    # Format whole numbers without a decimal point, as Go does.
     texts = [floatToGoString(it * units) for it in durations.bounds]  # type: ignore[no-untyped-call]
     bounds = [text.removesuffix(".0") for text in texts]
     return list(zip([*bounds, "+Inf"], accumulate(durations.counts), strict=True))

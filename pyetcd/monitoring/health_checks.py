@@ -1,8 +1,8 @@
-"""The health checks of etcd, for load balancers and for the probes of Kubernetes.
+"""etcd's health checks, for load balancers and Kubernetes probes.
 
-`/health` tells whether a member can write now. `/livez` and `/readyz` are those of etcd 3.6: a live
-member need not be restarted, and a ready member can serve clients. Each of their checks has a page
-of its own, such as `/readyz/linearizable_read`.
+`/health` reports whether a member can currently write. `/livez` and `/readyz` follow etcd 3.6: a
+live member does not need a restart, and a ready member can serve clients. Each of their checks also
+has its own path, such as `/readyz/linearizable_read`.
 """
 
 import json
@@ -19,7 +19,7 @@ from pyetcd.server.server import MemberServer
 # Returns the names of the active alarms, such as "NOSPACE".
 Alarms: TypeAlias = Callable[[], Collection[str]]
 
-# A member is unhealthy if a quorum does not answer within this time, which is etcd's.
+# As in etcd, a member is unhealthy if a quorum does not respond within this time.
 HEALTH_SECONDS: Final = 0.75
 
 _TIMED_OUT: Final = "etcdserver: request timed out"
@@ -38,19 +38,19 @@ CHECKS: Final = {
 
 
 class HealthChecks:
-    """The checks of one member, and their results since the start."""
+    """A member's health check handlers, and counters of their results."""
 
     def __init__(self, server: MemberServer, alarms: Alarms) -> None:
         self._server = server
         self._alarms = alarms
-        # Answers of `/health`, by whether the member was healthy
+        # The number of `/health` responses, by whether the member was healthy
         self._answers = {True: 0, False: 0}
-        # The other checks, by page and name: the last result, and the number of each
+        # The last result and the result counts of the other checks, by endpoint and check name
         self._last: dict[tuple[str, str], bool] = {}
         self._results: Counter[tuple[str, str, str]] = Counter()
 
     def metrics(self) -> Iterator[Metric]:
-        """Yield the results, under the names of etcd."""
+        """Yield the check results under etcd's metric names."""
         yield counter(
             "etcd_server_health_success", "Successful /health checks.", self._answers[True]
         )
@@ -69,7 +69,7 @@ class HealthChecks:
         )
 
     def health(self, request: Request) -> None:
-        """Answer `/health`: true if no alarm is active, its disk works, and a quorum commits.
+        """Serve `/health`: true if no alarm is active, the disk works, and a quorum commits.
 
         The query can exclude alarms, and `serializable=true`, which liveness probes use, ignores
         the disks and the quorum.
@@ -104,7 +104,7 @@ class HealthChecks:
             server.read_index(answer)
 
     def _answer_health(self, request: Request, reason: str = "") -> None:
-        """Answer, unless the quorum or the timeout was faster. A healthy member has no reason."""
+        """Respond unless a response was already sent. An empty `reason` means healthy."""
         if request.answered:
             return
         self._answers[not reason] += 1
@@ -116,7 +116,7 @@ class HealthChecks:
             request.respond(200, TEXT_PLAIN, text)
 
     def check(self, request: Request) -> None:
-        """Answer with the results of the checks, except those that the query excludes."""
+        """Run the checks that the query does not exclude, and respond with their results."""
         server = self._server
         path = request.path.decode()
         kind, names = path.split("/")[1], CHECKS[path]
@@ -144,10 +144,10 @@ class HealthChecks:
         elif not server.is_ready:
             respond(RaftInternal(f"etcdserver: {server.start_problem}"))
         elif not server.leader:
-            # At once, because a probe does not wait for the request timeout.
+            # Fail immediately, because a probe gives up before the request timeout.
             respond(RaftInternal("etcdserver: no leader"))
         elif not server.node.core.can_commit:
-            # Reads bypass the disks. In etcd they do not, so probes expect this check to fail.
+            # Reads bypass the disks here but not in etcd, so probes expect this check to fail.
             respond(RaftInternal(f"etcdserver: {_NO_PROGRESS}"))
         else:
             server.read_index(respond)
@@ -167,7 +167,7 @@ def _respond(
 
 
 def _query_fields(request: Request) -> Fields:
-    """Return the fields of the query; none if it is malformed."""
+    """Return the query parameters, or an empty dict if the query is malformed."""
     try:
         return read_form(request)
     except FormError:

@@ -1,6 +1,6 @@
-"""Metrics as values, and functions that make them.
+"""The metric types and their constructors.
 
-They are computed only when somebody reads them, from counters that their owners keep anyway.
+Metrics are computed only when they are scraped, from counters that their owners keep anyway.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -17,18 +17,18 @@ class Metric(NamedTuple):
     name: str
     text: str
     labels: tuple[str, ...]
-    # The values of the labels, and the value of the metric
+    # Pairs of label values and the corresponding metric value
     rows: Iterable[tuple[tuple[str, ...], float]]
 
 
 class Histogram(NamedTuple):
-    """Distributions of durations, with one for each combination of labels."""
+    """A duration histogram for each combination of labels."""
 
     name: str
     text: str
     labels: tuple[str, ...]
     rows: Iterable[tuple[tuple[str, ...], Durations]]
-    # How many units of the metric a second has, such as 1000 for milliseconds
+    # The number of metric units per second, such as 1000 for milliseconds
     units: int = 1
 
 
@@ -36,29 +36,29 @@ Collect: TypeAlias = Callable[[], Iterator[Metric | Histogram]]
 
 
 def gauge(name: str, text: str, value: float) -> Metric:
-    """Return a value that can go up and down."""
+    """Return an unlabeled gauge."""
     return Metric("gauge", name, text, (), [((), value)])
 
 
 def gauges(
     name: str, text: str, labels: tuple[str, ...], rows: Iterable[tuple[tuple[str, ...], float]]
 ) -> Metric:
-    """Return one gauge for each row, which has the values of the labels and the value."""
+    """Return a labeled gauge. Each row pairs the label values with a value."""
     return Metric("gauge", name, text, labels, rows)
 
 
 def counter(name: str, text: str, value: float) -> Metric:
-    """Return a value that only goes up."""
+    """Return an unlabeled counter."""
     return Metric("counter", name, text, (), [((), value)])
 
 
 def counters(
     name: str, text: str, labels: tuple[str, ...], rows: Iterable[tuple[tuple[str, ...], float]]
 ) -> Metric:
-    """Return one counter for each row, which has the values of the labels and the count."""
+    """Return a labeled counter. Each row pairs the label values with a count."""
     return Metric("counter", name, text, labels, rows)
 
 
 def histogram(name: str, text: str, durations: Durations, units: int = 1) -> Histogram:
-    """Return the distribution of durations. A second has so many units of the metric."""
+    """Return an unlabeled duration histogram. `units` is the number of units per second."""
     return Histogram(name, text, (), [((), durations)], units)

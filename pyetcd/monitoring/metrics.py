@@ -1,10 +1,10 @@
-"""The metrics of a member: its log, its process and its connections to other members.
+"""A member's core metrics, which cover its log, its process and its peer connections.
 
-Most of them have two names, one of etcd 2.3 and one of etcd 3.6.
+Most are exported under two names: that of etcd 2.3 and that of etcd 3.6.
 
-etcd 2.3 also measures the duration of every request (`etcd_http_successful_duration_second`) and of
-every message (`etcd_rafthttp_message_sent_latency_seconds`). pyetcd does not, because that would
-cost time in each of them. It measures the duration of a few proposals per second.
+etcd 2.3 also times every request (`etcd_http_successful_duration_second`) and every message
+(`etcd_rafthttp_message_sent_latency_seconds`). pyetcd avoids that overhead, and samples a few
+proposals per second instead.
 """
 
 import os
@@ -26,12 +26,12 @@ from pyetcd.server.server import MemberServer
 from pyetcd.system.process import descriptor_limit, memory_limit
 
 _OPEN_FILES: Final = "/dev/fd"
-# The traffic of the process' network namespace
+# Traffic counters for the process's network namespace
 _NETWORK: Final = "/proc/self/net/netstat"
 
 
 def server_metrics(server: MemberServer) -> Iterator[Metric | Histogram]:
-    """Yield the metrics of the server, its log, its snapshots and its connections to members."""
+    """Yield the metrics of the server, its log, its snapshots and its peer connections."""
     pending = server.pending
     yield histogram(
         "etcd_server_proposal_durations_seconds",
@@ -65,7 +65,7 @@ def _disk_metrics(server: MemberServer) -> Iterator[Metric | Histogram]:
         "etcd_wal_fsync_durations_seconds",
         "etcd_disk_wal_fsync_duration_seconds",
         "etcd_disk_wal_write_duration_seconds",
-        # A write is committed to the disk when it is in the log.
+        # There is no separate backend: a write is durable once it is in the log.
         "etcd_disk_backend_commit_duration_seconds",
     ):
         yield histogram(name, "Duration of durable log writes.", durations.writes)
@@ -79,7 +79,7 @@ def _disk_metrics(server: MemberServer) -> Iterator[Metric | Histogram]:
         "1 while the disk is full and this member keeps new writes only in memory.",
         int(node.core.disk_full),
     )
-    # A gauge, as in etcd
+    # etcd exports this as a gauge, despite its name.
     yield gauge(
         "etcd_disk_wal_write_bytes_total", "Bytes written to the log.", durations.written_bytes
     )
@@ -99,10 +99,10 @@ def _disk_metrics(server: MemberServer) -> Iterator[Metric | Histogram]:
 
 
 def _process_metrics() -> Iterator[Metric]:
-    """Yield what the library for Prometheus does not know of the process."""
+    """Yield the process metrics that the Prometheus client library does not provide."""
     if sys.platform == "win32":
         return
-    with suppress(OSError):  # It does not exist in a container without /proc.
+    with suppress(OSError):  # The directory is missing in a container without /proc.
         open_files = len(os.listdir(_OPEN_FILES))
         for name in ("etcd_server_file_descriptors_used_total", "os_fd_used"):
             yield gauge(name, "Open file descriptors.", open_files)
@@ -117,7 +117,7 @@ def _process_metrics() -> Iterator[Metric]:
 
 
 def _network_traffic() -> dict[str, str]:
-    """Return the kernel's counters for IP. Raises OSError or KeyError without them."""
+    """Return the kernel's IP counters. Raises OSError if they cannot be read."""
     with open(_NETWORK) as file:
         lines = [line.split() for line in file]
     names, values = [line for line in lines if line[:1] == ["IpExt:"]] or ([], [])
@@ -125,7 +125,7 @@ def _network_traffic() -> dict[str, str]:
 
 
 def _peer_metrics(server: MemberServer) -> Iterator[Metric | Histogram]:
-    """Yield the traffic with each of the other members."""
+    """Yield the traffic metrics for each peer."""
     transport = server.transport
     local = f"{server.member_id:x}"
     peers = transport.peer_ids

@@ -1,6 +1,6 @@
-"""The pages of the client port and of the peer port that belong to no version of the API.
+"""The endpoints on the client and peer ports that are not specific to an API version.
 
-Their paths and answers are those of etcd 2.3.8.
+Their paths and responses match etcd 2.3.8.
 """
 
 import json
@@ -27,7 +27,7 @@ class Pages:
         self._server = server
 
     def version(self, request: Request) -> None:
-        """Answer `/version`: the versions of the member and of the cluster."""
+        """Serve `/version`, which reports the member's and the cluster's version."""
         version = self._server.cluster.version
         versions = {
             "etcdserver": ETCD_VERSION,
@@ -37,19 +37,19 @@ class Pages:
         request.respond(200, JSON_HEAD, json.dumps(versions, separators=(",", ":")).encode())
 
     def members(self, request: Request) -> None:
-        """Answer `/members`, which joining members read."""
+        """Serve `/members`, from which joining members learn the membership."""
         cluster = self._server.cluster
         head = JSON_HEAD + b"X-Etcd-Cluster-Id: %x\r\n" % cluster.id
         request.respond(200, head, cluster.peer_members_json())
 
     def probing(self, request: Request) -> None:
-        """Answer `/raft/probing` exactly as etcd does, because monitoring systems may parse it."""
+        """Serve `/raft/probing` exactly as etcd does, because monitoring systems may parse it."""
         now = datetime.fromtimestamp(self._server.wall_clock() / 1e9, UTC)
         text = f'{{"OK":true,"Now":"{now:%Y-%m-%dT%H:%M:%S.%fZ}"}}\n'
         request.respond(200, TEXT_PLAIN, text.encode())
 
     def variables(self, request: Request) -> None:
-        """Answer `/debug/vars`: etcd's variables, except those of Go's memory."""
+        """Serve `/debug/vars` with etcd's variables, except for Go's memory statistics."""
         variables = {
             "cmdline": redacted_command_line(sys.argv),
             "file_descriptor_limit": descriptor_limit(),
@@ -80,7 +80,7 @@ class Pages:
         }
 
     def set_log_level(self, request: Request) -> None:
-        """Answer PUT `/config/local/log`, which sets one level for all packages."""
+        """Handle PUT `/config/local/log`, which sets the log level of all packages."""
         try:
             text = to_text(read_field(request.body, "Level", whole=False))
         except BadBody:

@@ -1,4 +1,4 @@
-"""The page `/metrics` in the text format of Prometheus."""
+"""Serves `/metrics` in the Prometheus text format."""
 
 import sys
 from collections.abc import Iterator
@@ -10,27 +10,27 @@ from pyetcd.http import Request
 from pyetcd.monitoring.metric import Collect, Metric, counters, gauge
 from pyetcd.scheduler import CallLater
 
-# Not imported at the start, because that would take a tenth of it
+# Imported lazily, because it would account for a tenth of the startup time
 _WRITER: Final = "pyetcd.monitoring.exposition"
 _PAUSE_SECONDS: Final = 0.005
 _HEAD: Final = b"Content-Type: text/plain; version=0.0.4\r\n"
 
 
 class MetricsPage:
-    """Shows the metrics of some functions, and those of the process."""
+    """Serves the metrics that the given functions yield, plus the process metrics."""
 
     def __init__(self, call_later: CallLater, *functions: Collect) -> None:
         self._call_later = call_later
         self._functions = functions
         self._waiting: list[Request] = []
         self._answered = 0
-        # Imports the library, because others would wait for it for 50 ms
+        # The import runs in a thread, because it would block the event loop for 50 ms.
         self._importing: Thread | None = None
 
     def get(self, request: Request) -> None:
-        """Answer a request of any method, as Prometheus' own handler does in etcd.
+        """Serve a request with any method, as etcd's Prometheus handler does.
 
-        All requests of one event-loop iteration get the same page, because it takes milliseconds.
+        Rendering takes milliseconds, so all requests in one event-loop iteration share the result.
         """
         self._waiting.append(request)
         if len(self._waiting) == 1:

@@ -1,4 +1,4 @@
-"""Works out from the members' reports who can commit writes, and how many of them can fail."""
+"""Determines from the members' reports which of them can commit writes, and how many can fail."""
 
 from collections.abc import Sequence
 from typing import NamedTuple
@@ -8,34 +8,34 @@ from pyetcd.monitoring.tolerance import failure_tolerance
 
 
 class Observed(NamedTuple):
-    """What the judging member has learned about one member."""
+    """What the member that evaluates the cluster's health has learned about one member."""
 
     id: int
-    # "" if it has never started
+    # Empty if the member has never started
     name: str
     is_learner: bool = False
     report: Report | None = None
-    # It responded, but its release has no reports.
+    # The member responded, but its release does not support reports.
     is_outdated: bool = False
-    # The bounds on how many seconds its clock is ahead of the judging member's
+    # Lower and upper bounds on how many seconds its clock is ahead of the evaluating member's
     clock_ahead: tuple[float, float] = (0.0, 0.0)
-    # Whether the judging member exchanges Raft messages with it
+    # Whether the evaluating member exchanges Raft messages with it
     is_connected: bool = True
-    # Its machine accepted a connection, but its process did not respond.
+    # Its host accepted a connection, but its process did not respond.
     is_frozen: bool = False
 
     @property
     def label(self) -> str:
-        """The name for messages."""
+        """The name to use for the member in messages."""
         return self.name or f"member {self.id:x}"
 
 
 class Quorum(NamedTuple):
-    """The members by their state, as sets of IDs."""
+    """The members' IDs, grouped by state."""
 
-    # The report of the leader, or else of the best-informed member
+    # The leader's report if available, otherwise that of the best-informed member
     newest: Report
-    # 0 for none
+    # 0 if there is no leader
     leader: int
     voters: set[int]
     up: set[int]
@@ -47,7 +47,7 @@ class Quorum(NamedTuple):
 
     @property
     def is_reachable(self) -> bool:
-        """Whether enough voters are up, whatever the state of their disks."""
+        """Whether a quorum of voters is up, regardless of the state of their disks."""
         return 2 * len(self.voters & self.up) > len(self.voters)
 
     @property
@@ -57,7 +57,7 @@ class Quorum(NamedTuple):
 
 
 def assess(own: Report, members: Sequence[Observed]) -> Quorum:
-    """Return the state of the quorum, as seen by the member that made the report `own`."""
+    """Return the state of the quorum, as seen by the member whose report is `own`."""
     reports = [own, *(it.report for it in members if it.report is not None)]
     # A member that is cut off from the leader may still reach one that is not.
     newest = max(reports, key=lambda it: (it.term, it.leader == it.id, _leader_of(it)))
@@ -82,18 +82,18 @@ def assess(own: Report, members: Sequence[Observed]) -> Quorum:
         return quorum
     if _tolerance(quorum, quorum.working, reports) < 0:
         return quorum
-    # The next failure may be the leader's.
+    # The leader may be the next to fail, so count only voters fast enough to elect another.
     electors = quorum.working - {it.id for it in reports if it.is_too_slow_to_vote}
     return quorum._replace(tolerance=max(_tolerance(quorum, electors, reports), 0))
 
 
 def _leader_of(report: Report) -> int:
-    """Return the leader that a member is connected to. A learner remembers one that is gone."""
+    """Return a member's leader if it is still connected. A learner can report a stale one."""
     return report.leader if report.leader in report.responsive else 0
 
 
 def _tolerance(quorum: Quorum, working: set[int], reports: Sequence[Report]) -> int:
-    """Return how many voters can fail, such that one of the others still reaches a quorum."""
+    """Return how many voters can fail while one of the others can still reach a quorum."""
     voters = len(quorum.voters)
     reached = {member: set(working) for member in working}
     for report in reports:

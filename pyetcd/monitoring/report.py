@@ -1,4 +1,4 @@
-"""What one member knows about its own health. Members exchange it as JSON, for the verdict."""
+"""A member's report on its own health, which members exchange as JSON to reach a verdict."""
 
 import json
 import math
@@ -14,7 +14,7 @@ from pyetcd.system.memory import anonymous_memory
 from pyetcd.version import VERSION
 from raft import STALL_SECONDS
 
-# Returns the active alarms: the name of each, and the member that it was raised for.
+# Returns each active alarm as a pair of its name and the ID of the member it was raised for.
 OwnedAlarms: TypeAlias = Callable[[], Collection[tuple[str, int]]]
 
 # The values of `Report.writes`
@@ -24,7 +24,7 @@ STOPPED: Final = "stopped"
 
 @dataclass(slots=True)
 class Report:
-    """The state of one member. Times are seconds since 1970 by its own clock, and 0 is unknown."""
+    """The state of one member. Timestamps are Unix times by its own clock, or 0 if unknown."""
 
     id: int = 0
     version: str = ""
@@ -32,7 +32,7 @@ class Report:
     uptime: float = 0.0
     term: int = 0
     leader: int = 0
-    # Why it serves no clients; "" if it does
+    # Why the member is not serving clients, or "" if it is
     problem: str = ""
     # Whether a quorum is making entries durable; "" from releases that do not measure it
     writes: str = ""
@@ -41,12 +41,12 @@ class Report:
     full: list[int] = field(default_factory=list)
     stalled: list[int] = field(default_factory=list)
     lagging: list[int] = field(default_factory=list)
-    # The peers that reach this member, although it cannot reach them
+    # The peers that can reach this member, but that it cannot reach
     one_way: list[int] = field(default_factory=list)
     alarms: list[str] = field(default_factory=list)
     # Each alarm with the ID of its member, as in "NOSPACE 8e9e05c52164694d"
     alarm_owners: list[str] = field(default_factory=list)
-    # A limit of 0 means that there is none.
+    # A quota or limit of 0 means unlimited.
     data_bytes: int = 0
     quota_bytes: int = 0
     memory_bytes: int = 0
@@ -68,7 +68,8 @@ class Report:
     def is_too_slow_to_vote(self) -> bool:
         """Whether an election that needs this member's disk would time out.
 
-        A candidate and a voter write one after the other, in 1.5 election timeouts on average.
+        The candidate's and the voter's writes are sequential, and both must fit into the randomized
+        election timeout, which averages 1.5 times the configured one.
         """
         return 2 * self.disk_seconds > 1.5 * self.election_seconds > 0
 
@@ -78,9 +79,9 @@ class Report:
 
     @staticmethod
     def decode(data: bytes) -> "Report | None":
-        """Return the report in some JSON, or None if it is invalid.
+        """Parse a JSON report, returning None if it is invalid.
 
-        Fields may be missing or unknown, so that releases can add some.
+        Missing and unknown fields are tolerated, so that later releases can add fields.
         """
         try:
             values = json.loads(data)
@@ -107,16 +108,16 @@ def _is_valid(value: object, kind: type) -> bool:
 
 
 class Reporter:
-    """Creates the reports of this member."""
+    """Builds this member's health reports."""
 
     def __init__(self, server: MemberServer, alarms: OwnedAlarms, metrics: Collect) -> None:
-        """`metrics` has those of certificates and backups, which the alerts use, too."""
+        """`metrics` yields the certificate and backup metrics, which the alerts also use."""
         self._server = server
         self._alarms = alarms
         self._metrics = metrics
 
     def report(self) -> Report:
-        """Return the current state."""
+        """Return a report on this member's current state."""
         server, budget = self._server, self._server.budget
         core, transport, now = server.node.core, server.transport, server.wall_clock()
         members, alarms = observe_members(server), sorted(self._alarms())

@@ -1,6 +1,6 @@
-"""Serves `/rollback`, which tells whether the cluster can return to the previous release.
+"""Serves `/rollback`, which reports whether the cluster can roll back to the previous release.
 
-The answer follows from the replicated `UsedFeature`, so any member that is up to date can give it,
+The result depends on the replicated `UsedFeature`, so any up-to-date member can provide it,
 whichever release the others run and even if some of them are down.
 """
 
@@ -21,13 +21,13 @@ _RELEASE: Final = re.compile(r"(\d{1,9})\.(\d{1,9})\.\S*")
 
 
 class RollbackPage:
-    """The handler of the page."""
+    """The handler for `/rollback`."""
 
     def __init__(self, server: MemberServer) -> None:
         self._server = server
 
     def get(self, request: Request) -> None:
-        """Respond once this member has applied all committed entries, or has failed to."""
+        """Respond once this member has applied all committed entries, or after a timeout."""
         respond = partial(self._respond, request)
         self._server.call_later(QUORUM_SECONDS, partial(respond, RaftInternal("timeout")))
         self._server.read_index(respond)
@@ -41,7 +41,7 @@ class RollbackPage:
         release, understood = PREVIOUS_RELEASE, PREVIOUS_COMMAND_VERSION
         feature = server.cluster.used_feature
         if any(_minor(it) > _minor(VERSION) for it in versions):
-            # The previous release is this member's, and it has understood every entry.
+            # This member still runs the previous release, and has understood every entry so far.
             release, understood = major_minor(VERSION), server.cluster.used_version
         status, reason = "possible", ""
         if feature is not None and feature.version > understood:

@@ -11,14 +11,14 @@ from pyetcd.server.server import MemberServer
 
 
 def failure_tolerance(voters: int, working: int) -> int:
-    """Return how many of the working voters can fail; -1 if they are no quorum."""
+    """Return how many of the working voters can fail, or -1 if they do not form a quorum."""
     return max(working - (voters // 2 + 1), -1)
 
 
 class Members(NamedTuple):
-    """What one member knows about itself and the others. Only a leader knows their disks."""
+    """One member's view of all members. Only the leader knows the state of the others' disks."""
 
-    # Itself and its connected peers, except followers that have stopped responding to it
+    # The member itself and its connected peers, except followers that have stopped responding
     responsive: set[int]
     full: set[int]
     stalled: set[int]
@@ -26,7 +26,7 @@ class Members(NamedTuple):
 
     @property
     def working(self) -> set[int]:
-        """The members that help to commit entries."""
+        """The members that can contribute to committing entries."""
         return self.responsive - self.full - self.stalled - self.behind
 
 

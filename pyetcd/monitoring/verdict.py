@@ -1,4 +1,4 @@
-"""Answers "Is my cluster healthy?" from the reports of its members, without any I/O.
+"""Evaluates the cluster's health from its members' reports, without any I/O.
 
 The web UI and `pyetcdctl health` only display the result, so they always agree.
 """
@@ -16,11 +16,11 @@ HEALTHY: Final = "healthy"
 WARNING: Final = "warning"
 CRITICAL: Final = "critical"
 
-# The first three match the alerts.
+# The first three thresholds match those in `alerts.yaml`.
 _QUOTA_SHARE: Final = 0.8
 _CERTIFICATE_SECONDS: Final = 14 * 86400
 _FIRST_BACKUP_SECONDS: Final = 600
-# A little below the share at which `MemoryGuard` intervenes
+# Slightly below the fraction of the memory limit at which `MemoryGuard` intervenes
 _MEMORY_SHARE: Final = 0.7
 _SLOW_DISK_SECONDS: Final = 0.1
 _SKEW_SECONDS: Final = 1.0
@@ -34,14 +34,14 @@ _CHECK_NETWORK: Final = "Check the network, the firewall and the peer certificat
 
 
 class Issue(NamedTuple):
-    """Something that needs attention."""
+    """A problem that needs an operator's attention, and its remedy."""
 
     severity: str
     # A stable name for scripts, such as "member_down"
     check: str
     text: str
     remedy: str
-    # The name of the member that it concerns; "" for the whole cluster
+    # The name of the affected member, or "" for a cluster-wide issue
     member: str = ""
 
 
@@ -51,16 +51,16 @@ class Verdict(NamedTuple):
     status: str
     summary: str
     failure_tolerance: int
-    # The most severe come first.
+    # Sorted with the most severe first
     issues: list[Issue]
-    # Titles and values that are worth a look even if nothing is wrong
+    # Labeled figures that are shown even if nothing is wrong
     facts: list[tuple[str, str]]
     # Whether a write would succeed
     writable: bool
 
 
 def judge(own: Report, members: Sequence[Observed]) -> Verdict:
-    """Return the verdict of the member that made the report `own`."""
+    """Return the verdict as seen by the member whose report is `own`."""
     reports = [it.report for it in members if it.report is not None]
     quorum = assess(own, members)
     newest, up = quorum.newest, quorum.up
@@ -114,7 +114,7 @@ def _summary(quorum: Quorum) -> str:
 
 
 def _obstacle(quorum: Quorum) -> str:
-    """Return why a quorum that is reachable does not commit."""
+    """Return why a reachable quorum cannot commit writes."""
     running = quorum.voters & quorum.up
     if running & quorum.stalled:
         return "too few disks are working"
@@ -182,7 +182,7 @@ def _down_issue(member: Observed, members: Sequence[Observed], quorum: Quorum) -
 
 
 def _storage_issues(member: Observed, quorum: Quorum) -> Iterator[Issue]:
-    """Explain why a member that is up stores new entries slowly, or not at all."""
+    """Explain why a running member stores new entries slowly, or not at all."""
     name, report = member.label, member.report
     severity = CRITICAL if quorum.tolerance < 0 and not member.is_learner else WARNING
     consequence = "" if member.is_learner else ", so it does not count towards the quorum"
@@ -297,7 +297,7 @@ def _restore_issues(members: Sequence[Observed]) -> Iterator[Issue]:
 
 
 def _clock_issues(members: Sequence[Observed]) -> Iterator[Issue]:
-    """Compare each clock with the median one, allowing for the delay of the network."""
+    """Compare each member's clock with the median, allowing for network latency."""
     clocks = sorted((it for it in members if it.report), key=lambda it: sum(it.clock_ahead))
     for member in clocks:
         median = clocks[len(clocks) // 2]

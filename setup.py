@@ -18,35 +18,34 @@ from pathlib import Path
 from setuptools import setup
 from setuptools.command.build_ext import build_ext
 
-# The modules that most requests pass through. Each one adds some seconds to the build.
-# Commands are not among them, because they read their own annotations, which mypyc simplifies.
+# The modules that most requests pass through. Each one adds a few seconds to the build. Command
+# modules are excluded, because they inspect their own annotations, which mypyc simplifies.
 #
-# Rules for the code of these modules:
-# - mypyc does not compile the methods that `@dataclass` and `NamedTuple` generate. Classes with an
-#   instance per request have a handwritten `__init__`.
-# - Each of these methods costs every start 0.1 ms. So state that nobody compares or prints has
-#   `eq=False, repr=False`, and immutable values are `NamedTuple`s rather than frozen dataclasses,
-#   except those that packages export, because programs call `dataclasses.replace` for them.
-# - A generator expression makes all of its items at once. Write `map` or a function with `yield`
-#   where other clients must not wait for that.
-# - A generator that is dropped before its end does not run its `finally`. So a module whose answers
-#   give something back there, such as pyetcd/v2/store/listing.py, is not compiled.
-# - An argument must be an instance of its annotated class; an object with the same methods is
-#   refused. Annotate a `Protocol` where tests pass a replacement.
-# - `a, b = map(f, row)` hides what `f` raises. Two `except ... as error` of one function share the
-#   type of the first one. Write a list, and use another name.
-# - `x in some_bytes` with a single byte as `bytes` raises and catches an error internally. Look for
-#   an integer instead.
-# - An exception cannot have a property, because reading one in another module ends the process.
+# Rules for code in these modules:
+# - mypyc does not compile the methods that `@dataclass` and `NamedTuple` generate, so classes that
+#   are instantiated per request have a handwritten `__init__`.
+# - Each generated method adds 0.1 ms to startup. Use `eq=False, repr=False` for state that is never
+#   compared or printed, and prefer `NamedTuple` to a frozen dataclass, except for exported types,
+#   on which programs call `dataclasses.replace`.
+# - Generator expressions are evaluated eagerly. Use `map` or a generator function wherever that
+#   would stall other clients.
+# - An abandoned generator does not run its `finally` block. Modules whose responses release
+#   resources there, such as pyetcd/v2/store/listing.py, are therefore not compiled.
+# - Annotations are enforced at run time, so duck-typed arguments are rejected. Annotate with a
+#   `Protocol` wherever tests pass a substitute.
+# - `a, b = map(f, row)` masks exceptions from `f`; use a list instead. Two `except ... as error`
+#   clauses in one function share the first one's type; use different names.
+# - `x in some_bytes` raises and catches an internal error if `x` is a `bytes` object. To look for a
+#   single byte, use an integer.
+# - Exceptions cannot have properties, because reading one from another module crashes the process.
 # - `isinstance(x, A | B)` creates a union each time; `isinstance(x, (A, B))` compares two pointers.
-# - `@mypyc_attr(acyclic=True)` excludes instances from garbage collection. Use it only for classes
-#   whose instances cannot be part of a reference cycle; others would never be freed. Nor for
-#   classes whose instances can be nested 50 levels deep, as those of a transaction or the versions
-#   of a key: when Python frees these, it writes to a header that only the collector's objects have.
-# - These modules also run uncompiled. There, `super().__init__`, keyword arguments to a class and
-#   members of enums each cost as much as several calls, so code that runs per request avoids them.
-# - A product of integers is fast while both factors have at most 30 bits. Appending to an `array`
-#   is slow.
+# - `@mypyc_attr(acyclic=True)` hides instances from the garbage collector, so any that are part of
+#   a reference cycle leak. Also avoid it for classes whose instances can nest 50 levels deep, such
+#   as transactions or the versions of a key: when Python frees those, it writes to a header that
+#   only GC-tracked objects have.
+# - These modules also run uncompiled, where `super().__init__`, keyword arguments to a constructor
+#   and enum member lookups each cost as much as several calls. Per-request code avoids them.
+# - Multiplication is only fast if both integers fit in 30 bits. Appending to an `array` is slow.
 COMPILED = {
     "raft": [
         "raft/types.py",
@@ -168,7 +167,7 @@ COMPILED = {
 
 
 def require_compiler():
-    """Exit with advice if no C compiler finds Python's headers."""
+    """Exit with instructions unless there is a C compiler that can find Python's headers."""
     compiler = shlex.split(os.environ.get("CC") or sysconfig.get_config_var("CC") or "cc")
     command = [*compiler, "-E", "-I" + sysconfig.get_path("include"), "-"]
     try:
@@ -184,7 +183,7 @@ def require_compiler():
 
 
 def extensions(directory):
-    """Translate the hot path to C below `directory`; return what setuptools should compile."""
+    """Translate the hot path to C in `directory`, and return the extensions to compile."""
     require_compiler()
     from mypyc.build import mypycify
 
@@ -192,7 +191,7 @@ def extensions(directory):
     options = ["--config-file=", f"--cache-dir={directory}/mypy", "--ignore-missing-imports"]
     found = mypycify(
         [*options, *COMPILED["raft"], *COMPILED["pyetcd"]],
-        # -O2 takes much longer to build, and makes members hardly faster.
+        # -O2 takes much longer to build for a negligible gain in speed.
         opt_level="1",
         debug_level="0",
         # One C file per module, so that they can be compiled in parallel.
@@ -201,7 +200,8 @@ def extensions(directory):
         target_dir=f"{directory}/c",
     )
     for extension in found:
-        # Hidden functions are called directly. Each file defines the table of the other package.
+        # Hidden visibility allows direct calls. -fcommon is needed because every C file defines the
+        # other package's export table.
         extension.extra_compile_args += ["-fvisibility=hidden", "-fcommon"]
     return found
 
@@ -233,7 +233,7 @@ class ParallelBuild(build_ext):
 
 
 def compile_all(pool, compiler, sources):
-    """Compile each FILE to FILE.o, and parse the headers that several files start with once."""
+    """Compile each FILE to FILE.o, precompiling the headers that several files share."""
     by_includes = defaultdict(list)
     for path in sources:
         includes = re.match(r'(#include .*\.h[>"]\n)*', Path(path).read_text("utf-8"))[0]
@@ -244,7 +244,7 @@ def compile_all(pool, compiler, sources):
         header = Path(f"{paths[0]}.h")
         header.write_text(includes, "utf-8")
         command = [*compiler, "-x", "c-header", header, "-o", f"{header}.gch"]
-        # A compiler without precompiled headers parses them for each file.
+        # If precompiling fails, the headers are simply parsed for each file.
         if subprocess.run(command, capture_output=True).returncode == 0:
             for path in paths:
                 commands[path] += ["-include", header]
@@ -273,12 +273,12 @@ def description():
 
 
 def version():
-    """Return the version, and the commit unless it has the tag of the release: 1.1.0+g1a2b3c4."""
+    """Return the version, plus the commit unless it is the tagged release: 1.1.0+g1a2b3c4."""
     if (released := Path("PKG-INFO")).exists():
         return re.search("^Version: (.+)", released.read_text("utf-8"), re.MULTILINE)[1]
     number = re.search('VERSION: Final = "(.+)"', Path("pyetcd/version.py").read_text("utf-8"))[1]
     if not Path(".git").exists():
-        return number  # an archive of the sources
+        return number  # a source archive
     command = ["git", "log", "-1", "--format=%h %D", "--decorate-refs=refs/tags"]
     try:
         done = subprocess.run(command, capture_output=True, text=True, check=True)
@@ -296,13 +296,13 @@ if is_set("PYETCD_AS_ETCD"):
         "etcdutl": "pyetcd.ctl.utl:main",
     }
 compiles = is_set("PYETCD_COMPILE")
-# A fresh directory for each build, because setuptools would add stale modules of an earlier build.
+# Build in a fresh directory, because setuptools would include stale modules from an earlier build.
 with tempfile.TemporaryDirectory() as build:
     setup(
         version=version(),
         long_description=description(),
         long_description_content_type="text/markdown",
-        # pip installs this for the build alone.
+        # pip installs this only for the duration of the build.
         setup_requires=["mypy==2.4.1"] if compiles else [],
         entry_points={
             "console_scripts": [f"{name} = {main}" for name, main in PROGRAMS.items()],

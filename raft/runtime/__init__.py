@@ -1,11 +1,10 @@
-"""Runs one Raft server: connects the consensus core to a disk, a network and a state machine.
+"""Runs one Raft server by connecting the consensus core to a disk, a network and a state machine.
 
-- `driver` does what the core asks for, in the only safe order. Begin here. It does no I/O itself,
+- `driver` carries out the core's work in a safe order. Start reading here. It does no I/O itself,
   so the simulator runs the same code.
-- `node` runs the driver in an asyncio event loop. `disk_threads` does its blocking work, and
-  `batching` makes its writes larger.
-- `server` is for users of the library: a node with its own disk and network, whose `propose`
-  returns the result of the state machine.
+- `node` runs the driver in an asyncio event loop.
+- `server` is the high-level API: a node with its own storage and transport, whose `propose` returns
+  the state machine's result.
 
-It relies on `raft.consensus`, `raft.storage` and `raft.transport`.
+This package depends on `raft.consensus`, `raft.storage` and `raft.transport`.
 """

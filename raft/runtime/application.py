@@ -1,7 +1,7 @@
-"""The application of a `Server`, and the rules for calling it.
+"""The interface that a `Server`'s application implements, and the code that calls it.
 
-An application is written by a user of the library. So this module accepts what can be understood,
-and refuses the rest before it can harm the state.
+Applications are written by the library's users, so this module accepts anything unambiguous, and
+rejects everything else before it can corrupt the state.
 """
 
 import inspect
@@ -18,10 +18,10 @@ from raft.types import Entry
 
 log = logging.getLogger(__name__)
 
-# A larger command would need too much memory, because each server holds it several times.
+# Each server holds several copies of a command, so a larger one would need too much memory.
 MAX_COMMAND_BYTES: Final = 256 * 1024 * 1024
-# A chunk with this beginning says how many of the next ones belong together. Empty chunks and those
-# above the limit of a snapshot's file are stored in this way, and all others as they are.
+# The prefix of a marker chunk, which gives the number of following chunks to join. Chunks that are
+# empty or too large for the snapshot file are stored this way; others are stored unchanged.
 _PARTS: Final = b"raft.Server:part"
 _SECOND: Final = 1_000_000_000
 
@@ -29,9 +29,9 @@ R_co = TypeVar("R_co", covariant=True)
 
 
 class _Place(NamedTuple):
-    # Each command has a higher index than the one before.
+    # The command's position in the log, which increases with every command
     index: int  # type: ignore[assignment]
-    # The cluster time of the proposal. It runs while there is a leader, and never goes back.
+    # The cluster time of the proposal, which only advances while there is a leader
     seconds: float
 
 
@@ -43,8 +43,8 @@ class Context(_Place):
     servers supported when the command entered the log.
     """
 
-    # The lowest `version` of all servers when the command was added to the log. It never goes back.
-    # No item of the tuple, so that programs can unpack the other two.
+    # The lowest `version` among the servers when the command entered the log; it never decreases.
+    # It is not a tuple field, so that programs can still unpack a context into two values.
     version = 1
 
 
@@ -110,16 +110,16 @@ class Frozen:
 
 
 class Runner(Generic[R_co]):
-    """Calls the methods of one application.
+    """Calls an application's methods on behalf of a server.
 
     Invariants:
       1. At most one server uses an application at a time.
-      2. After `begin`, the application has the state that it had before its first server.
+      2. After `begin`, the application is in the state that it had before any server used it.
     """
 
     def __init__(self, application: Application[R_co] | ApplicationWithContext[R_co]) -> None:
         """Raises InvalidRequest if the application lacks a method or has asynchronous ones."""
-        # `Any`, because the arguments of `apply` are found out here.
+        # Typed as `Any`, because the signature of `apply` is only known at run time.
         self.application: Any = application
         self._check = getattr(application, "check_command", None)
         self.state_digest: Callable[[], object] = getattr(application, "state_digest", lambda: None)
@@ -137,9 +137,9 @@ class Runner(Generic[R_co]):
         self._wants_context = _wants_context(application.apply)
 
     def begin(self) -> None:
-        """Reserve the application for one server, and undo what an earlier one has applied.
+        """Claim the application for one server, and reset it if an earlier server used it.
 
-        Raises InvalidRequest if another server uses it, or if its first state is unknown.
+        Raises InvalidRequest if another server is using it, or if its initial state is unknown.
         """
         use = _find_use(self.application)
         if use.is_running:
@@ -157,15 +157,15 @@ class Runner(Generic[R_co]):
             try:
                 use.first_state = list(_read(self.application.capture()))
             except Exception:
-                pass  # Only a second server would need it.
+                pass  # The initial state is only needed if the application is reused.
         use.is_running = use.is_used = True
 
     def end(self) -> None:
-        """Let another server use the application."""
+        """Release the application, so that another server can use it."""
         _find_use(self.application).is_running = False
 
     def check(self, command: bytes) -> bytes:
-        """Return the command as bytes. Raises TypeError or InvalidRequest."""
+        """Validate a command and return it as bytes. Raises TypeError or InvalidRequest."""
         if type(command) is not bytes:
             if not isinstance(command, bytes | bytearray | memoryview):
                 raise TypeError(f"a command must be bytes, not {type(command).__name__}")
@@ -184,7 +184,7 @@ class Runner(Generic[R_co]):
         return command
 
     def apply(self, entry: Entry, command: bytes, version: int = 1) -> R_co:
-        """Apply the command of an entry. Raises what the application raises."""
+        """Apply an entry's command, propagating any exception from the application."""
         if self._wants_context:
             context = Context(entry.index, entry.time / _SECOND)
             context.version = max(version, 1)
@@ -194,25 +194,25 @@ class Runner(Generic[R_co]):
         return result
 
     def capture(self) -> tuple[Iterator[bytes], bool]:
-        """Return the state in chunks for a snapshot, and whether later commands can change them.
+        """Return the state as snapshot chunks, and whether later commands can affect them.
 
-        Raises CaptureFailed, and so does the iterator.
+        Both this method and the iterator can raise CaptureFailed.
         """
         try:
             chunks = self.application.capture()
             if isinstance(chunks, list | tuple | bytes | bytearray | memoryview):
-                # Now, because the list may change.
+                # Copy the chunks now, because the application may modify the list.
                 return _divide(iter(list(_read(chunks)))), False
             return _divide(_read(chunks)), not isinstance(chunks, Frozen)
         except Exception as error:
             raise CaptureFailed(f"capture raised {error!r}") from error
 
     def restore(self, chunks: Iterable[bytes]) -> None:
-        """Replace the state by the chunks of a snapshot."""
+        """Replace the application's state with the chunks of a snapshot."""
         try:
             self.application.restore(join_chunks(iter(chunks)))
         except (RaftError, OSError):
-            raise  # The file cannot be read.
+            raise  # Reading the snapshot failed, which is not the application's fault.
         except Exception as error:
             raise RaftError(
                 f"restore raised {error!r}, perhaps because a different program saved the"
@@ -221,17 +221,17 @@ class Runner(Generic[R_co]):
 
 
 class _Use:
-    """What servers of this process have done with one application."""
+    """Tracks how the servers in this process have used one application."""
 
     def __init__(self) -> None:
         self.is_running = False
         self.is_used = False
-        # The chunks from before the first server; None if `capture` failed.
+        # The state before the first server used it, or None if `capture` failed
         self.first_state: list[bytes] | None = None
 
 
-# By the `id` of the application, because applications may have no hash. The object itself is kept
-# if it cannot have weak references, so that its `id` stays its own.
+# Keyed by `id`, because applications may be unhashable. An object that does not support weak
+# references is kept alive instead, so that its `id` cannot be reused.
 _uses: dict[int, tuple[_Use, object]] = {}
 
 
@@ -247,11 +247,11 @@ def _find_use(application: object) -> _Use:
 
 
 def _wants_context(apply: Any) -> bool:
-    """Return whether `apply` has a second parameter. Those with a default do not count."""
+    """Return whether `apply` has a second required parameter."""
     try:
         parameters = inspect.signature(apply).parameters.values()
     except (TypeError, ValueError):
-        return False  # a function of C without a signature
+        return False  # a C function without a signature
     kinds = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
     positional = [it for it in parameters if it.kind in kinds]
     optional = [it for it in positional if it.default is not it.empty]
@@ -265,7 +265,7 @@ def _wants_context(apply: Any) -> bool:
 
 
 def _read(chunks: object) -> Iterator[bytes]:
-    """Return the chunks as bytes. Raises TypeError, and the iterator raises CaptureFailed."""
+    """Convert the chunks to bytes. Raises TypeError; the iterator raises CaptureFailed."""
     if isinstance(chunks, bytes | bytearray | memoryview):
         chunks = (chunks,)
     if isinstance(chunks, str) or not isinstance(chunks, Iterable):
@@ -295,7 +295,7 @@ def _divide(chunks: Iterator[bytes]) -> Iterator[bytes]:
 
 
 def join_chunks(chunks: Iterator[bytes]) -> Iterator[bytes]:
-    """Return the chunks of `Runner.capture` as the application has returned them."""
+    """Reassemble the application's original chunks from the output of `Runner.capture`."""
     for chunk in chunks:
         if chunk.startswith(_PARTS):
             count = unpack(chunk[len(_PARTS) :])

@@ -1,4 +1,4 @@
-"""Copies the snapshot of a running `Server`, and begins new clusters with such a copy."""
+"""Backs up a running `Server`'s snapshot, and bootstraps new clusters from such a backup."""
 
 import os
 from collections.abc import Mapping
@@ -18,7 +18,7 @@ _PIECE_BYTES: Final[StepSize] = 1024 * 1024
 
 
 def copy_newest_snapshot(files: Files, directory: Path, target: Path) -> None:
-    """Copy a snapshot to another place, where a complete file appears or none.
+    """Atomically copy the newest snapshot to `target`.
 
     Raises OSError, or InvalidRequest if there is no snapshot.
     """
@@ -42,14 +42,14 @@ def copy_newest_snapshot(files: Files, directory: Path, target: Path) -> None:
 
 
 def _create(path: Path) -> BinaryIO:
-    """Create a file that only this user can read, like those of the server."""
+    """Create a file that only its owner can read, like the server's own files."""
     return open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb")
 
 
 def find_checksum(backup: Path) -> str:
-    """Read a whole backup, and return a text that differs for others.
+    """Read a whole backup, and return a checksum that identifies it.
 
-    Raises OSError, CorruptRecord, or InvalidRequest if another program has written it.
+    Raises OSError, CorruptRecord, or InvalidRequest if it was not written by a `Server`.
     """
     _, chunks = read_snapshot(backup)
     try:
@@ -64,7 +64,7 @@ def find_checksum(backup: Path) -> str:
 
 
 def write_backup(disk: DiskStorage, backup: Path, founders: Mapping[int, str]) -> None:
-    """Let the log of a new server begin with a backup, whose servers are replaced by `founders`."""
+    """Initialize a new server's storage from a backup, with `founders` as the membership."""
     meta, chunks = read_snapshot(backup)
     urls, _, *more = cast("tuple[Any, ...]", unpack(next(chunks)))
     _, version = decode_urls(urls)

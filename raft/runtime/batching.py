@@ -1,7 +1,7 @@
-"""Decides how many event-loop iterations a batch of proposals waits for more of them.
+"""Decides for how many event-loop iterations a batch waits for more proposals.
 
-Each batch costs one write to the disk and one message to each follower, whatever its size. While
-many clients propose, waiting for a few iterations makes batches several times as large.
+Each batch costs one disk write and one message per follower, regardless of its size. With many
+concurrent clients, waiting a few iterations makes batches several times larger.
 """
 
 from typing import Final
@@ -10,12 +10,12 @@ MAX_ITERATIONS: Final = 5
 
 
 class Batcher:
-    """Counts the proposals of the present batch.
+    """Counts the proposals in the current batch.
 
     Invariants:
       1. A batch waits for at most MAX_ITERATIONS iterations.
-      2. A single proposal after a batch of one does not wait, because a lone client proposes
-         nothing else until it has its answer.
+      2. A single proposal after a batch of one does not wait, because a lone client sends nothing
+         more until it has a response.
     """
 
     __slots__ = ("_count", "_iterations", "_last_count", "_seen")
@@ -34,7 +34,7 @@ class Batcher:
         self._count += 1
 
     def wait(self) -> bool:
-        """Return whether the batch waits for another iteration. Call this once per iteration."""
+        """Return whether the batch should wait another iteration. Call once per iteration."""
         count = self._count
         if self._iterations:
             has_grown = count > self._seen

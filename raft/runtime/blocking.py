@@ -1,4 +1,4 @@
-"""Runs a `Server` for programs without asyncio, in an event loop that has its own thread."""
+"""Runs a `Server` on a background event loop, for programs that do not use asyncio."""
 
 import asyncio
 import os
@@ -25,10 +25,10 @@ class BlockingServer(Generic[R]):
         """Take ownership of `server`, whose application is then called in the background thread."""
         self.server = server
         self._lock = threading.Lock()
-        # None while the server does not run.
+        # None while the server is not running
         self._thread: threading.Thread | None = None
         self._loop: asyncio.AbstractEventLoop | None = None
-        # The one that has started the server.
+        # The ID of the process that started the server
         self._process = 0
 
     def __enter__(self) -> Self:
@@ -46,7 +46,7 @@ class BlockingServer(Generic[R]):
                 raise InvalidRequest(f"server {self.server.server_id} is already running")
             started: Future[asyncio.AbstractEventLoop] = Future()
             caller = threading.get_native_id()
-            # A daemon, because otherwise a program that forgets `stop` would never end.
+            # A daemon thread, so that a program that forgets to call `stop` can still exit.
             thread = threading.Thread(
                 target=lambda: asyncio.run(self._serve(started, caller)), name="raft", daemon=True
             )
@@ -54,7 +54,7 @@ class BlockingServer(Generic[R]):
             try:
                 self._loop = started.result()
             finally:
-                started.cancel()  # has an effect only after an exception such as KeyboardInterrupt
+                started.cancel()  # only matters after an exception such as KeyboardInterrupt
             self._thread, self._process = thread, os.getpid()
 
     def stop(self) -> None:
@@ -65,7 +65,7 @@ class BlockingServer(Generic[R]):
         with self._lock:
             thread, self._thread = self._thread, None
             if thread is not None and self._loop is not None:
-                # After all calls that have begun.
+                # This is queued behind all calls that have already been submitted.
                 self._loop.call_soon_threadsafe(self._ending.set)
                 thread.join()
 
@@ -119,7 +119,7 @@ class BlockingServer(Generic[R]):
         return self._thread is not None and self._process != os.getpid()
 
     def _check(self) -> None:
-        """Raise Stopped after a fork, and InvalidRequest if a wait would block an event loop."""
+        """Raise Stopped after a fork, or InvalidRequest if waiting would block an event loop."""
         if self._is_forked():
             raise Stopped(
                 "the server runs in the process that started it, not in this fork. Start it after"

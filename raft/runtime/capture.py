@@ -1,4 +1,4 @@
-"""Reads the state of an application for a snapshot, while the event loop goes on."""
+"""Reads an application's state for a snapshot without blocking the event loop."""
 
 import asyncio
 from collections import deque
@@ -8,15 +8,15 @@ from typing import Final, Self
 from raft.errors import CaptureFailed
 from raft.types import StepSize
 
-# Between two steps, the event loop does other work, such as heartbeats.
+# The limits on one step. Between steps, the event loop does other work, such as sending heartbeats.
 _STEP_BYTES: Final[StepSize] = 256 * 1024
 _STEP_CHUNKS: Final[StepSize] = 1_000
 
 
 class Capture:
-    """The chunks of one snapshot. The application must not change before the last one is read.
+    """An iterator that buffers the chunks of one snapshot.
 
-    So they are read into memory as fast as possible, and not at the speed of the disk.
+    The application cannot change until the last chunk is read, so chunks do not wait for the disk.
     """
 
     def __init__(self, chunks: Iterator[bytes], on_end: Callable[[], None]) -> None:
@@ -40,14 +40,14 @@ class Capture:
         raise self._failure or StopIteration
 
     def finish(self) -> None:
-        """Read all chunks now, because the application is about to change."""
+        """Read all remaining chunks now, because the application is about to change."""
         while not self._has_ended:
             self._read_next()
 
     def cancel(self) -> None:
-        """Read nothing more, because the server stops."""
+        """Stop reading, because the server is shutting down."""
         if not self._has_ended:
-            # Otherwise, the snapshot would look complete.
+            # Without an error, the truncated snapshot would look complete.
             self._failure = CaptureFailed("the server has stopped")
         self._has_ended = True
         self._next_step.cancel()
@@ -62,7 +62,7 @@ class Capture:
             self._next_step = self._loop.call_soon(self._step)
 
     def _read_next(self) -> int:
-        """Read a chunk, and return its size."""
+        """Buffer the next chunk, and return its size."""
         if self._has_ended:
             return 0
         try:

@@ -1,17 +1,16 @@
-"""Compares the results of `apply`, which is cheap enough to do often.
+"""Compares the results of `apply` across servers, which is cheap enough to do often.
 
-`apply` can break its rule: it uses a clock, or the program was changed on some servers only. Then
-the same commands usually have other results, too. So each server keeps a digest of all results.
+If `apply` is nondeterministic, or the program was changed on only some servers, the same commands
+usually produce different results. Each server therefore keeps a digest of all results.
 
-1. A server that has started proposes a question. So does the leader after a thousand commands, or
-   with the first one after ten seconds.
-2. All servers answer it with their digest at this entry. The answers are entries, too.
-3. If two answers differ, the servers compare their whole states right away. Only these count,
-   because a program may return something of its own on each server.
+1. A server proposes a question entry when it starts. The leader also proposes one every thousand
+   commands, or with the first command after ten seconds.
+2. Every server proposes an answer entry, which contains its digest as of the question.
+3. If two answers differ, the servers immediately compare their whole states. Only that comparison
+   is decisive, because a program may legitimately return server-specific results.
 
-Step 3 is the job of `state_check`. While a server of release 1.1 is in the cluster, this module
-also takes part in the comparison of that release, in which a server that differs from the majority
-stops.
+`state_check` implements step 3. While the cluster contains a server of release 1.1, this module
+also runs that release's comparison, which stops a server that differs from the majority.
 """
 
 import asyncio
@@ -29,15 +28,15 @@ from raft.runtime.application import Runner
 from raft.runtime.state_digest import ByteSum
 from raft.types import Entry
 
-# Each entry begins with a key of 16 bytes. The end of this one changes with the digests.
+# The 16-byte key of this module's entries. Its last character is the version of the digests.
 CHECK_KEY: Final = b"raft.Server:sum1"
 _BLOCK_COMMANDS: Final = 1_000
 _QUESTIONS_KEPT: Final = 16
-# A list or dictionary with more items counts without its content.
+# A larger list or dictionary contributes only its length to the digest.
 _MOST_ITEMS: Final = 100
 _CONTAINERS: Final = (dict, list, tuple)
-# The cluster time between two questions, and between two comparisons of states, in nanoseconds. A
-# large state takes long.
+# The interval between questions, and between the more expensive state comparisons, in nanoseconds
+# of cluster time
 _PAUSE: Final = 10_000_000_000
 ADVICE: Final = (
     "If you have changed the program, pass a higher `version` to raft.Server, and see 'Change your "
@@ -53,31 +52,32 @@ INCOMPLETE_CAPTURE: Final = (
 
 log = logging.getLogger(__name__)
 
-# Two checksums. For results: those of all commands, or None after a snapshot of an earlier release,
-# and those since the cluster has a version. For a state: with and without the order of its bytes.
+# A pair of checksums. For results, they cover all commands (None after an earlier release's
+# snapshot) and those since the cluster got a version. For a state, only the first depends on byte
+# order.
 Digests: TypeAlias = tuple[int | None, int]
 
 
 class StatesDiffer(RaftError):
-    """The state of this server is not that of the majority."""
+    """This server's state differs from that of the majority."""
 
 
 class _Answer(NamedTuple):
-    # The index of the entry at which the digests were made.
+    # The index of the entry at which the digests were computed
     question: int
-    # Whether the digests are those of the whole state.
+    # Whether the digests cover the whole state rather than the results
     is_state: bool
     server_id: int
-    # The version of the program. Different ones can have different results and snapshots.
+    # The application version. Results and snapshots may differ between versions.
     version: int
     digests: Digests
 
 
 class ConsistencyCheck:
-    """The digests of the results, and the latest answers of all servers.
+    """This server's digests of its results, and the latest answers of all servers.
 
     Invariants:
-      1. The answers of a server follow from its program, its log and its snapshot alone.
+      1. A server's answers depend only on its program, its log and its snapshot.
     """
 
     def __init__(
@@ -91,12 +91,12 @@ class ConsistencyCheck:
         is_current: Callable[[], bool],
         compare_states: Callable[[], object],
     ) -> None:
-        """`propose` may lose an entry. `on_block` is called when the leader should ask.
+        """`propose` may drop entries. `on_block` is called when a question is due.
 
         `is_current` returns whether all servers take part in `compare_states`.
         """
         self.digests: Digests = (0, 0)
-        # Whether the entries from before the start are applied.
+        # Whether the log has been replayed since startup
         self.is_live = False
         self._server_id = server_id
         self._version = version
@@ -109,28 +109,28 @@ class ConsistencyCheck:
         self._has_asked_for_states = False
         self._pack = msgpack.Packer(default=lambda _: None, unicode_errors="surrogatepass").pack
         self._count = 0
-        # The cluster time at which the leader asks again.
+        # The cluster time at which the next question is due
         self._next_question = 0
         # The answers in the log, by question and server.
         self._answers: dict[int, dict[int, _Answer]] = {}
-        # The digests of this server's state by question.
+        # This server's state digests, by question
         self._own: dict[int, int] = {}
-        # The latest question whose answers differ.
+        # The latest question whose answers disagreed
         self._doubtful = 0
-        # The last question about the states, and the cluster time of the next one.
+        # The index of the last state comparison, and the earliest cluster time for the next one
         self._compared = 0
         self._next_comparison = 0
         self._warnings: set[str] = set()
 
     def begin(self) -> None:
-        """Begin the second digest, when the cluster gets its first version."""
+        """Reset the second digest, because the cluster has received its first version."""
         self.digests = self.digests[0], 0
         self._on_block()
 
     def add(self, result: object, time: int) -> None:
-        """Add the result of a command of this cluster time.
+        """Add the result of a command that was applied at cluster time `time`.
 
-        Objects of the program's own classes do not count.
+        Instances of the application's own classes are ignored.
         """
         data = self._encode(_shorten(result))
         first, second = self.digests
@@ -141,7 +141,7 @@ class ConsistencyCheck:
             self._on_block()
 
     def ask(self) -> None:
-        """Let all servers compare their digests."""
+        """Propose a question, so that all servers compare their digests."""
         self._propose(CHECK_KEY)
 
     def summarize(self) -> Digests:
@@ -150,7 +150,7 @@ class ConsistencyCheck:
         try:
             summary = self._application.state_digest()
         except Exception as error:
-            # Otherwise, a mistake in this method would end all servers, at each start again.
+            # Otherwise, a bug in `state_digest` would crash all servers, even after a restart.
             self._warn(f"state_digest raised {error!r}, so its value is not compared")
             summary = None
         return first, crc32(self._encode(summary), second)
@@ -197,7 +197,7 @@ class ConsistencyCheck:
 
     def _compare_states(self, question: int, digests: Counter[int], voters: int) -> None:
         [(most, count)] = digests.most_common(1) or [(0, 0)]
-        # What this server has answered before a restart may come from another program.
+        # Ignore answers from before a restart, which a different program may have given.
         if 2 * count > voters and self._own.get(question, most) != most:
             raise StatesDiffer(
                 f"the state of this server after entry {question} differs from the majority's. "
@@ -205,7 +205,7 @@ class ConsistencyCheck:
             )
 
     def _were_equal(self) -> bool:
-        """Return whether the last comparison of states has found no difference."""
+        """Return whether the last state comparison found no difference."""
         answers = self._answers.get(self._compared, {}).values()
         were_equal = len({it.digests for it in answers}) == 1
         if were_equal:
@@ -213,7 +213,7 @@ class ConsistencyCheck:
         return were_equal
 
     def _warn(self, text: str) -> None:
-        """Log a problem once, and not again when the log is applied after a restart."""
+        """Log a problem once, and never while the log is being replayed."""
         if self.is_live and text not in self._warnings:
             self._warnings.add(text)
             log.error("%s", text)
@@ -225,7 +225,7 @@ class ConsistencyCheck:
             if self._server_id not in self._answers.get(question, {}):
                 self._propose(CHECK_KEY + pack(answer))
 
-        # Later, because after a restart the answer may be one of the next entries.
+        # Deferred, because during replay this answer may already be among the next entries.
         asyncio.get_running_loop().call_soon(send)
 
     def _encode(self, value: object) -> bytes:
@@ -235,9 +235,9 @@ class ConsistencyCheck:
             return b""
 
     def _digest_state(self) -> Digests:
-        """Return a digest of the state, and one that does not depend on the order of its bytes.
+        """Return two digests of the state, the second of which ignores the order of bytes.
 
-        Each server can capture an equal set in another order. So only the second one ends a server.
+        Servers can capture equal sets in different orders, so only the second can stop a server.
         """
         digest, byte_sum = 0, ByteSum()
         try:
@@ -250,12 +250,12 @@ class ConsistencyCheck:
 
 
 def digests_differ(digests: Iterable[Digests]) -> bool:
-    """Return whether any of the digests that are known differ."""
+    """Return whether any of the digests differ, ignoring unknown ones."""
     return any(len({*column} - {None}) > 1 for column in zip(*digests, strict=True))
 
 
 def _shorten(result: object) -> object:
-    """Replace a large result or its large parts by their length: it can be the whole state."""
+    """Replace large containers with their lengths, since a result can be the whole state."""
     if not isinstance(result, _CONTAINERS):
         return result
     if len(result) > _MOST_ITEMS:

@@ -1,7 +1,7 @@
-"""Notices that a server has lost its directory, and with it its votes and commands.
+"""Detects that a peer has lost its data directory, and with it its votes and log.
 
-Each directory has a random ID, which is a part of the log's metadata and of each handshake. The
-other servers remember it in the name of an empty file.
+Each directory has a random ID, which is stored in the log's metadata and sent in every handshake.
+The other servers record it in the name of an empty file.
 """
 
 import logging
@@ -11,7 +11,7 @@ from typing import Final
 
 from raft.storage.filesystem import Files
 
-# The text by which a refused server recognizes the reason.
+# The phrase by which a rejected server recognizes this reason
 LOST: Final = "has lost its directory"
 _NAME: Final = re.compile(r"peer-([0-9]+)-([0-9a-f]+)")
 
@@ -19,7 +19,7 @@ log = logging.getLogger(__name__)
 
 
 class KnownDirectories:
-    """The ID of the directory that each other server had at the first contact."""
+    """The directory ID that each peer had when it first connected."""
 
     def __init__(self, files: Files, directory: Path) -> None:
         self._files = files
@@ -32,7 +32,7 @@ class KnownDirectories:
         return server_id in self._known
 
     def find_objection(self, server_id: int, directory_id: str) -> str:
-        """Return why a server with this directory must be refused, or "". Remember a new server."""
+        """Return why a server with this directory must be rejected, or "". Record new servers."""
         if not directory_id or self._known.get(server_id) == directory_id:
             return ""
         if server_id in self._known:

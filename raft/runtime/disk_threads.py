@@ -1,9 +1,9 @@
-"""Does the blocking work of the disk in threads, so that the event loop never waits for it.
+"""Runs blocking disk I/O in threads, so that the event loop never waits for it.
 
-One thread writes the log. Another one writes snapshots, and removes old files. Each does one job at
-a time and tells the loop when the job is done. Any error except a full disk ends the server: after
-one failed write or flush, later successes cannot be trusted. While the disk is full, a write to the
-log is refused, and a snapshot is given up. So is one whose state cannot be captured.
+One thread writes the log, and another writes snapshots and removes old files. Each runs one job at
+a time and notifies the loop when it is done. Any error except a full disk stops the server, because
+after a failed write or flush, later successes cannot be trusted. While the disk is full, log writes
+are rejected and snapshots are abandoned. So is a snapshot whose state cannot be captured.
 """
 
 import asyncio
@@ -28,14 +28,13 @@ from raft.storage.filesystem import NoRoom, is_full
 from raft.storage.snapshots import SnapshotWriter
 from raft.types import SnapshotMeta
 
-# How often a full disk is asked whether there is room.
+# How often a full disk is checked for free space.
 ROOM_SECONDS = 1.0
-# How often the log says that a disk is full.
+# How often a full disk is logged.
 COMPLAINT_SECONDS = 30.0
 # How often an idle server checks that its files are still in place.
 IDLE_CHECK_SECONDS = 1.0
-# A write includes that check unless the last one is more recent than this. Checking every write
-# would add four system calls to each.
+# Writes also run that check, but at most this often, because it costs four system calls.
 WRITE_CHECK_SECONDS = 0.05
 
 log = logging.getLogger(__name__)
@@ -53,7 +52,7 @@ class Worker(Protocol):
         """Run `job`, then `done` in the loop."""
 
     def stop(self) -> None:
-        """Finish what was submitted, then end. Blocks until then."""
+        """Finish the submitted jobs and shut down, blocking until that is done."""
 
 
 # Starts a worker. The arguments are the same as those of `DiskThread`.
@@ -61,9 +60,9 @@ StartWorker: TypeAlias = Callable[[asyncio.AbstractEventLoop, str, OnFailure], W
 
 
 class DiskThread:
-    """Runs jobs one after another in a thread of its own, and tells the loop when each is done.
+    """Runs jobs sequentially in a dedicated thread, and notifies the loop as each completes.
 
-    The thread starts with the first job, so a server that is never started leaves no thread.
+    The thread starts with the first job, so a server that is never started leaks no thread.
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop, name: str, on_failure: OnFailure) -> None:
@@ -81,7 +80,7 @@ class DiskThread:
         self._jobs.put((job, done))
 
     def stop(self) -> None:
-        """Finish what was submitted, then end. Blocks until then."""
+        """Finish the submitted jobs and shut down, blocking until that is done."""
         if self._is_started:
             self._jobs.put(None)
             self._worker.join()
@@ -97,13 +96,13 @@ class DiskThread:
             try:
                 self._loop.call_soon_threadsafe(done)
             except RuntimeError:
-                return  # The loop is closed, so nobody waits for the answer.
+                return  # The loop is closed, so nothing is waiting for the result.
 
 
 class ThreadedStorage:
-    """Implements `raft.interfaces.Storage` for the driver: a `DiskStorage` with callbacks."""
+    """Adapts a blocking `DiskStorage` to the callbacks of `raft.interfaces.Storage`."""
 
-    # Set this before `start`. The driver needs the storage, so it is created later.
+    # Must be set before `start`. The driver depends on the storage, so it is created afterwards.
     driver: Driver
 
     def __init__(
@@ -114,21 +113,21 @@ class ThreadedStorage:
         enter: Enter,
         start_worker: StartWorker,
     ) -> None:
-        """`enter` runs each step of the driver that follows from what the disk has done."""
+        """`enter` runs each driver step that a completed disk operation triggers."""
         self.durations = DiskDurations()
         self._is_full = False
-        # Set by the log's thread: whether the disk had no room for the write in flight.
+        # Set by the WAL thread if the write in flight failed for lack of space.
         self._is_refused = False
-        # Set by the log's thread: whether the disk lacked room, and when to try again.
+        # Set by the WAL thread: whether the disk is out of space, and when to check again.
         self._lacks_room = False
         self._next_look = 0.0
         self._room_timer: asyncio.TimerHandle | None = None
-        # Set by the log's thread: from when on a write checks the location of the files again.
+        # Set by the WAL thread: when writes should next check that the files are still in place.
         self._next_check = 0.0
         self._check_timer: asyncio.TimerHandle | None = None
         self._disk = disk
         self._loop = loop
-        # When to say again that a disk is full
+        # When to repeat the log message about a full disk
         self._next_complaint = 0.0
         self._on_failure = partial(_fail_in, disk.snapshot_path, on_failure)
         self._enter = enter
@@ -139,7 +138,7 @@ class ThreadedStorage:
         self._stopping = False
 
     def start(self) -> None:
-        """Find out whether the disk is full before the first write, and watch its files."""
+        """Check for free space before the first write, and start monitoring the files."""
         if self._disk.has_location:
             self._schedule_check()
         if self._disk.wants_room:
@@ -148,18 +147,18 @@ class ThreadedStorage:
     def write(self, write: Write, done: Callable[[], None]) -> None:
         self._wal_thread.submit(partial(self._write, write), partial(self._end, write, done))
         if write.snapshot is not None:
-            # The leader's snapshot is durable, so it replaces all earlier files.
+            # The leader's snapshot is durable, so it supersedes all earlier files.
             self._release(write.snapshot)
 
     def record_log_lost(self) -> None:
-        """Keep a restart from using this log. Blocks, because the process may exit next."""
+        """Mark the log as unusable after a restart. Blocks, because the process may exit next."""
         try:
             self._disk.record_log_lost()
         except OSError as error:
             log.error("cannot mark %s as outdated; do not reuse it: %s", self._disk.wal_path, error)
 
     def wait_for_log(self, done: Callable[[], None]) -> None:
-        """Call `done` when the log's thread has done all that it has to do now."""
+        """Call `done` once the WAL thread has finished all jobs submitted so far."""
         self._wal_thread.submit(lambda: None, done)
 
     def save_snapshot(
@@ -169,7 +168,7 @@ class ThreadedStorage:
         done: Callable[[], None],
         given_up: Callable[[], None],
     ) -> None:
-        # The loop runs between any two chunks.
+        # The task yields to the event loop between chunks.
         saving = self._save_snapshot(meta, chunks, done, given_up)
         self._saving = self._loop.create_task(saving)
 
@@ -177,7 +176,7 @@ class ThreadedStorage:
         return self._disk.read_snapshot(meta)
 
     async def stop(self) -> None:
-        """Finish the writes in flight, and give up an incomplete snapshot."""
+        """Finish the writes in flight, and abandon any incomplete snapshot."""
         self._stopping = True
         for timer in (self._room_timer, self._check_timer):
             if timer is not None:
@@ -206,7 +205,7 @@ class ThreadedStorage:
             self._wal_thread.submit(self._make_room, self._room_known)
 
     def _schedule_check(self) -> None:
-        """Check the location of the files soon, and again after each success."""
+        """Schedule a check that the files are still in place, which repeats while it succeeds."""
         if not self._stopping:
             self._check_timer = self._loop.call_later(
                 IDLE_CHECK_SECONDS,
@@ -226,12 +225,12 @@ class ThreadedStorage:
             return
         self._is_refused = False
         self._room_known()
-        # Later, because the next write can lack room, too.
+        # Wait before reporting this, because an immediate retry would probably fail too.
         refused = partial(self.driver.write_refused, write)
         self._loop.call_later(ROOM_SECONDS, self._enter, refused)
 
     def _room_known(self) -> None:
-        """Report a change between a full disk and one with room; try again while it is full."""
+        """Tell the driver if the disk has filled up or recovered, and poll while it is full."""
         full = self._lacks_room
         if full != self._is_full and not self._stopping:
             self._is_full = full
@@ -243,7 +242,7 @@ class ThreadedStorage:
             self._room_timer = self._loop.call_later(ROOM_SECONDS, self._look_for_room)
 
     def _complain(self, what: str, path: Path, consequence: str) -> None:
-        """Log that a disk is full, now and then while it lasts."""
+        """Log that a disk is full, at most once every COMPLAINT_SECONDS."""
         if self._loop.time() >= self._next_complaint and not self._stopping:
             self._next_complaint = self._loop.time() + COMPLAINT_SECONDS
             lacking, advice = describe_full(path)
@@ -262,7 +261,7 @@ class ThreadedStorage:
         started, encoding = time.perf_counter(), 0.0
         try:
             writer = await run(self._disk.begin_snapshot, meta)
-            # The loop encodes the chunks, because the thread would hold the interpreter for a whole
+            # Encode the chunks on the event loop, because a thread would hold the GIL for a whole
             # switch interval at a time.
             while True:
                 asked = time.perf_counter()
@@ -300,7 +299,7 @@ class ThreadedStorage:
         self._release(meta)
 
     def _release(self, meta: SnapshotMeta) -> None:
-        """Remove old files. Writes to the log do not wait for this, because it takes some time."""
+        """Remove old files in the snapshot thread, so that log writes are not delayed."""
         if not self._stopping:
             removal = self._loop.run_in_executor(self._snapshot_thread, self._disk.release, meta)
             removal.add_done_callback(self._check)
@@ -311,19 +310,19 @@ class ThreadedStorage:
 
 
 def describe_full(path: Path) -> tuple[str, str]:
-    """Return what a full disk lacks, and what to do."""
+    """Return what a full disk has run out of (space or inodes), and advice on fixing it."""
     if sys.platform != "win32":
         try:
             found = os.statvfs(path)
             if found.f_files and not found.f_favail and found.f_bavail:
                 return "inodes", "delete files elsewhere on this disk (see df -i)"
         except OSError:
-            pass  # the directory is gone, or in memory
+            pass  # The directory is gone, or exists only in memory.
     return "space", "free some elsewhere on this disk (see df)"
 
 
 def _fail_in(path: Path, on_failure: OnFailure, error: BaseException) -> None:
-    """Report an error of the disk with the directory, which the error of an open file lacks."""
+    """Report a disk error, adding the directory because errors on open files have no path."""
     if isinstance(error, OSError) and error.filename is None:
         error.filename = str(path)
     on_failure(error)

@@ -1,17 +1,17 @@
-"""Does what the consensus core asks for, in the only safe order of disk, network and state machine.
+"""Carries out the consensus core's work, ordering disk, network and state machine steps safely.
 
-The driver does no I/O itself. It calls the interfaces of `raft.interfaces`, which answer by
-callback. `raft.runtime.node` runs it in an event loop, and the simulator runs it in virtual time.
+The driver does no I/O itself, but calls the callback-based interfaces in `raft.interfaces`.
+`raft.runtime.node` runs it in an event loop, and the simulator runs it in virtual time.
 
-For every `Ready` of the core:
+For every `Ready` from the core:
 
 1. Messages that do not depend on the pending write are sent first, so followers write in parallel
    (thesis 10.2.1).
 2. The `Write` goes to the disk. Only one is in flight; later changes go into the next one.
-3. Votes and acknowledgements leave when the write that they promise is durable.
-4. Committed entries are applied in order, when they are durable on this server too. They do not
-   wait for a disk that is full or slow.
-5. Reads are answered when the entries that they must see are applied (thesis 6.4).
+3. Votes and acknowledgements are sent only once the write that they vouch for is durable.
+4. Committed entries are applied in order, once they are also durable on this server. If its disk is
+   full or slow, they are applied without waiting for it.
+5. A read is served once the entries that it must see have been applied (thesis 6.4).
 """
 
 import logging
@@ -25,16 +25,16 @@ from raft.membership import ConfigChange, decode_change
 from raft.messages import Envelope
 from raft.types import CONFIG, Entry, SnapshotMeta, StepSize
 
-# How many entries before a snapshot stay in memory. A follower that is behind by fewer entries gets
-# these instead of the whole state.
+# How much of the log before a snapshot stays in memory. A follower that is less far behind receives
+# these entries instead of the whole state.
 CATCH_UP_ENTRIES = 5_000
 CATCH_UP_BYTES = 16 * 1024 * 1024
 # For a follower that is catching up from a snapshot, the leader retains older entries, up to the
-# size of its snapshot plus this much. That is enough if the link is faster than the writes, and
-# beyond it another snapshot is cheaper than the entries.
+# size of its snapshot plus this much. That suffices if the link outpaces the writes; beyond it,
+# sending another snapshot is cheaper than sending the entries.
 EXTRA_RETAINED_BYTES = 64 * 1024 * 1024
-# Entries leave the memory in steps of this size, because freeing tens of thousands at once would
-# block the event loop.
+# Entries are evicted in batches of this size, because freeing tens of thousands at once would block
+# the event loop.
 COMPACTED_ENTRIES: StepSize = 2_000
 
 ReadDone = Callable[[], None]
@@ -42,12 +42,12 @@ Step = Callable[[], None]
 
 
 class Driver:
-    """One server: a core with its disk, network and state machine.
+    """Connects one server's core to its disk, network and state machine.
 
     Invariants:
       1. At most one `Write` is in flight, and at most one snapshot of this server's state.
       2. The state machine has applied exactly the entries up to `core.applied_index`.
-      3. A read is answered when the entries up to the index that the leader confirmed for it are
+      3. A read is served once the entries up to the index that the leader confirmed for it are
          applied. Each request to the leader has a new context.
     """
 
@@ -63,7 +63,7 @@ class Driver:
         log: logging.Logger,
         catch_up_entries: int = CATCH_UP_ENTRIES,
     ) -> None:
-        """Choose `first_context` at random, so that answers to an earlier run are not accepted."""
+        """`first_context` must be random, so that responses to an earlier run are ignored."""
         assert first_context >= 1, f"contexts begin at 1, not {first_context}"
         self.core = core
         self._storage = storage
@@ -73,29 +73,29 @@ class Driver:
         self._next_context = first_context
         self._read_retry_ticks = read_retry_ticks
         self._catch_up_entries = catch_up_entries
-        # Calls a function after other work that waits. Without it, `pump` applies and restores
-        # everything at once.
+        # Schedules a function to run after other pending work. If it is None, `pump` applies and
+        # restores everything at once.
         self.run_soon: Callable[[Step], object] | None = None
-        # Whether `run_soon` will call `pump`
+        # Whether a call to `pump` is already scheduled
         self._will_pump = False
-        # The rest of the entries that the core has returned last. A snapshot of the leader contains
-        # them, so it replaces them.
+        # The unapplied remainder of the core's last batch of committed entries. A snapshot from the
+        # leader includes them, so restoring one discards them.
         self._unapplied: list[Entry] = []
-        # Reads that wait for a leader.
+        # Reads that have not been sent to a leader yet.
         self._new_reads: list[ReadDone] = []
         # Reads in flight, by context, with the number of ticks until the next retry.
         self._asked_reads: dict[int, tuple[list[ReadDone], int]] = {}
-        # Reads that wait until the entry at an index is applied.
+        # Confirmed reads, each waiting for its read index to be applied.
         self._confirmed_reads: list[tuple[int, list[ReadDone]]] = []
         # The snapshot of this server's state that is being written.
         self._saving: SnapshotMeta | None = None
-        # The entries up to this index can leave the memory.
+        # Entries up to this index may be evicted from memory.
         self._compact_to = 0
         self.extra_retained_bytes = EXTRA_RETAINED_BYTES
-        # The size of the last snapshot that was saved, and of the one being written so far.
+        # The size of the last saved snapshot, and the bytes written so far for the current one.
         self._snapshot_bytes = 0
         self._saving_bytes = 0
-        # Whether the last snapshot was given up. It is logged only once.
+        # Whether the last snapshot was abandoned, so that repeated failures are logged only once.
         self._has_given_up = False
         machine.configured(core.configuration)
 
@@ -118,19 +118,19 @@ class Driver:
         self._new_reads.append(done)
 
     def save_snapshot(self, given_up: Callable[[], None] = lambda: None) -> bool:
-        """Start to save the present state.
+        """Start saving a snapshot of the current state.
 
-        Returns False if there is nothing new, or while another snapshot is being written or
-        restored. Calls `given_up` if the disk has no room, or the state cannot be captured.
+        Returns False if nothing has changed, or if another snapshot is being written or restored.
+        Calls `given_up` if the disk is full or the state cannot be captured.
         """
         core = self.core
         raft_index = core.applied_index
-        # While a snapshot from the leader waits to be restored, the log is ahead of the state
-        # machine. A snapshot would get the wrong index.
+        # While a snapshot from the leader is waiting to be restored, the log is ahead of the state
+        # machine, so a new snapshot would get the wrong index.
         if self._saving is not None or core.restoring or raft_index <= core.snapshot_index:
             return False
         meta = core.make_snapshot_meta()
-        # First, because it may raise an error.
+        # Capture before changing any fields, because this may raise.
         chunks = self._machine.capture()
         self._saving = meta
         self._saving_bytes = 0
@@ -145,29 +145,29 @@ class Driver:
         return True
 
     def limit_log(self, max_bytes: int) -> None:
-        """Evict old entries while the log takes more memory than this; see `Core.evict`."""
+        """Evict old entries if the log uses more than `max_bytes`; see `Core.evict`."""
         log = self.core.log
         indexes = range(log.base.index, log.base.index + COMPACTED_ENTRIES)
         count = bisect_left(indexes, -max_bytes, key=lambda index: -log.size_since(index))
         self.core.evict(log.base.index + count)
 
     def disk_filled(self, *, full: bool) -> None:
-        """Write no new entries while the disk has no room for them."""
+        """Suspend or resume log writes when the disk fills up or recovers."""
         self.core.report_disk_full(full=full)
         if not full:
             self._log.warning("disk space is available again: resuming log writes")
 
     def write_refused(self, write: Write) -> None:
-        """Start another write, because the disk had no room for this one."""
+        """Tell the core that a write failed on a full disk, and start the next one."""
         self.core.write_refused(write)
         self.pump()
 
     # --------------------------------------------------------------------------------- work
 
     def pump(self) -> None:
-        """Do everything that can be done without waiting.
+        """Do all the work that is currently possible.
 
-        If many entries are committed, apply the next ones only after other work.
+        A large backlog of committed entries is applied in batches, with other work in between.
         """
         core = self.core
         while True:
@@ -204,8 +204,8 @@ class Driver:
         if ready.committed:
             self._apply(ready.committed)
         for context, read_index in ready.reads:
-            # An unknown context belongs to a request that was retried. Its answer is ignored,
-            # because it may come from a leader that has been replaced since (thesis 6.4).
+            # An unknown context belongs to a request that was retried. Its response is ignored,
+            # because it may come from a leader that has since been deposed (thesis 6.4).
             asked = self._asked_reads.pop(context, None)
             if asked is not None:
                 self._confirmed_reads.append((read_index, asked[0]))
@@ -228,7 +228,7 @@ class Driver:
         self.pump()
 
     def _apply(self, entries: list[Entry]) -> None:
-        """Apply entries. What takes too long follows after other work."""
+        """Apply entries, deferring the remainder if the state machine stops early."""
         start = 0
         while start < len(entries):
             if entries[start].kind == CONFIG:
@@ -251,7 +251,7 @@ class Driver:
         core = self.core
         core.applied(entries[start - 1].index)
         if core.disk_full:
-            # The snapshot that is being written replaces no later entries.
+            # Keep the entries that the snapshot in progress does not cover.
             last_index = self._saving.index if self._saving else core.applied_index
             core.forget(self._find_catch_up(last_index))
 
@@ -260,7 +260,7 @@ class Driver:
         try:
             change = decode_change(entry.data)
         except ValueError as error:
-            # All servers ignore it, because they all decode the same bytes.
+            # Every server ignores this entry, because they all decode the same bytes.
             self._log.error("ignored the configuration entry %d: %s", entry.index, error)
             change = None
         if change is not None and not self._machine.apply_config(entry, change):
@@ -280,7 +280,7 @@ class Driver:
             self._restored(meta)
 
     def _restore_part(self, meta: SnapshotMeta, steps: Iterator[None]) -> None:
-        """Take the next step; the core applies nothing until the last one."""
+        """Run the next step of a restore. No entries are applied until the last step is done."""
         assert self.run_soon is not None, "there are no steps without it"
         for _ in steps:
             self.run_soon(partial(self._restore_part, meta, steps))
@@ -303,7 +303,7 @@ class Driver:
         self._has_given_up = False
         core = self.core
         if meta.index <= core.snapshot_index:
-            return  # The leader has sent a newer one meanwhile.
+            return  # A newer snapshot has arrived from the leader in the meantime.
         core.snapshot_saved(meta)
         self._compact_to = self._find_catch_up(meta.index)
         self._compact()
@@ -311,7 +311,7 @@ class Driver:
         self.pump()
 
     def _find_catch_up(self, last_index: int) -> int:
-        """Return where the entries begin that stay in memory, of those up to `last_index`."""
+        """Return how far to compact, keeping a catch-up window of entries before `last_index`."""
         log = self.core.log
         keep_from = max(log.base.index, last_index - self._catch_up_entries)
         while keep_from < last_index and log.size_since(keep_from) > CATCH_UP_BYTES:
@@ -319,7 +319,7 @@ class Driver:
         return keep_from
 
     def _compact(self) -> None:
-        """Free the next entries that are no longer needed. This runs after each write."""
+        """Free the next batch of entries that are no longer needed. Runs after each write."""
         core, compact_to = self.core, self._compact_to
         base_index = core.log.base.index
         if compact_to > base_index:
@@ -361,12 +361,12 @@ class Driver:
         reads, self._new_reads = self._new_reads, []
         context = self._next_context
         self._next_context += 1
-        # This raises no ProposalDropped, because there is a leader.
+        # This cannot raise ProposalDropped, because there is a leader.
         self.core.read_index(context)
         self._asked_reads[context] = (reads, self._read_retry_ticks)
 
     def _age_reads(self) -> None:
-        """Retry reads without an answer, because the request or the answer may be lost."""
+        """Retry unconfirmed reads, because the request or the response may have been lost."""
         for context, (reads, ticks_left) in list(self._asked_reads.items()):
             if ticks_left > 1:
                 self._asked_reads[context] = (reads, ticks_left - 1)

@@ -1,4 +1,4 @@
-"""What a `Server` uses of its computer: files, network, threads, clock and random numbers.
+"""A `Server`'s dependencies on its host: files, network, threads, clock and random numbers.
 
 `raft.testing` replaces all of them, so that tests run the same server in virtual time.
 """
@@ -16,13 +16,13 @@ from raft.transport import Network, Tcp
 
 @dataclass(frozen=True, slots=True)
 class Environment:
-    """The default is the computer on which the program runs."""
+    """The system facilities that a server uses. The defaults are the real ones."""
 
     files: Files = field(default_factory=DiskFiles)
     network: Network = field(default_factory=Tcp)
     # Starts the thread that writes the log.
     start_worker: StartWorker = DiskThread
-    # The size of a log file.
+    # The size of a log segment file.
     segment_bytes: int = SEGMENT_BYTES
     # Returns monotonic nanoseconds.
     clock: Callable[[], int] = monotonic_ns

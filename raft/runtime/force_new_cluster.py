@@ -68,14 +68,14 @@ def remove_others(
     others = [it for it in configuration.servers if it != server_id]
     singles = [Change(REMOVE, other) for other in others]
     if server_id in configuration.learners:
-        # First, because the cluster must always have a voter.
+        # Promote this server first, because the cluster must always have a voter.
         singles.insert(0, Change(ADD_VOTER, server_id))
     if not singles:
         return others, None
     changes += [ConfigChange((it,), context_of(it)) for it in singles]
     last = recovered.entries[-1] if recovered.entries else recovered.snapshot
     assert last is not None, "a log with servers is not empty"
-    # A new term, so that no other log can have other entries with the same index and term.
+    # Use a new term, so that no other log can have different entries with the same index and term.
     term = recovered.hard_state.term + 1
     entries = [
         Entry(index, term, CONFIG, encode_change(change), last.time)
@@ -85,7 +85,7 @@ def remove_others(
 
 
 def _last_configuration(recovered: Recovered) -> Configuration:
-    """Return the configuration after all entries of the log, also those without a majority."""
+    """Return the configuration at the end of the log, including uncommitted changes."""
     snapshot = recovered.snapshot
     configuration = snapshot.configuration if snapshot is not None else Configuration()
     for entry in recovered.entries:
@@ -93,5 +93,5 @@ def _last_configuration(recovered: Recovered) -> Configuration:
             try:
                 configuration = apply_change(configuration, decode_change(entry.data))
             except ImpossibleChange:
-                pass  # Every server ignores it.
+                pass  # Every server ignores such a change.
     return configuration

@@ -1,8 +1,8 @@
-"""Adds and removes the servers of a cluster, one at a time.
+"""Adds servers to a cluster and removes them, one at a time.
 
-A new server first becomes a learner, which receives the log but does not count in a majority. It
-gets its vote when it has nearly the whole log. So a server that does not answer, or that still
-copies the state, delays nobody.
+A new server starts as a learner, which receives the log but does not count towards the quorum. It
+is promoted to a voter once it has nearly caught up, so a server that is unresponsive or still
+copying the state cannot delay commits.
 """
 
 import asyncio
@@ -45,10 +45,9 @@ from raft.runtime.replicated_state import (
 from raft.transport import Transport
 from raft.transport.handshake import Hello
 
-# The first part of a handshake is free text. It has the ID of the server's directory, and says
-# which servers have founded the cluster, as far as the log goes back. Or it says that a cluster
-# wants to add the other server.
-# Release 1.0 shows the first 32 characters as the version of this server if it refuses it.
+# A handshake starts with free text: either an invitation to join a cluster, or an introduction with
+# the server's directory ID and, if its log goes back that far, the cluster's initial servers. When
+# release 1.0 rejects a server, it shows the first 32 characters as that server's version.
 _RELEASE: Final = "later than 1.0, with raft.Server"
 _CURRENT: Final = f"release {Release.CURRENT.value}"
 _DIRECTORY: Final = "directory "
@@ -63,8 +62,8 @@ log = logging.getLogger(__name__)
 
 
 def introduce(recovered: Recovered) -> str:
-    """Return what this server says about itself and its cluster in each handshake."""
-    # Directories of earlier versions have no ID, and most clusters did not begin with a backup.
+    """Return the introduction that this server sends in each handshake."""
+    # Directories from earlier releases have no ID, and most clusters have no backup checksum.
     _, _, directory_id, backup, *_ = [*recovered.metadata.decode().split(), "", ""]
     parts = [_RELEASE, _CURRENT, *([_DIRECTORY + directory_id] if directory_id else [])]
     if backup:
@@ -78,7 +77,7 @@ def introduce(recovered: Recovered) -> str:
 
 
 def find_release(hello: Hello) -> Release | None:
-    """Return the release of a server that connects, or None if it does not introduce itself."""
+    """Return a connecting server's release, or None if its handshake is an invitation."""
     if hello.text == _INVITATION:
         return None
     parts = hello.text.split("; ")
@@ -88,7 +87,7 @@ def find_release(hello: Hello) -> Release | None:
 
 
 def _split(introduction: str) -> tuple[str, str]:
-    """Return the ID of the directory and the founders, or "" for a missing part."""
+    """Return an introduction's directory ID and founders, with "" for a missing part."""
     parts = introduction.split("; ")
     directory_id = next((it for it in parts if it.startswith(_DIRECTORY)), "")
     founders = next((it for it in parts if it.startswith(_FOUNDERS)), "")
@@ -103,9 +102,9 @@ def find_objection(
     *,
     is_empty: bool,
 ) -> str:
-    """Return why this server must refuse a connection, or "".
+    """Return why this server must reject a connection, or "".
 
-    Otherwise, a server that was founded by mistake would go on as a cluster of its own.
+    Without these checks, a server bootstrapped by mistake would carry on as a separate cluster.
     """
     theirs = hello.text
     if theirs == _INVITATION and not is_empty and hello.sender not in urls:
@@ -126,14 +125,14 @@ def find_objection(
 
 
 def answer_question(hello: Hello, last_index: int) -> str:
-    """Tell a server that calls `add_server` how many entries this one has."""
+    """Respond to an `add_server` invitation with this server's last log index."""
     return str(last_index) if hello.text == _INVITATION else ""
 
 
 class Members:
-    """Changes the configuration of a running server's cluster.
+    """Changes the membership of a running server's cluster.
 
-    Call `Server.read_barrier` before each change, so that the present configuration is known.
+    Call `Server.read_barrier` before each change, so that the configuration is up to date.
     """
 
     def __init__(
@@ -168,7 +167,7 @@ class Members:
                     f"server {server_id} is already a voter: remove it, and add a server with a"
                     " new ID"
                 )
-            # At most its URL changes. Only a stopped server may start there later.
+            # Only the URL can change. If the server is running, it must be reachable there.
             if self._transport.is_connected(server_id) and self._state.urls[server_id] != url:
                 await self._ask(server_id, url, timeout)
             await self._change(Change(ADD_VOTER, server_id), {server_id: url}, timeout)
@@ -189,9 +188,9 @@ class Members:
         log.info("server %d has caught up%s", server_id, " and is now a voter" if votes else "")
 
     async def move(self, server_id: int, url: str) -> None:
-        """Store the URL that a server has named, if it does not answer at the known one any more.
+        """Store a server's newly announced URL, unless it still responds at the old one.
 
-        So servers that start or join later find it.
+        This lets servers that start or join later find it.
         """
         try:
             await self._transport.ask(server_id, self._state.urls[server_id], _INVITATION)
@@ -209,7 +208,7 @@ class Members:
     async def remove(self, server_id: int, timeout: float | None) -> None:
         """See `Server.remove_server`."""
         if server_id in self._state.removed:
-            return  # by an earlier call
+            return  # An earlier call has already removed it.
         configuration = self._node.core.configuration
         change = Change(REMOVE, server_id)
         if server_id not in configuration.servers:
@@ -231,7 +230,7 @@ class Members:
         await self._change(change, {}, timeout)
 
     async def _ask(self, server_id: int, url: str, timeout: float | None) -> None:
-        """Wait until the server answers and accepts the invitation."""
+        """Wait until the server responds and accepts the invitation."""
         loop = asyncio.get_running_loop()
         seconds = self._timeout_seconds if timeout is None else timeout
         deadline = loop.time() + seconds
@@ -253,7 +252,7 @@ class Members:
     async def _wait_for_state(
         self, server_id: int, url: str, votes: bool, on_progress: OnProgress | None
     ) -> None:
-        """Return when the server has the state. With `votes`, give it a vote then."""
+        """Wait until the server has caught up, and promote it if `votes` is set."""
         loop = asyncio.get_running_loop()
         core = self._node.core
         heard_at, wanted_index = loop.time(), core.log.last_index
@@ -265,7 +264,7 @@ class Members:
                 raise InvalidRequest(f"server {server_id} cannot join: {reason}")
             try:
                 if version < needed or not votes:
-                    await asyncio.sleep(_RETRY_SECONDS)  # Perhaps it has not connected yet.
+                    await asyncio.sleep(_RETRY_SECONDS)  # It may not have connected yet.
                 else:
                     await self._change(Change(ADD_VOTER, server_id), {}, _STEP_SECONDS)
             except ProposalDropped as error:
@@ -289,7 +288,7 @@ class Members:
                 )
 
     async def _find_last_index(self, server_id: int, url: str) -> int:
-        """Return the last entry that the server has, or 0 if it does not answer."""
+        """Return the server's last log index, or 0 if it does not respond."""
         try:
             answer = await self._transport.ask(server_id, url, _INVITATION)
         except (PeerRejected, OSError):

@@ -1,6 +1,6 @@
-"""Runs a driver in an asyncio event loop, with real files and the network.
+"""Runs a driver in an asyncio event loop, with real files and a real network.
 
-Call all methods in the thread of the loop. `raft.runtime.disk_threads` does the blocking work.
+All methods must be called on the loop's thread. `raft.runtime.disk_threads` does the blocking I/O.
 """
 
 import asyncio
@@ -25,8 +25,8 @@ from raft.runtime.disk_threads import DiskThread, Job, OnFailure, StartWorker, T
 from raft.runtime.driver import CATCH_UP_ENTRIES, Driver, ReadDone
 from raft.storage.disk import DiskStorage
 
-# The wait after the first snapshot that a follower could not store, and the longest one. A snapshot
-# can be large, and a full disk may stay full for days.
+# The initial and maximum backoff after a follower fails to store a snapshot. Snapshots can be
+# large, and a full disk may stay full for days.
 _FIRST_WAIT_SECONDS: Final = 0.1
 _LONGEST_WAIT_SECONDS: Final = 30.0
 
@@ -38,12 +38,12 @@ class Leadership:
     """The current term and leader, as far as this server knows."""
 
     term: int
-    leader: int  # 0 without a leader
-    role: str  # of this server
+    leader: int  # 0 if no leader is known
+    role: str  # this server's own role
 
 
 class _StopOnBug:
-    """Stops the node after an exception other than RaftError, because its state may be wrong."""
+    """Stops the node on any exception but RaftError, because its state may be inconsistent."""
 
     def __init__(self, fail: OnFailure) -> None:
         self._fail = fail
@@ -53,7 +53,7 @@ class _StopOnBug:
 
     def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
         if error is None:
-            return  # the usual case, for which the next check takes too long
+            return  # Fast path: the checks below are too slow for every call.
         if isinstance(error, Exception) and not isinstance(error, RaftError):
             self._fail(error)
 
@@ -94,7 +94,7 @@ class Node:
         """
         self._loop = asyncio.get_running_loop()
         self._storage = ThreadedStorage(disk, self._loop, self._fail, self._enter, start_worker)
-        # Read it, but never change it.
+        # Callers may read the core, but must not modify it.
         self.core = Core(
             config,
             recovered,
@@ -117,17 +117,16 @@ class Node:
         self._guard = _StopOnBug(self._fail)
         self._tick_seconds = config.tick_seconds
         self._heartbeat_seconds = config.heartbeat_ticks * config.tick_seconds
-        # Heartbeats of this leader that left a whole interval too late, because the loop was busy
+        # The number of heartbeats sent a whole interval late because the event loop was busy
         self.late_heartbeats = 0
         self._on_leadership = on_leadership
-        # What `on_leadership` was called with last.
+        # The value most recently passed to `on_leadership`.
         self.leadership = Leadership(self.core.term, self.core.leader, self.core.role)
         self._armed = False
         self._batcher = Batcher()
         self._stopped = False
         self._timer: asyncio.TimerHandle | None = None
-        # For each follower that could not store a snapshot, the timer of the next try, and how long
-        # the one after it waits.
+        # For each follower that failed to store a snapshot: the retry timer, and the next backoff.
         self._snapshot_waits: dict[int, tuple[asyncio.TimerHandle, float]] = {}
 
     def start(self) -> None:
@@ -294,7 +293,7 @@ class Node:
         self._on_failure(error)
 
     def _report(self, event: Callable[[], None]) -> None:
-        """Pass an event to the core, and send what follows from it."""
+        """Pass an event to the core, and schedule the resulting work."""
         self._enter(event)
         self._arm()
 
@@ -327,8 +326,8 @@ class Node:
             self._on_leadership(self.leadership)
 
     def _tick(self) -> None:
-        # Ticks that a blocked loop has missed are skipped, because all of them at once would look
-        # like a silent leader.
+        # Skip the ticks that a blocked loop has missed. Delivering them all at once would make the
+        # leader appear silent.
         now = self._loop.time()
         if self.core.role == "leader" and now - self._next_tick > self._heartbeat_seconds:
             self.late_heartbeats += len(self.core.configuration.servers) - 1

@@ -1,14 +1,14 @@
-"""Makes sure that a command which raises an exception does so on all servers.
+"""Ensures that a command that raises an exception does so on all servers.
 
-An exception of `apply` can come from the command, and is then the same everywhere. But it can also
-come from one server: its memory is full, or it runs older code. If that server went on, its state
-would silently differ from the others.
+An exception from `apply` may be caused by the command, in which case it occurs everywhere. It may
+also be specific to one server, for example one that is out of memory or runs older code. If that
+server carried on, its state would silently diverge.
 
-So a server that raises applies no further entry until a majority of the voters has reported the
-same failure. Reports are entries of the log. A server that differs from the majority ends.
+After an exception, a server therefore applies no further entries until a majority of the voters has
+reported the same failure through the log. A server that disagrees with the majority stops.
 
-After a bug in `apply` is repaired, its old commands would have another outcome. So a server that
-starts keeps the outcome that the reports in its log show.
+Fixing a bug in `apply` would change the outcome of old commands during replay, so a restarted
+server preserves the outcomes that the reports in its log record.
 """
 
 from collections.abc import Callable, Iterable
@@ -18,19 +18,19 @@ from typing import Final, cast
 from raft.codec import pack, unpack
 from raft.types import Entry
 
-# Each entry begins with a key of 16 bytes. All others are random.
+# The 16-byte key that marks an entry as a report. The keys of commands are random.
 REPORT_KEY: Final = b"raft.Server:fail"
-# Reports can be lost with a leader.
+# Reports are retried, because they can be lost in a leader change.
 _RETRY_SECONDS: Final = 0.5
-# More than the log of a leader usually has. A server that is further behind gets a snapshot.
+# More entries than a leader's log usually holds. A server that is further behind gets a snapshot.
 _MAX_RAISED: Final = 50_000
 
 
 class Outcomes:
-    """The reports on commands for which `apply` has raised an exception on some server.
+    """Tracks the reports on commands for which `apply` raised an exception on any server.
 
     Invariants:
-      1. No report is forgotten before this server has applied the command.
+      1. No report is discarded before this server has applied the command.
     """
 
     def __init__(
@@ -39,27 +39,27 @@ class Outcomes:
         propose: Callable[[bytes], None],
         call_later: Callable[[float, Callable[[], None]], object],
     ) -> None:
-        """`propose` may lose the report."""
-        # All servers with a vote in the configuration that is in force.
+        """`propose` may drop a report."""
+        # The voters in the current configuration.
         self.voters: tuple[int, ...] = ()
         self._server_id = server_id
         self._propose = propose
         self._call_later = call_later
         self._has_counted = False
-        # For each reported command the servers that raised an exception, and those that did not.
+        # For each reported command, the servers that raised an exception and those that did not.
         self._reports: dict[int, tuple[set[int], set[int]]] = {}
-        # For each command in the log at the start the servers that had raised an exception.
+        # For each command reported in the recovered log, the servers that raised an exception.
         self._recalled: dict[int, set[int]] = {}
-        # The newest commands that raised an exception here, in their order.
+        # The most recent commands that raised an exception here, used as an ordered set.
         self._raised: dict[int, None] = {}
-        # The newest command that is not in `_raised` any more.
+        # The last command that was evicted from `_raised`.
         self._forgotten = 0
         # The outcomes that this server still has to report.
         self._unreported: dict[int, bool] = {}
 
     @property
     def has_reports(self) -> bool:
-        """Whether the log has a report, so that all servers must understand reports."""
+        """Whether the log already contains a report, which implies that servers support them."""
         return bool(self._recalled) or self._has_counted
 
     def is_report(self, entry: Entry) -> bool:
@@ -67,9 +67,9 @@ class Outcomes:
         return entry.data.startswith(REPORT_KEY)
 
     def recall(self, entries: Iterable[Entry]) -> int:
-        """Learn what happened before this start from the entries on the disk.
+        """Load the reports in the entries recovered from disk.
 
-        Returns the last reported command. It is committed, because others are not applied.
+        Returns the index of the last reported command, which was applied and so must be committed.
         """
         for entry in filter(self.is_report, entries):
             command_index, server_id, has_raised = _decode(entry)
@@ -78,12 +78,12 @@ class Outcomes:
         return max(self._recalled, default=0)
 
     def has_failed_before(self, command_index: int) -> bool:
-        """Return whether most servers had raised an exception before this start."""
+        """Return whether the command had failed on a majority before this server started."""
         raised = self._recalled.get(command_index, set())
         return 2 * len(raised.intersection(self.voters)) > len(self.voters)
 
     def count(self, entry: Entry) -> None:
-        """Count a report as soon as it is committed, also while earlier entries wait."""
+        """Count a report as soon as it is committed, even if earlier entries are not applied."""
         command_index, server_id, has_raised = _decode(entry)
         self._has_counted = True
         self._of(command_index)[not has_raised].add(server_id)
@@ -91,23 +91,23 @@ class Outcomes:
             self._unreported.pop(command_index, None)
 
     def report(self, command_index: int, *, has_raised: bool) -> None:
-        """Tell the other servers what a command has done here."""
+        """Report a command's outcome on this server to the others."""
         if has_raised:
             self._remember(command_index)
         outcome = self._of(command_index)[not has_raised]
         if self._server_id not in outcome:
             outcome.add(self._server_id)
             self._unreported[command_index] = has_raised
-            # Later, because after a restart the report may be one of the next entries.
+            # Deferred, because during replay this report may already be among the next entries.
             self._call_later(0, lambda: self._send(command_index))
 
     def send_all(self) -> None:
-        """Report again what could not be reported so far, because all servers understand it now."""
+        """Resend the outstanding reports, now that all servers understand them."""
         for command_index in self._unreported:
             self._call_later(0, partial(self._send, command_index))
 
     def have_raised(self, command_index: int) -> bool | None:
-        """Return what a majority of the voters has done; None while that is unknown."""
+        """Return whether a majority of the voters raised, or None while that is undecided."""
         if self.has_failed_before(command_index):
             return True
         raised, applied = self._of(command_index)
@@ -119,10 +119,10 @@ class Outcomes:
         return None
 
     def compare(self, entry: Entry, first_index: int) -> str:
-        """Compare a report with this server, which has applied the command meanwhile.
+        """Compare a report with this server's own outcome of the command, once it is applied.
 
-        Returns why this server must end, or "". Its state began with a snapshot before
-        `first_index`, so it knows nothing about earlier commands.
+        Returns why this server must stop, or "". Commands before `first_index` are ignored, because
+        this server only has them as part of a snapshot.
         """
         command_index, _, has_raised = _decode(entry)
         if command_index in self._raised or command_index < max(first_index, self._forgotten + 1):
@@ -141,7 +141,7 @@ class Outcomes:
         return ""
 
     def close(self) -> None:
-        """Send no more reports."""
+        """Stop sending reports."""
         self._unreported.clear()
 
     def _remember(self, command_index: int) -> None:
@@ -157,7 +157,7 @@ class Outcomes:
         has_raised = self._unreported.get(command_index)
         if has_raised is None:
             return
-        # Also if nobody else has a vote, because a server that is added later needs the report.
+        # Even a sole voter reports, because a server that is added later needs the report.
         if self._server_id in self.voters:
             self._propose(REPORT_KEY + pack((command_index, self._server_id, has_raised)))
         self._call_later(_RETRY_SECONDS, lambda: self._send(command_index))

@@ -1,8 +1,8 @@
-"""Divides a large command into several entries of the log.
+"""Splits a large command into several log entries.
 
-Heartbeats and other commands pass between the entries, so a large command does not hold them up.
-The last part is proposed when all others are applied. So either the whole command is applied, or
-nothing of it.
+Heartbeats and other commands are interleaved with the parts, so a large command does not delay
+them. The last part is proposed only after all others are applied, so the command is applied either
+completely or not at all.
 """
 
 from collections.abc import Iterable, Iterator
@@ -12,19 +12,19 @@ from raft.codec import pack, unpack
 from raft.errors import ProposalDropped
 from raft.types import Entry
 
-# Each entry begins with a key of this size, which connects the result to the proposal.
+# Each entry starts with a key of this size, which matches the result to its proposal.
 KEY_BYTES: Final = 16
-# The entry of a part has this before its key. All keys are random.
+# Precedes the key in an entry that holds a part. Keys are random, so they cannot collide with it.
 PART_KEY: Final = b"raft.Server:part"
-# Begins the entry after which all servers need `Release.CURRENT`; earlier releases stop at it.
+# Marks the entry after which all servers need `Release.CURRENT`; earlier releases stop there.
 RELEASE_KEY: Final = b"raft.Server:rel3"
 PART_BYTES: Final = 2 * 1024 * 1024
-# The cluster time after which the parts of a crashed server are forgotten, in nanoseconds.
+# Incomplete commands, as left by a crashed server, expire after this much cluster time (in ns).
 _PATIENCE: Final = 60_000_000_000
 
 
 def divide(command: bytes, command_id: bytes) -> Iterator[tuple[bytes, bool]]:
-    """Return the encoded parts of a command, and for each one whether it is the last."""
+    """Yield each encoded part of a command, together with whether it is the last."""
     count = -(-len(command) // PART_BYTES)
     for number in range(count):
         start = number * PART_BYTES
@@ -33,26 +33,26 @@ def divide(command: bytes, command_id: bytes) -> Iterator[tuple[bytes, bool]]:
 
 
 def find_key(data: bytes) -> bytes:
-    """Return the key in the data of an entry."""
+    """Return the proposal key from an entry's data."""
     if data.startswith((PART_KEY, RELEASE_KEY)):
         return data[len(PART_KEY) : len(PART_KEY) + KEY_BYTES]
     return data[:KEY_BYTES]
 
 
 class Parts:
-    """The parts of incomplete commands. They follow from the log, so all servers have the same."""
+    """The parts of incomplete commands, which are derived from the log and equal on all servers."""
 
     def __init__(self) -> None:
-        # For each command the time of its newest part, and its parts by number.
+        # For each command, the time of its latest part, and its parts by number.
         self._commands: dict[bytes, tuple[int, dict[int, bytes]]] = {}
 
     def __bool__(self) -> bool:
         return bool(self._commands)
 
     def add(self, entry: Entry) -> bytes | None:
-        """Return the whole command if the entry is its last part.
+        """Store a part, and return the whole command if it was the last one.
 
-        Raises ProposalDropped if other parts were forgotten.
+        Raises ProposalDropped if the earlier parts have expired.
         """
         command_id, number, count, data = cast(
             "tuple[bytes, int, int, bytes]",
@@ -69,13 +69,13 @@ class Parts:
         return b"".join(parts[it] for it in range(count))
 
     def forget_before(self, time: int) -> None:
-        """Forget the commands that are not complete long before this cluster time."""
+        """Discard the incomplete commands that have expired by this cluster time."""
         for command_id, (newest, _) in list(self._commands.items()):
             if newest < time - _PATIENCE:
                 del self._commands[command_id]
 
     def capture(self) -> list[bytes]:
-        """Return all parts for a snapshot, each one in a chunk."""
+        """Return all parts as snapshot chunks, one per part."""
         return [
             pack((command_id, time, number, data))
             for command_id, (time, parts) in self._commands.items()
@@ -83,7 +83,7 @@ class Parts:
         ]
 
     def restore(self, chunks: Iterable[bytes]) -> None:
-        """Replace all parts by those of `capture`."""
+        """Replace all parts with the chunks from `capture`."""
         self._commands.clear()
         for chunk in chunks:
             command_id, time, number, data = cast("tuple[bytes, int, int, bytes]", unpack(chunk))

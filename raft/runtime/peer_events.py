@@ -1,4 +1,4 @@
-"""Passes the events of a transport on to a node."""
+"""The adapter between a transport and a node."""
 
 import logging
 
@@ -12,7 +12,7 @@ log = logging.getLogger(__name__)
 class PeerEvents:
     """Forwards a transport's events to a `Node`. Implements `raft.transport.Events`."""
 
-    # Set this before the transport starts. The node needs the transport, so it is created later.
+    # Must be set before the transport starts. The node depends on the transport, so it comes later.
     node: Node
 
     def on_envelopes(self, envelopes: list[Envelope]) -> None:

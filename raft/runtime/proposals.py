@@ -1,4 +1,4 @@
-"""Proposes the commands of a `Server` and the changes of its cluster, and waits for the results."""
+"""Proposes a `Server`'s commands and membership changes, and waits for their results."""
 
 import asyncio
 import random
@@ -13,7 +13,7 @@ from raft.runtime.window import Window
 from raft.transport import Transport
 
 _RETRY_SECONDS: Final = 0.05
-# Earlier releases do not know that a command can have several parts.
+# The size limit while a server may run an earlier release, which cannot reassemble parts.
 _MAX_WHOLE_BYTES: Final = 64 * 1024 * 1024
 
 
@@ -21,7 +21,7 @@ class Proposals:
     """The proposals of one running server.
 
     Invariants:
-      1. A proposal is applied once or not at all, also after retries.
+      1. A proposal is applied at most once, even if it is retried.
     """
 
     def __init__(
@@ -35,7 +35,7 @@ class Proposals:
         check_running: Callable[[], None],
         explain: Callable[[], str],
     ) -> None:
-        """`check_running` raises Stopped. `explain` returns the end of an error text."""
+        """`check_running` raises Stopped. `explain` returns a hint to append to errors."""
         self._loop = asyncio.get_running_loop()
         self._node = node
         self._state = state
@@ -45,7 +45,7 @@ class Proposals:
         self._check_running = check_running
         self._explain = explain
         self._window = Window(state, timeout_seconds, explain)
-        # Before that, a snapshot of the leader could replace the state, and its results with it.
+        # Catch up before admitting proposals, or a snapshot could make their results unknowable.
         node.read_index(self._window.open)
 
     async def propose(self, command: bytes, timeout: float | None) -> object:
@@ -71,7 +71,7 @@ class Proposals:
         return result
 
     async def change(self, propose: Callable[[bytes], None], timeout: float | None) -> None:
-        """Change the members. `propose` receives a key. This does not wait in the queue."""
+        """Submit a membership change, bypassing the queue. `propose` receives the entry's key."""
         self._check_running()
         self._window.admit(0)
         try:
@@ -80,9 +80,9 @@ class Proposals:
             self._window.leave(0, answered=True)
 
     async def require_current_release(self, check: Callable[[], None], timeout: float) -> None:
-        """Shut out earlier releases, before the first command that they would not understand.
+        """Lock out earlier releases before the first command that they would not understand.
 
-        `check` raises ProposalDropped while a server runs one. Raises the errors of `propose`.
+        `check` raises ProposalDropped while a server runs one. Raises the same errors as `propose`.
         """
 
         def propose(key: bytes) -> None:
@@ -92,12 +92,12 @@ class Proposals:
         await self.change(propose, timeout)
 
     def end(self, reason: str) -> None:
-        """End all calls, because the server has ended."""
+        """Fail all pending calls, because the server has stopped."""
         self._state.fail_all(reason)
         self._window.refuse_all(Stopped(reason))
 
     async def _propose(self, prefix: bytes, data: bytes, timeout: float | None) -> object:
-        """Propose `data` behind a key, once the window admits it."""
+        """Propose `data`, preceded by `prefix` and a key, once the window admits it."""
         size_bytes = len(data)
         seconds = self._timeout_seconds * max(1, -(-size_bytes // PART_BYTES))
         if timeout is None:
@@ -139,7 +139,7 @@ class Proposals:
     async def _submit_once(
         self, propose: Callable[[bytes], None], deadline: float, seconds: float
     ) -> object:
-        # Each attempt has its own key, because a rejection of the last one can still arrive.
+        # Each attempt has its own key, because a rejection of the previous one can still arrive.
         key = self._rng.randbytes(KEY_BYTES)
         core = self._node.core
         term, leader = core.term, core.leader

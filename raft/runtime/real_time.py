@@ -1,11 +1,11 @@
-"""The clocks of the `time` module, out of reach of freezegun and `mock.patch` in users' tests."""
+"""The `time` module's clocks, shielded from freezegun and `mock.patch` in users' tests."""
 
 from collections.abc import Callable
 from importlib.machinery import BuiltinImporter, ModuleSpec
 from importlib.util import module_from_spec
 from typing import Final
 
-# Tests patch only the instance of the module that is in `sys.modules`.
+# A private instance of the module. Tests only patch the one in `sys.modules`.
 _time: Final = module_from_spec(ModuleSpec("time", BuiltinImporter()))
 BuiltinImporter.exec_module(_time)
 

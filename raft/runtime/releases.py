@@ -1,7 +1,7 @@
-"""Remembers which release of this library each of the other servers runs.
+"""Tracks which release of this library each peer runs.
 
-A server must not write entries that another one would misunderstand, even while that server is
-down. So the release from the last handshake is kept on disk, in the name of an empty file.
+A server must not write entries that a peer would misinterpret, even while that peer is down. The
+release from the last handshake is therefore kept on disk, in the name of an empty file.
 """
 
 import logging
@@ -22,7 +22,7 @@ log = logging.getLogger(__name__)
 class Release(IntEnum):
     """The releases that differ in the entries they understand. The values are stored on disk."""
 
-    # Takes every entry for a command.
+    # Treats every entry as a command.
     FIRST = 0
     # Understands the reports of `raft.runtime.outcomes`.
     REPORTS = 1
@@ -58,7 +58,7 @@ class KnownReleases:
         if self._directories.knows(server_id):
             # It last connected before this server was upgraded.
             return Release.REPORTS
-        # A new cluster must be fully usable before the last of its founders has started.
+        # A new cluster must be fully usable before all of its initial servers have started.
         return Release.CURRENT if server_id in self._founders else Release.FIRST
 
     def remember(self, server_id: int, release: Release) -> None:

@@ -1,12 +1,12 @@
-"""What the log of a `Server` replicates: the application and the URLs of the servers.
+"""The replicated state of a `Server`: the application, and the URLs of the servers.
 
-It also finds the caller of `Server.propose` that waits for a result. A proposal is lost if the
-leader fails before it has replicated the entry. This is how a server notices it:
+This module also delivers each result to the waiting caller of `Server.propose`. A proposal is lost
+if the leader fails before replicating it, which a server detects as follows:
 
 - A proposal can only be appended in the term in which it was made.
-- Each leader begins its term with an entry of its own.
-- So when this server applies the first entry of a later term, all earlier proposals have their
-  results or are lost.
+- Each leader starts its term with an entry of its own.
+- Therefore, when this server applies the first entry of a later term, all earlier proposals have
+  either been applied or been lost.
 """
 
 import asyncio
@@ -35,37 +35,37 @@ from raft.runtime.parts import KEY_BYTES, PART_KEY, RELEASE_KEY, Parts, find_key
 from raft.runtime.state_check import STATE_KEY, StateCheck
 from raft.types import CONFIG, NORMAL, Configuration, Entry, SnapshotMeta
 
-# Follows the version of the commands in the place of a URL. Earlier releases cannot decode it, and
-# end with an error that shows this text. Otherwise they would misunderstand later entries.
+# Stored as the "URL" of the row that holds the command version. It is invalid UTF-8, so earlier
+# releases exit with an error that shows this text, instead of misinterpreting later entries.
 _LATER_RELEASE: Final = b"install the release of pyetcd that the other servers run \xff"
-# The same for release 1.1, in snapshots that follow an entry with `RELEASE_KEY`.
+# A similar marker that stops release 1.1, in snapshots taken after an entry with `RELEASE_KEY`.
 _CURRENT_RELEASE: Final = b"install the release of pyetcd that the other servers run \xfe"
-# In the place of the key in the configuration changes of `force_new_cluster`.
+# The key that marks the configuration changes written by `force_new_cluster`.
 FORCED_KEY: Final = b"raft.Server:lost"
-# Entries that are no commands begin with this, and the keys of all others are random.
+# The key prefix of the library's internal entries. The keys of commands are random.
 _OWN_KEYS: Final = b"raft.Server:"
 
 log = logging.getLogger(__name__)
 
 
 class Proposal(NamedTuple):
-    """A proposal of this server that is in flight."""
+    """One of this server's proposals in flight."""
 
     # The term in which it was made.
     term: int
     result: asyncio.Future[object]
-    # In the time of `raft.runtime.window`, and the seconds that this gave it.
+    # The deadline on the `Window.now` clock, and the timeout from which it was computed.
     deadline: float
     seconds: float
 
 
 class ReplicatedState:
-    """Applies entries, and reports the results. Implements `raft.interfaces.StateMachine`.
+    """Applies entries and delivers their results. Implements `raft.interfaces.StateMachine`.
 
     Invariants:
-      1. The application receives the commands in the order of the log, each one once.
-      2. After a command that raised an exception, nothing is applied until a majority agrees.
-      3. Nothing is applied while chunks of the state are read that could change.
+      1. The application receives each command exactly once, in log order.
+      2. After a command raises an exception, nothing is applied until a majority agrees.
+      3. Nothing is applied while a capture is reading state that could change.
     """
 
     def __init__(
@@ -80,26 +80,26 @@ class ReplicatedState:
         on_members: Callable[[], None],
         on_failure: Callable[[Exception], None],
     ) -> None:
-        """`understood` is the latest version of the commands that the application understands.
+        """`understood` is the highest command version that the application supports.
 
-        `repaired` are commands that had failed before this start, and would not fail any more.
-        `on_failure` is called if an entry that had to wait for a capture ends the server.
+        `repaired` holds the commands that failed before this start but would now succeed.
+        `on_failure` is called if an entry that was delayed by a capture raises a fatal error.
         """
         self.urls: dict[int, str] = {}
         self.removed: set[int] = set()
-        # The proposals in flight by their keys.
+        # The proposals in flight, by key.
         self.waiting: dict[bytes, Proposal] = {}
         self.repaired = repaired
-        # The version of the next commands; 0 while a server may run an earlier release.
+        # The version of new commands, or 0 while a server may be running an earlier release.
         self.version = 0
-        # The entry with which the version began; 0 if that was before the snapshot of this run.
+        # The index at which that version took effect, or 0 if it predates the initial snapshot.
         self.version_index = 0
         # Whether the log may contain commands that only `Release.CURRENT` understands.
         self.needs_current_release = False
-        # The last entry at which the cluster was restored or forced, so that the entries of another
-        # history may have had the following indexes; 0 if that has never happened.
+        # The index at which the cluster was last restored or forced, or 0 if it never was. Later
+        # indexes may also have been used by the abandoned history.
         self.recovery_index = 0
-        # The version of the commands that are applied now.
+        # The version of the commands that are currently being applied.
         self._applied_version = 0
         self._understood = understood
         self._application = application
@@ -110,29 +110,29 @@ class ReplicatedState:
         self._on_applied = on_applied
         self._on_members = on_members
         self._on_failure = on_failure
-        # Reads the state for a snapshot.
+        # The capture in progress, if any.
         self._capture: Capture | None = None
         # Why the last capture failed, or "".
         self.capture_problem = ""
-        # Committed entries that are not applied yet. Empty except after a failed command, and
+        # Committed entries that have not been applied yet. Empty except after a failed command and
         # during a capture.
         self._queue: deque[Entry] = deque()
         # Set while the queue is empty.
         self.has_advanced = asyncio.Event()
         self.has_advanced.set()
-        # The exception of the first command in the queue.
+        # The exception raised by the command at the head of the queue.
         self._failure: Exception | None = None
-        # The first entry after the snapshot with which the state began.
+        # The index of the first entry after the most recently restored snapshot.
         self._first_index = 1
 
     @property
     def is_behind(self) -> bool:
-        """Whether committed entries wait, because of a failed command or a capture."""
+        """Whether committed entries are held up by a failed command or a capture."""
         return bool(self._queue)
 
     @property
     def expected_bytes(self) -> int:
-        """The greatest size of a command that has arrived in part, or 0 without one."""
+        """An upper bound on the size of a partially received command, or 0 if there is none."""
         return MAX_COMMAND_BYTES if self._parts else 0
 
     def apply(self, entries: list[Entry]) -> None:
@@ -147,7 +147,7 @@ class ReplicatedState:
     def apply_config(self, entry: Entry, change: ConfigChange) -> bool:
         for kind, server_id in change.changes:
             if kind != REMOVE and server_id in self.removed:
-                # All servers refuse its connections, so it would be a voter that never answers.
+                # All servers reject its connections, so it would be a voter that never responds.
                 self._fail(change.context, InvalidRequest(explain_removed(server_id)))
                 return False
             if kind == REMOVE:
@@ -162,7 +162,7 @@ class ReplicatedState:
             log.info("all servers understand version %d of the commands", version)
             self.check_version()
             self._outcomes.send_all()
-            # Commands before it can still wait.
+            # Queue the entry, because earlier commands may still be waiting to be applied.
             self._queue.append(entry)
             self._advance()
         self._on_members()
@@ -170,25 +170,25 @@ class ReplicatedState:
         return True
 
     def check_version(self) -> None:
-        """Raise RaftError if the application does not understand the next commands."""
+        """Raise RaftError if the application does not support the cluster's command version."""
         if self.version > self._understood:
             raise RaftError(
                 f"this server cannot run: {explain_version(self._understood, self.version)}"
             )
 
     def configured(self, configuration: Configuration) -> None:
-        # `urls` already has the same servers.
+        # `urls` needs no update, because it already lists the same servers.
         self._outcomes.voters = self._states.voters = configuration.voters
         self._states.has_changed = True
         self._advance()
 
     @property
     def is_capturing(self) -> bool:
-        """Whether the state is being read for a snapshot, so that it must not change."""
+        """Whether the state is being read for a snapshot, and therefore must not change."""
         return self._capture is not None
 
     def capture(self) -> Iterator[bytes]:
-        """Return the state in chunks for a snapshot. The iterator raises CaptureFailed, too."""
+        """Return the state as snapshot chunks. The iterator can also raise CaptureFailed."""
         self.capture_problem = ""
         try:
             chunks = self._capture_application()
@@ -198,14 +198,14 @@ class ReplicatedState:
         parts = self._parts.capture()
         more: list[object] = [len(parts), self._check.digests, self.recovery_index]
         if not self.version and not self.recovery_index:
-            # Release 1.0 can read a snapshot without a version.
+            # Until there is a version, keep the snapshot readable by release 1.0.
             more = [len(parts)] if parts else []
         urls = encode_urls(self.urls, self.version, is_current=self.needs_current_release)
         members = urls, sorted(self.removed), *more
         return itertools.chain((pack(members),), parts, self._watch(chunks))
 
     def _capture_application(self) -> Iterator[bytes]:
-        """Return the chunks of the application. Entries wait until they cannot change any more."""
+        """Return the application's chunks, holding back entries while they could change them."""
         chunks, can_change = self._application.capture()
         if can_change:
             chunks = self._capture = Capture(chunks, self._end_capture)
@@ -244,7 +244,7 @@ class ReplicatedState:
         self.fail_all("a snapshot has replaced the state, and may include this proposal")
 
     def close(self) -> None:
-        """Leave the application alone, because another server can use it."""
+        """Stop using the application, so that another server can take it over."""
         self._queue.clear()
         self._outcomes.close()
         self._states.stop()
@@ -258,18 +258,18 @@ class ReplicatedState:
         self._fail(data, ProposalDropped(rejected.reason))
 
     def fail_all(self, reason: str) -> None:
-        """End all proposals in flight, because their results will never be known."""
+        """Fail all proposals in flight, because their results will never be known."""
         for key in list(self.waiting):
             self._fail(key, OutcomeUnknown(reason))
 
     def expire(self, now: float) -> None:
-        """End the proposals whose time is over."""
+        """Fail the proposals whose deadlines have passed."""
         for key, proposal in list(self.waiting.items()):
             if proposal.deadline <= now:
                 self._fail(key, OutcomeUnknown(f"no result in {proposal.seconds:g} s"))
 
     def _advance(self) -> None:
-        """Apply the entries in the queue, up to a command that has failed only here so far."""
+        """Apply queued entries, pausing at a failure that a majority has not confirmed yet."""
         queue = self._queue
         while queue:
             if self._capture is not None:
@@ -335,7 +335,7 @@ class ReplicatedState:
         self._on_applied()
 
     def _read(self, entry: Entry) -> bytes | None:
-        """Return the command of an entry, or None if its other parts are missing."""
+        """Return an entry's command, or None if the command is still incomplete."""
         if self._parts:
             self._parts.forget_before(entry.time)
         if not entry.data.startswith(PART_KEY):
@@ -355,7 +355,7 @@ class ReplicatedState:
         return command
 
     def _is_confirmed(self, command_index: int, failure: Exception) -> bool:
-        """Return whether most servers have failed, too. Raises RaftError if they have not."""
+        """Return whether a majority has confirmed the failure. Raises RaftError if none can."""
         have_raised = self._outcomes.have_raised(command_index)
         if have_raised is False:
             raise RaftError(
@@ -366,7 +366,7 @@ class ReplicatedState:
         return bool(have_raised)
 
     def _drop_before(self, term: int) -> None:
-        """End the lost proposals of earlier terms when a new term begins."""
+        """Fail the proposals from earlier terms, which are known to be lost."""
         for key, proposal in list(self.waiting.items()):
             if proposal.term < term:
                 self._fail(key, ProposalDropped("the leader changed"))
@@ -383,7 +383,7 @@ class ReplicatedState:
 
 
 def explain_removed(server_id: int) -> str:
-    """Explain why a server cannot be added."""
+    """Return the error message for an attempt to add a removed server."""
     return (
         f"server {server_id} was removed, and its ID cannot be used again: choose a new ID and an "
         "empty directory"
@@ -391,7 +391,7 @@ def explain_removed(server_id: int) -> str:
 
 
 def explain_version(understood: int, needed: int) -> str:
-    """Explain why a server cannot be a part of the cluster."""
+    """Return the error message for a server whose application is too old for the cluster."""
     return (
         f"its program has version {understood}, but the cluster needs version {needed}. Start the "
         "program that the other servers run"
@@ -399,7 +399,7 @@ def explain_version(understood: int, needed: int) -> str:
 
 
 def encode_urls(urls: Mapping[int, str], version: int = 0, *, is_current: bool = False) -> bytes:
-    """Encode URLs and a version of the commands as a part of a configuration change or snapshot."""
+    """Encode URLs and a command version for a configuration change or a snapshot."""
     rows = [(server_id, url.encode()) for server_id, url in urls.items()]
     if version:
         rows.append((version, _LATER_RELEASE))
@@ -409,7 +409,7 @@ def encode_urls(urls: Mapping[int, str], version: int = 0, *, is_current: bool =
 
 
 def decode_urls(data: bytes) -> tuple[dict[int, str], int]:
-    """Return the URLs and the version that `encode_urls` has encoded."""
+    """Decode the URLs and the version from the result of `encode_urls`."""
     rows = cast("tuple[tuple[int, bytes], ...]", unpack(data))
     marks = _LATER_RELEASE, _CURRENT_RELEASE
     urls = {number: url.decode() for number, url in rows if url not in marks}

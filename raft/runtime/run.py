@@ -1,4 +1,4 @@
-"""One run of a `Server`: opens its disk, and connects its parts with each other."""
+"""One run of a `Server`, which opens its storage and wires its components together."""
 
 import asyncio
 import logging
@@ -34,14 +34,14 @@ from raft.transport.handshake import Hello
 from raft.types import NORMAL
 
 _ELECTION_TICKS: Final = 10
-# The first version of the peer protocol in which servers tell their versions of the commands.
+# The first version of the peer protocol in which servers announce their command versions.
 _PROTOCOL_VERSION: Final = 3
 
 log = logging.getLogger(__name__)
 
 
 def _write_decimal_ids(record: logging.LogRecord) -> bool:
-    """Show IDs as the program has written them. Those of etcd are hexadecimal."""
+    """Log IDs in decimal, as programs specify them, instead of etcd's hexadecimal."""
     record.msg = str(record.msg).replace("%x", "%d")
     return True
 
@@ -51,12 +51,12 @@ _consensus_log.addFilter(_write_decimal_ids)
 
 
 class Repaired(RaftError):
-    """A repaired program has applied commands that must stay without effect."""
+    """Replay has applied commands that originally failed, and must therefore have no effect."""
 
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """The checked arguments of a `Server`."""
+    """The validated arguments of a `Server`."""
 
     server_id: int
     url: str
@@ -64,11 +64,11 @@ class Settings:
     address: tuple[str, int]
     # Empty for a server that joins a cluster.
     founders: Mapping[int, str]
-    # The state with which a new cluster begins.
+    # The backup from which to initialize a new cluster.
     backup: Path | None
     certificates: Certificates | None
     cluster_id: int
-    # The latest version of the commands that the application understands.
+    # The highest command version that the application supports.
     version: int
     stop_on_divergence: bool
     snapshot_entries: int
@@ -80,7 +80,7 @@ class Settings:
 
 
 class Run:
-    """The parts of a server from its start to its end. A second start creates another `Run`."""
+    """A server's components from start to stop. Each restart creates a new `Run`."""
 
     def __init__(
         self,
@@ -89,18 +89,18 @@ class Run:
         on_leader: Callable[[int], object],
         repaired: set[int],
     ) -> None:
-        """Recover the state from the disk. Raises OSError or RaftError.
+        """Recover the state from disk. Raises OSError or RaftError.
 
-        `repaired` has the commands that earlier runs have found, and receives new ones.
+        `repaired` holds the commands to skip that earlier runs found, and this run adds to it.
         """
         self._settings = settings
         self._application = application
         self._on_leader = on_leader
         self._loop = asyncio.get_running_loop()
         self.leader = 0
-        # Done when the run has ended, with the error that has ended it.
+        # Completes when the run stops, with the error that stopped it, if any.
         self.closed: asyncio.Future[None] = self._loop.create_future()
-        # The calls that wait for a read index.
+        # The `read_barrier` calls that are waiting for a read index.
         self.barriers: set[asyncio.Event] = set()
         disk, recovered = _open_disk(settings)
         try:
@@ -110,10 +110,10 @@ class Run:
             raise
 
     async def start(self) -> None:
-        """Apply the log, and take part in the cluster.
+        """Replay the log, and start participating in the cluster.
 
-        Raises OSError if the address cannot be used. Raises Repaired if commands have changed the
-        state that had failed before. Another run leaves them out.
+        Raises OSError if the address is unusable. Raises Repaired if commands that originally
+        failed have now changed the state, in which case the next run skips them.
         """
         repaired = self.state.repaired
         known = len(repaired)
@@ -138,7 +138,7 @@ class Run:
             raise
 
     def check(self) -> None:
-        """Raise Stopped if the run has ended."""
+        """Raise Stopped if the run has stopped."""
         if self.closed.done():
             raise Stopped("the server has stopped") from self.closed.exception()
         self.check_loop()
@@ -152,7 +152,7 @@ class Run:
             )
 
     def end(self) -> None:
-        """Answer all calls, because the program stops the server. Then call `close`."""
+        """Fail all pending calls, because the server is stopping. Call `close` afterwards."""
         if not self.closed.done():
             self.closed.set_result(None)
         self._end_calls("the server was stopped")
@@ -173,16 +173,16 @@ class Run:
         )
 
     async def require_current_release(self, timeout: float) -> None:
-        """Make sure that no earlier release applies later commands; see `Server.propose`."""
+        """Ensure that no earlier release applies subsequent commands; see `Server.propose`."""
         if not self.state.needs_current_release:
             await self.proposals.require_current_release(self._check_releases, timeout)
 
     def was_removed(self) -> bool:
-        """Return whether the run has ended because the cluster has removed this server."""
+        """Return whether the run stopped because this server was removed from the cluster."""
         return self.closed.done() and isinstance(self.closed.exception(), MemberRemoved)
 
     def hint(self) -> str:
-        """Return why this server reaches no majority, for error messages."""
+        """Return a suffix for error messages that explains why no quorum is reachable."""
         if not self.node.core.configuration.voters:
             return (
                 "; this server is not in `founders`, so another one must add it with `add_server`"
@@ -226,7 +226,7 @@ class Run:
         settings = self._settings
         environment, certificates = settings.environment, settings.certificates
         self._events = events = _Events(self._fail)
-        # The URLs that servers have named themselves, if the log has others.
+        # The URLs that peers have announced, where they differ from those in the log.
         self._moved: dict[int, str] = {}
         self._moving: set[asyncio.Task[None]] = set()
         self._outcomes = outcomes = Outcomes(
@@ -336,7 +336,7 @@ class Run:
         )
 
     def _check_proposal(self, kind: int, data: bytes) -> None:
-        """Refuse a command of another server that this application refuses."""
+        """Reject a forwarded proposal that the application or an older server cannot accept."""
         if kind == NORMAL and data.startswith(RELEASE_KEY):
             try:
                 self._check_releases()
@@ -346,7 +346,7 @@ class Run:
             self._application.check(data[KEY_BYTES:])
 
     def _find_older(self, release: Release) -> list[int]:
-        """Return the servers that may run a release before this one."""
+        """Return the servers that may be running a release older than `release`."""
         others = self.state.urls.keys() - {self._settings.server_id}
         return sorted(it for it in others if self._releases.find(it) < release)
 
@@ -358,13 +358,13 @@ class Run:
             )
 
     def _report(self, data: bytes) -> None:
-        """Propose a report of `Outcomes`, unless a server would take it for a command."""
+        """Propose an outcome report, unless a server would mistake it for a command."""
         is_known = self.state.version or self._outcomes.has_reports
         if is_known or not self._find_older(Release.REPORTS):
             self._try_to_propose(data)
 
     def _propose_check(self, data: bytes) -> None:
-        # Without a version, a server may run release 1.0, which would take it for a command.
+        # Until there is a version, a server may run release 1.0 and mistake this for a command.
         if self.state.version:
             self._try_to_propose(data)
 
@@ -383,7 +383,7 @@ class Run:
             self._ask_for_check()
 
     def _learn_about(self, hello: Hello) -> str:
-        """Remember the release and URL of a server. Returns "", because this is no objection."""
+        """Record a peer's release and URL. Always returns "", which accepts the connection."""
         if (release := find_release(hello)) is not None:
             self._releases.remember(hello.sender, release)
         known = self.state.urls.get(hello.sender)
@@ -397,7 +397,7 @@ class Run:
         return ""
 
     def _store_moved(self) -> None:
-        """As the leader, put the URLs of servers that have moved into the log."""
+        """If this server is the leader, record the new URLs of relocated servers in the log."""
         if self.node.core.role == "leader":
             for server_id, url in self._moved.items():
                 if self.state.urls.get(server_id, url) != url:
@@ -408,7 +408,7 @@ class Run:
     def _on_members(self) -> None:
         for server_id, url in self.state.urls.items():
             if server_id != self._settings.server_id:
-                # If a server has moved, it can be at the URL that it or the program has named.
+                # A server that has moved may be at the URL it announced, or the one in `founders`.
                 others = self._moved.get(server_id), self._settings.founders.get(server_id)
                 self.transport.add_peer(server_id, [*dict.fromkeys([url, *filter(None, others)])])
         self.transport.mark_removed(self.state.removed)
@@ -425,7 +425,7 @@ class Run:
     def _set_leader(self, leader: int) -> None:
         if leader != self.leader:
             self.leader = leader
-            # Later, because an exception here would end the server.
+            # Deferred, so that an exception in the user's callback cannot stop the server.
             self._loop.call_soon(self._on_leader, leader)
 
     def _fail_from_thread(self, error: BaseException) -> None:
@@ -452,10 +452,10 @@ class Run:
 
 
 class _Events(PeerEvents):
-    """Ends the server when the cluster refuses it for good."""
+    """Stops the server when the cluster rejects it permanently."""
 
     def __init__(self, fail: Callable[[BaseException], None]) -> None:
-        # Why another server refuses this one, or "".
+        # Why a peer rejects this server, or "".
         self.refusal = ""
         self._fail = fail
 
@@ -466,8 +466,8 @@ class _Events(PeerEvents):
     def on_rejected(self, peer_id: int, error: PeerRejected) -> None:
         super().on_rejected(peer_id, error)
         self.refusal = str(error)
-        # A server that has lost its directory must not found another cluster. If it is a part of
-        # one, that cluster may be the one to keep.
+        # A server that has lost its directory must not bootstrap a second cluster. If it has
+        # already committed entries in one, it keeps running, since that may be the right cluster.
         if isinstance(error, MemberRemoved) or (
             LOST in self.refusal and self.node.core.log.commit_index <= 1
         ):
@@ -493,11 +493,11 @@ def _open_disk(settings: Settings) -> tuple[DiskStorage, Recovered]:
                 f"{config.directory} has a state that did not begin with a backup: use an empty "
                 "directory, or omit `backup`"
             )
-        # The directory is also empty if the first start has crashed here.
+        # The log is also empty if the first start crashed at this point.
         if not settings.founders or recovered != Recovered(recovered.metadata):
             return disk, recovered
         if settings.backup is None:
-            # Without a version, earlier releases can found the cluster, too.
+            # Omit version 1, so that earlier releases can take part in the bootstrap.
             version = settings.version if settings.version > 1 else 0
             context = bytes(KEY_BYTES) + encode_urls(settings.founders, version)
             founded = bootstrap(disk, settings.founders, context)

@@ -1,17 +1,8 @@
-"""Runs a server with its own disk and network, and returns the result of each proposal.
+"""A complete Raft server with its own storage and transport, which returns each proposal's result.
 
-`Server` is the way to use `raft` as a library. docs/raft-library.md is its manual. Programs with
-thousands of requests at once use `Node`, `DiskStorage` and `Transport` directly, as pyetcd does,
-because `Server` creates a future for each proposal.
-
-- `run` opens the disk at each start, and connects the parts below.
-- `application` calls the state machine of the user. `replicated_state` applies the log to it.
-- `versions` lets a program change while its servers run. `releases` does so for this library.
-- `outcomes`, `consistency_check` and `state_check` notice that the servers differ.
-- `members` adds and removes servers. `server_snapshots` saves snapshots, and `backup` copies them.
-- `proposals` sends commands to the leader and waits for their results. `window` limits how many are
-  in flight, and `parts` divides large ones.
-- `urls` and `tls` check what a program passes. `blocking` calls a `Server` from other threads.
+`Server` is the main entry point to `raft` as a library; see docs/raft-library.md. It creates a
+future for each proposal, so programs with thousands of concurrent requests use `Node`,
+`DiskStorage` and `Transport` directly, as pyetcd does.
 """
 
 import asyncio
@@ -38,7 +29,7 @@ from raft.transport.addresses import parse_url
 
 _LOOK_SECONDS: Final = 0.01
 _SHORTEST_SECONDS: Final = 0.001
-# More would fill a small disk for no use.
+# How many old logs and snapshots to keep. More would only fill up a small disk.
 _OLD_FILES: Final = 2
 _LAST_VERSION: Final = 2**32
 
@@ -106,7 +97,7 @@ class Server(Generic[R]):
 
         Raises InvalidRequest, a subclass of ValueError, if an argument is invalid.
         """
-        # Not `<`, because of NaN.
+        # Negated so that NaN is rejected too.
         if not (heartbeat_seconds >= _SHORTEST_SECONDS and timeout_seconds >= _SHORTEST_SECONDS):
             raise InvalidRequest("heartbeat_seconds and timeout_seconds must be at least 0.001")
         check_id(cluster_id, "cluster")
@@ -149,10 +140,10 @@ class Server(Generic[R]):
             environment=environment,
         )
         self._on_leader = on_leader or (lambda _: None)
-        # The last run; None before the first start, and after one that has failed.
+        # The latest run, or None before the first start and after a failed one.
         self._run: Run | None = None
         self._is_stopped = True
-        # Closes the parts of the last run.
+        # The task that shuts down the latest run.
         self._stopping: asyncio.Task[None] | None = None
 
     async def __aenter__(self) -> Self:
@@ -176,7 +167,7 @@ class Server(Generic[R]):
             await self._wait_for_killed_process()
         if not self._is_stopped:
             raise InvalidRequest(f"server {self.server_id} is already running: stop it first")
-        # Commands that had failed, and would not fail with the present program.
+        # Commands that originally failed, but would succeed with the current program.
         repaired: set[int] = set()
         while not await self._try_to_start(repaired):
             log.warning(
@@ -185,7 +176,7 @@ class Server(Generic[R]):
             )
 
     async def _try_to_start(self, repaired: set[int]) -> bool:
-        """Return False if more repaired commands were found, so that the start must be repeated."""
+        """Start a run. Return False if it found more repaired commands and must be retried."""
         self._application.begin()
         self._is_stopped = False
         try:
@@ -213,7 +204,7 @@ class Server(Generic[R]):
             run.end()
             self._stopping = asyncio.create_task(run.close())
         if self._stopping is not None and not self._stopping.done():
-            # A cancelled call must not leave open files behind.
+            # Shielded, so that cancelling this call does not leave files open.
             await asyncio.shield(self._stopping)
 
     async def wait_closed(self) -> None:
@@ -327,7 +318,7 @@ class Server(Generic[R]):
         try:
             await run.members.remove(check_id(server_id), timeout)
         except (OutcomeUnknown, Stopped):
-            # The others can tell this server that it was removed before it has applied the change.
+            # Peers can report the removal to this server before it has applied the change itself.
             if server_id != self.server_id or not run.was_removed():
                 raise
 
@@ -365,14 +356,14 @@ class Server(Generic[R]):
         return index
 
     def _find_run(self) -> Run:
-        """Return the present run. Raises Stopped."""
+        """Return the current run. Raises Stopped."""
         if self._run is None:
             raise Stopped("the server was not started: call `start`, or use `async with`")
         self._run.check()
         return self._run
 
     async def _wait_for_killed_process(self) -> None:
-        """Wait for the last write of an earlier process, which still locks the directory."""
+        """Wait while a killed process, still finishing its last write, locks the directory."""
         loop = asyncio.get_running_loop()
         last_try = loop.time() + self._settings.timeout_seconds
         while is_locked_by_killed_process(self._settings.storage):

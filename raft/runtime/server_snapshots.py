@@ -15,12 +15,12 @@ log = logging.getLogger(__name__)
 
 
 class ServerSnapshots(SnapshotPolicy):
-    """Saves a snapshot after some entries or bytes, and when the program asks for one."""
+    """Saves a snapshot after a number of entries or bytes, and on request."""
 
     def __init__(
         self, node: Node, state: ReplicatedState, *, max_entries: int, max_bytes: int
     ) -> None:
-        """The limits are those of the log after the last snapshot."""
+        """The limits apply to the part of the log that follows the last snapshot."""
         super().__init__(node)
         self._state = state
         self._max_entries = max_entries
@@ -30,14 +30,14 @@ class ServerSnapshots(SnapshotPolicy):
         core = self._node.core
         entries = core.applied_index - core.snapshot_index
         size_bytes = core.log.size_since(core.snapshot_index)
-        # While a large command arrives, a snapshot would contain its parts.
+        # Avoid a snapshot while a large command is arriving, since it would include the parts.
         expected_bytes = self._state.expected_bytes
         return size_bytes >= self._max_bytes + expected_bytes or (
             entries >= self._max_entries and not expected_bytes
         )
 
     def can_save(self) -> bool:
-        # The state is still being read after the disk had no room for the last snapshot.
+        # A capture can still be running after its snapshot was abandoned on a full disk.
         return not (self._state.is_behind or self._state.is_capturing)
 
     def on_given_up(self) -> None:
@@ -47,7 +47,7 @@ class ServerSnapshots(SnapshotPolicy):
             log.error("server %d saved no snapshot, so its log grows: %s", server_id, problem)
 
     async def save(self) -> int:
-        """See `Server.save_snapshot`. Call it while the server runs."""
+        """See `Server.save_snapshot`. The server must be running."""
         core = self._node.core
         wanted_index = core.applied_index
         problems: list[str] = []
@@ -61,7 +61,7 @@ class ServerSnapshots(SnapshotPolicy):
             if problems:
                 raise RaftError(f"no snapshot was saved: {problems[0]}")
         if self._state.version > 1 and not self._is_stopped:
-            # A program may now drop its code for earlier versions, so a server that lacks their
-            # commands must receive the snapshot instead. Later entries stay for slow followers.
+            # The program may now drop its support for earlier versions, so lagging servers must
+            # receive the snapshot instead of the old commands. Later entries are kept for them.
             core.compact(min(self._state.version_index, core.snapshot_index))
         return core.snapshot_index

@@ -1,4 +1,4 @@
-"""Decides when a server saves a snapshot. Each kind of server has its own limit for the log."""
+"""Decides when a server saves a snapshot. Subclasses define how long the log may grow."""
 
 import asyncio
 from abc import ABC, abstractmethod
@@ -8,7 +8,7 @@ from typing import Final, Protocol
 from raft.consensus.core import Core
 from raft.errors import CaptureFailed
 
-# How often a full disk is looked at, and how long the next try waits after a failure.
+# The interval of the periodic check, and the delay before retrying a failed snapshot.
 RETRY_SECONDS: Final = 5.0
 
 
@@ -17,7 +17,7 @@ class SnapshotNode(Protocol):
 
     @property
     def core(self) -> Core:
-        """Raft's state. Only read it."""
+        """Raft's state, which callers must not modify."""
 
     def save_snapshot(self, given_up: Callable[[], None]) -> bool:
         """See `Node.save_snapshot`."""
@@ -29,8 +29,7 @@ class SnapshotPolicy(ABC):
     def __init__(self, node: SnapshotNode) -> None:
         self._loop = asyncio.get_running_loop()
         self._node = node
-        # No try before this time, because to capture the state again and again would delay the
-        # commands.
+        # The earliest time for a retry. Capturing the state over and over would delay commands.
         self._next_try = 0.0
         self._timer: asyncio.TimerHandle | None = None
         self._is_stopped = False
@@ -53,7 +52,7 @@ class SnapshotPolicy(ABC):
 
     def on_applied(self) -> None:
         """Start a snapshot if one is due."""
-        # Later, because `core.applied_index` changes after this call.
+        # Deferred, because `core.applied_index` is only updated after this call.
         self._loop.call_soon(self._save_if_due)
 
     def on_given_up(self) -> None:
@@ -74,7 +73,7 @@ class SnapshotPolicy(ABC):
         core = self._node.core
         if self._is_stopped or self._loop.time() < self._next_try or not self.can_save():
             return
-        # A snapshot makes room, and replaces entries that a full disk or the memory lacks.
+        # A snapshot frees disk space, and replaces entries missing from the disk or from memory.
         is_needed = core.disk_full or core.log.has_gap or core.needs_snapshot
         if self.is_log_long() or (is_needed and core.applied_index > core.snapshot_index):
             try:

@@ -1,13 +1,13 @@
-"""Periodically compares the whole states of all servers, with or without a vote.
+"""Periodically compares the whole states of all servers, including learners.
 
-1. The leader proposes a question. So does a server that has started, and any server if the leader
-   runs a release that does not ask.
+1. The leader proposes a question entry. So does a server that has just started, and any server if
+   the leader's release does not.
 2. Each server captures its state at that entry, and computes its digests in a thread.
-3. The answers are entries too, so all servers see them, and log an error if they differ.
+3. The answers are also log entries, so all servers see them, and log an error if they differ.
 
-`capture` is opaque, and may include something that legitimately differs, such as a timestamp. So a
-server that differs from the majority stops only on a second sign: the results of `apply` differ
-too, or the program has asked for it with `stop_on_divergence`.
+`capture` is opaque, and may include data that legitimately differs, such as a timestamp. A server
+that differs from the majority therefore stops only if the results of `apply` differ too, or if
+`stop_on_divergence` is set.
 
 Comparisons begin once all initial servers have connected. They run at startup, every ten seconds
 while commands arrive, and every minute otherwise. A restarted server also compares its replayed
@@ -35,14 +35,14 @@ from raft.runtime.consistency_check import (
 from raft.runtime.state_digest import StateDigester, StateDigests
 from raft.types import Entry
 
-# To release 1.1, an entry with this prefix is the answer of server 0 to question -1, with the rest
-# as its digests. It ignores that answer, so it can run beside this release and read its log.
+# Release 1.1 parses an entry with this prefix as server 0's answer to question -1 and ignores it,
+# so it can run alongside this release and read its log.
 STATE_KEY: Final = CHECK_KEY + pack((-1, False, 0, 0, None))[:-1]
 _QUESTION: Final = STATE_KEY + pack(None)
 _PAUSE_SECONDS: Final = 10
-# Without commands, only a bug outside `apply` or faulty memory can change a state.
+# An idle cluster is checked less often: only a bug outside `apply` or bad memory can change it.
 _IDLE_PAUSES: Final = 6
-# The pause is at least this many times as long as the last check, which limits the cost to 2%.
+# The interval is at least this multiple of the last check's duration, which caps the cost at 2%.
 _PAUSE_PER_SECOND: Final = 50
 _POLL_SECONDS: Final = 1
 # Chunks are read in the event loop, in batches of this size.
@@ -63,7 +63,7 @@ class _Answer(NamedTuple):
 
 
 class StateCheck:
-    """Asks and answers the questions, and compares the answers to the latest ones."""
+    """Proposes questions and answers, and compares the answers to the latest questions."""
 
     def __init__(
         self,
@@ -75,10 +75,10 @@ class StateCheck:
         propose: Callable[[bytes], None],
         is_leader: Callable[[], bool],
     ) -> None:
-        """`recovered` is the log at the start. `propose` may lose an entry."""
-        # The servers whose majority decides which state is right.
+        """`recovered` is the log that was read at startup. `propose` may drop entries."""
+        # The servers whose majority decides which state is correct.
         self.voters: tuple[int, ...] = ()
-        # Whether a command or a change of the servers was applied since the last question.
+        # Whether a command or a membership change was applied since the last question.
         self.has_changed = False
         self._server_id = server_id
         self._version = version
@@ -88,13 +88,13 @@ class StateCheck:
         self._loop = asyncio.get_running_loop()
         self._last_recovered = recovered[-1].index if recovered else 0
         self._latest_question = 0
-        # The time of the last question since the start; None before the first one.
+        # The time of the last question, or None if there has been none since startup.
         self._asked_at: float | None = None
         self._pause_seconds: float = _PAUSE_SECONDS
         # The answers in the log to the last two questions, by question and server.
         self._answers: dict[int, dict[int, _Answer]] = {}
-        # The servers that took part in a comparison that found a difference, and in none since. One
-        # that has stopped is still wrong, so it is forgotten only when the cluster has moved on.
+        # Servers whose latest comparison found a difference. A server that has stopped is still
+        # wrong, so it is cleared only after the cluster's state has changed.
         self._suspects: set[int] = set()
         self._own: _Answer | None = None
         self._task: asyncio.Task[None] | None = None
@@ -108,11 +108,11 @@ class StateCheck:
         return bool(self._suspects) or any(map(_contents_differ, self._answers.values()))
 
     def start(self) -> None:
-        """Begin to ask periodically."""
+        """Start the periodic comparisons."""
         self._timer = self._loop.call_later(_POLL_SECONDS, self._poll)
 
     def stop(self) -> None:
-        """Neither ask nor answer any more."""
+        """Stop asking and answering questions."""
         for pending in (self._timer, self._task):
             if pending is not None:
                 pending.cancel()
@@ -122,7 +122,7 @@ class StateCheck:
         self._propose(_QUESTION)
 
     def look_ahead(self, entries: Iterable[Entry]) -> None:
-        """Note the questions among entries that will be applied, so as to answer only the last."""
+        """Scan upcoming entries for questions, so that only the last one is answered."""
         for entry in entries:
             if entry.data == _QUESTION:
                 self._latest_question = max(self._latest_question, entry.index)
@@ -216,7 +216,7 @@ class StateCheck:
         # Wait until this server's answer is in the log, so that the others notice it too.
         if own is None or answers.get(self._server_id) != own:
             return
-        # The voters that differ from this server in the same way, by the first digest to show it.
+        # Group the voters that differ from this server by the first digest that shows it.
         groups: dict[tuple[int, int | None], list[_Answer]] = {}
         for it in answers.values():
             if it.server_id in self.voters and it.state.differs(own.state):
@@ -240,7 +240,7 @@ class StateCheck:
         )
 
     def _compare_with_earlier_run(self) -> None:
-        """Notice a changed program also if all servers were restarted with it at the same time."""
+        """Detect a changed program, even if all servers were restarted with it at once."""
         own = self._own
         earlier = own and self._answers.get(own.question, {}).get(self._server_id)
         if own and earlier and earlier.state.differs(own.state):

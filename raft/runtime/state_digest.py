@@ -1,8 +1,8 @@
 """Computes digests of a captured state that do not depend on how the state was serialized.
 
-Equal states can have different bytes: sets iterate in a different order in each process, a pickle
-depends on which objects are shared, and gzip stores the time. So chunks in a common format are
-decompressed and decoded, and the digests cover their values. Other chunks count as plain bytes.
+Equal states can serialize to different bytes: sets iterate in a different order in each process, a
+pickle depends on which objects are shared, and gzip stores a timestamp. Chunks in a common format
+are therefore decompressed and decoded before hashing. Other chunks are treated as raw bytes.
 
 Servers of release 1.2 compare `ordered`, `flat_sum` and `byte_sum`, so these must not change.
 """
@@ -25,14 +25,14 @@ from raft.runtime.state_records import RecordDigester
 _MAX_DEPTH: Final = 100
 _PRIME: Final = 2**61 - 1
 _ADLER_PRIME: Final = 65521
-# Each one substitutes the bytes, so that equal sums of different bytes are unlikely.
+# Substitution tables, which make it unlikely that different bytes have the same sum.
 _TABLES: Final = [bytes(zlib.crc32(bytes([it]), key) & 0xFF for it in range(256)) for key in (0, 1)]
 
 
 class StateDigests(NamedTuple):
     """The digests of one state. A server of release 1.2 has only the first three."""
 
-    # Ignores only the order of sets and of the keys of dictionaries.
+    # Ignores only the order of set elements and dictionary keys.
     ordered: int
     # Covers all values, but neither their order nor which record they belong to.
     flat_sum: int
@@ -62,7 +62,7 @@ class ByteSum:
 
     def add(self, data: bytes) -> None:
         for at, table in enumerate(_TABLES):
-            # The lower half is the remainder of the sum of all bytes.
+            # The low 16 bits of Adler-32 are the sum of all bytes, modulo _ADLER_PRIME.
             self._sums[at] += zlib.adler32(data.translate(table), 0) & 0xFFFF
 
     @property
@@ -72,14 +72,14 @@ class ByteSum:
 
 
 class StateDigester:
-    """Receives the chunks of one state in their order."""
+    """Computes the `StateDigests` of one state from its chunks, which must arrive in order."""
 
     def __init__(self) -> None:
         self._ordered = 0
         self._flat_sum = 0
         self._records = RecordDigester()
         self._all_bytes = ByteSum()
-        # The chunks that cannot be decoded one by one. They may be pieces of one document.
+        # Chunks that cannot be decoded individually, but may be pieces of one document.
         self._pieces: list[bytes] = []
         self._piece_bytes = 0
         self._piece_sum = ByteSum()
@@ -106,14 +106,14 @@ class StateDigester:
         return StateDigests(self._ordered, self._flat_sum, byte_sum, *self._records.finish())
 
     def _decode(self, chunk: bytes) -> bool:
-        """Include the values of a chunk, or return False if its format is unknown."""
+        """Add a chunk's values to the digests, or return False if its format is unknown."""
         if len(chunk) > MAX_DECODED_BYTES:
             return False
         data = decompress(chunk)
         try:
             value = parse(data)
             self._include(*_digest(value, _MAX_DEPTH, {}))
-        except Exception:  # Parsers of arbitrary bytes raise many kinds.
+        except Exception:  # Parsers raise all kinds of errors on arbitrary input.
             if data is chunk:
                 return False
             plain = ByteSum()

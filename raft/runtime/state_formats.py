@@ -1,6 +1,6 @@
 """Decodes the chunks of a captured state, so that their values can be compared.
 
-A chunk may be a value that a user has stored, so decoding runs no code, and its cost is bounded.
+A chunk may contain untrusted data, so decoding never executes code, and its cost is bounded.
 """
 
 import json
@@ -19,7 +19,7 @@ _MSGPACK_CONTAINERS: Final = frozenset((*range(0x80, 0xA0), *range(0xDC, 0xE0)))
 
 
 def decompress(chunk: bytes) -> bytes:
-    """Return the data in a compressed chunk, or else the chunk itself."""
+    """Decompress a chunk, or return it unchanged if that is not possible."""
     try:
         decompressor = _decompressor_for(chunk)
         if decompressor is None:
@@ -31,7 +31,7 @@ def decompress(chunk: bytes) -> bytes:
 
 
 def _decompressor_for(chunk: bytes) -> Any:
-    """Return None for an unknown format. Raises ImportError, as Python may lack bz2 and lzma."""
+    """Return a decompressor, or None if none fits. Raises ImportError without bz2 or lzma."""
     if chunk.startswith((b"\x1f\x8b", b"\x78\x01", b"\x78\x5e", b"\x78\x9c", b"\x78\xda")):
         return zlib.decompressobj(zlib.MAX_WBITS | 32)  # gzip or zlib
     if chunk.startswith(b"BZh"):
@@ -52,7 +52,7 @@ def parse(data: bytes) -> object:
     if data.startswith(b"\x80") and data.endswith(b"."):
         return _read_pickle(data)
     if data and data[0] in _MSGPACK_CONTAINERS:
-        # Check the lengths first, because unpacking allocates what they claim.
+        # Validate the declared lengths first, because unpacking allocates memory based on them.
         unpacker = msgpack.Unpacker()
         unpacker.feed(data)
         unpacker.skip()
@@ -72,7 +72,7 @@ class Node:
 
 
 def _read_pickle(data: bytes) -> object:
-    """Return the structure of a pickle without creating its objects, as `pickle.loads` would."""
+    """Parse a pickle's structure without instantiating its objects, unlike `pickle.loads`."""
     stack: list[Any] = []
     marks: list[int] = []
     memo: dict[object, object] = {}
@@ -109,9 +109,9 @@ def _read_pickle(data: bytes) -> object:
 
 
 def contents(value: object) -> tuple[Sequence[object], Collection[tuple[object, object]]]:
-    """Return the items of a decoded collection, and its keys with their values.
+    """Return the items and the key-value pairs of a decoded collection.
 
-    The keys of an object are its class, its attributes, and the positions of its arguments.
+    For an object, the keys are its class, its attribute names and the positions of its arguments.
     """
     if isinstance(value, dict):
         return (), value.items()
@@ -133,7 +133,7 @@ def hash_value(value: object) -> int:
 
 
 def is_worth_caching(value: object) -> bool:
-    """Return whether a value is slow to digest, and a pickle may share it many times."""
+    """Return whether a value is expensive to hash and may be shared many times in a pickle."""
     if isinstance(value, (str, bytes)):
         return len(value) > _SHORT_LENGTH
     return (

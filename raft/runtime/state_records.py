@@ -1,12 +1,12 @@
-"""Computes digests that tell which value belongs to which key or record, but ignore order.
+"""Computes digests that ignore order, but reflect which key or record each value belongs to.
 
-Each item of a collection is hashed before the items are summed. The chunks are summed without
-hashing, because they may be batches of a set that each server divides differently. If several
-chunks have the same fields, they count as records too.
+Each item of a collection is hashed before the items are summed. Chunks are summed without hashing,
+because they may be batches of a set that each server divides differently. If several chunks have
+the same fields, they are treated as records too.
 
-Some differences may be harmless: "12" and "21" can be a joined set, and `[1, ["a"]]` can be a
-worker with its jobs or the first batch of a set. They change `content`, so they are reported, but
-they also change `ambiguous`, which keeps the server running.
+Some differences may be harmless: "12" and "21" could be the same set joined in two orders, and `[1,
+["a"]]` could be a worker with its jobs or the first batch of a set. Such differences change
+`content`, so they are reported, but they also change `ambiguous`, which keeps the server running.
 """
 
 import re
@@ -15,10 +15,10 @@ from typing import Final
 from raft.runtime.state_formats import Node, contents, hash_value, is_worth_caching
 
 _PRIME: Final = 2**61 - 1
-# A chunk or a line with more items or keys is a batch, not a record.
+# A chunk or line with more items or keys than this is treated as a batch rather than a record.
 _MAX_ITEMS: Final = 8
 _MAX_KEYS: Final = 100
-# A batch may be below this many keys, as in {"users": {"admins": batch}}.
+# A batch may be nested under up to this many keys, as in {"users": {"admins": batch}}.
 _BATCH_DEPTH: Final = 3
 _COLLECTIONS: Final = (dict, list, tuple, Node)
 # In an unknown format, a line or bracket is a record, and `a`, `a=1` or `'a': 1` is a field.
@@ -27,15 +27,15 @@ _FIELD: Final = re.compile(rb"[^\s,;|(\[{]+(?:(?<=:) [^\s,;|(\[{]+)?")
 
 
 class RecordDigester:
-    """Receives the chunks of one state, in any order."""
+    """Computes the record digests of one state from its chunks, which may arrive in any order."""
 
     def __init__(self) -> None:
         self._content = self._ambiguous = self._chunks = 0
-        # Changes if values move between chunks that may be batches.
+        # A digest that changes when values move between chunks that may be batches.
         self._division = 0
-        # The number of chunks with the same keys or field types, and their digest as records.
+        # By shape (keys or field types): the number of chunks, and their digest as records.
         self._shapes: dict[int, tuple[int, int]] = {}
-        # By `id` and depth, because a pickle can share a value many times.
+        # Digests cached by `id` and depth, because a pickle can share a value many times.
         self._known: dict[tuple[int, int], tuple[int, int, int]] = {}
 
     def add(self, chunk: object) -> None:
@@ -110,6 +110,6 @@ class RecordDigester:
 
 
 def _mix(digest: int) -> int:
-    """Hash a digest, so that a sum of the results still tells which values were together."""
+    """Scramble a digest, so that sums of the results still reflect how values were grouped."""
     mixed = (digest + 1) * 0x9E3779B97F4A7C15 % _PRIME
     return (mixed ^ mixed >> 29) ** 3 % _PRIME

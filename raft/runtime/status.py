@@ -9,13 +9,13 @@ class PeerStatus:
     """One server's view of another server in the cluster."""
 
     url: str
-    # Whether it counts in a majority. A server that joins does not, until it has the state.
+    # Whether it counts towards the quorum. A joining server does not until it has caught up.
     votes: bool
     # Whether messages reach it. True for the server itself.
     is_connected: bool
-    # The last entry that it has on its disk; None on servers that do not lead.
+    # The index of its last durable entry. For other servers, only the leader knows it; else None.
     last_index: int | None
-    # The `version` of its program; 0 if it has not connected, or runs an earlier release.
+    # Its application `version`; 0 if it has not connected or runs an earlier release.
     version: int = 0
 
 
@@ -25,11 +25,11 @@ class ServerStatus:
 
     role: str  # "follower", "pre_candidate", "candidate" or "leader"
     term: int
-    leader: int  # 0 if this server knows of none
+    leader: int  # 0 if no leader is known
     last_index: int
     commit_index: int
     applied_index: int
-    snapshot_index: int  # the last entry in the newest snapshot; 0 without one
+    snapshot_index: int  # the last index in the newest snapshot, or 0 if there is none
     servers: Mapping[int, PeerStatus]
     # Whether the latest periodic comparisons have found that the states of the servers differ.
     states_differ: bool = False

@@ -16,21 +16,21 @@ class TLS(NamedTuple):
     """
 
     certificate: str | os.PathLike[str]
-    # Without a passphrase.
+    # The private key, which must not have a passphrase.
     key: str | os.PathLike[str]
-    # The certificate of the authority that has signed those of all servers.
+    # The certificate of the CA that signed all servers' certificates.
     authority: str | os.PathLike[str]
 
 
 class Certificates:
-    """The contexts for incoming and outgoing connections."""
+    """The TLS contexts for incoming and outgoing connections."""
 
     def __init__(self, files: TLS) -> None:
         """Raises InvalidRequest if a file is missing or unusable."""
         self._files = files
         self._read_at: list[int] = []
         self._load()
-        # The program may change its working directory before the files change.
+        # Use absolute paths, because the working directory may change before a reload.
         self._files = TLS(*map(os.path.abspath, files))
         self.server = _Server(ssl.PROTOCOL_TLS_SERVER)
         self.server.newest = self
@@ -46,12 +46,12 @@ class Certificates:
         return self._incoming
 
     def _refresh(self) -> None:
-        """Read the files again if they have changed. Keep the old ones if the new are unusable."""
+        """Reload the files if they have changed, keeping the old contexts if that fails."""
         try:
             if self._states() != self._read_at:
                 self._load()
         except (OSError, InvalidRequest):
-            pass  # The files may be incomplete only for a moment.
+            pass  # The files may be in the middle of being replaced.
 
     def _load(self) -> None:
         read_at = self._states()
@@ -80,7 +80,7 @@ def _make_context(files: TLS, protocol: int) -> ssl.SSLContext:
     context = ssl.SSLContext(protocol)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.verify_mode = ssl.CERT_REQUIRED
-    # A resumed session would not verify the certificate of the other side again.
+    # A resumed session would skip verification of the peer's certificate.
     context.options |= ssl.OP_NO_TICKET
     if protocol == ssl.PROTOCOL_TLS_SERVER:
         context.num_tickets = 0

@@ -1,4 +1,4 @@
-"""Checks the URLs and IDs that a program passes to a `Server`."""
+"""Validates the URLs and IDs that a program passes to a `Server`."""
 
 import logging
 from collections.abc import Mapping
@@ -15,7 +15,7 @@ log = logging.getLogger(__name__)
 
 
 def check_id(value: int, owner: str = "server") -> int:
-    """Return the ID. Raises InvalidRequest if no server or cluster can have it."""
+    """Return a server or cluster ID, or raise InvalidRequest if it is invalid."""
     # `isinstance` would accept True.
     if type(value) is not int or not 1 <= value <= _MAX_ID:
         raise InvalidRequest(f"{value!r} is not a valid {owner} ID: use a positive integer")
@@ -23,7 +23,7 @@ def check_id(value: int, owner: str = "server") -> int:
 
 
 def check_url(url: str, *, is_secure: bool) -> str:
-    """Return the URL without blanks around it. Raises InvalidRequest if it cannot be used."""
+    """Return the URL without surrounding whitespace. Raises InvalidRequest if it is unusable."""
     url = url.strip()
     example = f"{'https' if is_secure else 'http'}://10.0.0.1:7001"
     try:
@@ -40,7 +40,7 @@ def check_url(url: str, *, is_secure: bool) -> str:
 
 
 def check_listen(listen: str) -> tuple[str, int]:
-    """Return host and port of an address like "0.0.0.0:7001". Raises InvalidRequest."""
+    """Parse an address such as "0.0.0.0:7001" into host and port. Raises InvalidRequest."""
     try:
         host, port, _ = parse_url(f"http://{listen.strip()}".replace("//:", "//0.0.0.0:"))
     except ValueError:
@@ -53,7 +53,7 @@ def check_listen(listen: str) -> tuple[str, int]:
 def check_founders(
     server_id: int, url: str, founders: Mapping[int, str], *, is_secure: bool
 ) -> dict[int, str]:
-    """Return the founders with checked URLs. Raises InvalidRequest."""
+    """Return `founders` with its IDs and URLs validated. Raises InvalidRequest."""
     if not isinstance(founders, Mapping):
         raise InvalidRequest(f"founders must be a dict of IDs and URLs, not {founders!r:.80}")
     checked = {

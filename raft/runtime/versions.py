@@ -1,12 +1,12 @@
-"""Raises the version of the commands when all servers of a cluster understand a later one.
+"""Raises the cluster's command version once all servers support a higher one.
 
-`Server(..., version=2)` says which commands a program understands, and the servers tell it to each
-other. The leader puts the lowest of these versions into the log. So each command has the same
-`Context.version` on all servers, also when they apply it again after a restart.
+`Server(..., version=2)` declares which commands a program supports, and servers announce this to
+each other. The leader records the lowest of these versions in the log, so each command has the same
+`Context.version` on all servers, even when it is replayed after a restart.
 
-Before the first of these entries, version 0 means that a server may run an earlier release. Until
-then, this release proposes nothing that earlier ones would misunderstand. Afterwards they are
-refused.
+Before the first such entry, the version is 0, which means that a server may be running an earlier
+release. Until then, this release proposes nothing that earlier ones would misinterpret. Afterwards,
+their connections are rejected.
 """
 
 import asyncio
@@ -19,12 +19,12 @@ from raft.runtime.parts import KEY_BYTES
 from raft.runtime.replicated_state import ReplicatedState, encode_urls
 from raft.transport import Transport
 
-# Another change of the configuration may be in progress.
+# The proposal is retried, because another configuration change may be in progress.
 _RETRY_SECONDS: Final = 0.1
 
 
 class Versions:
-    """The versions that the servers understand, as one of them knows it."""
+    """Raises the cluster's version on the leader, based on the versions that peers announce."""
 
     def __init__(
         self, node: Node, state: ReplicatedState, transport: Transport, own_version: int
@@ -36,14 +36,14 @@ class Versions:
         self._timer: asyncio.TimerHandle | None = None
 
     def look(self) -> None:
-        """As the leader, raise the version of the cluster if possible."""
+        """If this server is the leader, raise the cluster's version where possible."""
         self.stop()
         core = self._node.core
         if core.role != "leader":
             return
         version = min(map(self._find, core.configuration.servers))
         if version > self._state.version:
-            # Nothing changes for a server that votes already.
+            # Adding an existing voter is a no-op that only serves to carry the version.
             change = Change(ADD_VOTER, core.configuration.voters[0])
             context = bytes(KEY_BYTES) + encode_urls({}, version)
             try:
@@ -53,7 +53,7 @@ class Versions:
             self._timer = asyncio.get_running_loop().call_later(_RETRY_SECONDS, self.look)
 
     def stop(self) -> None:
-        """End the retries."""
+        """Cancel the pending retry."""
         if self._timer is not None:
             self._timer.cancel()
 

@@ -1,4 +1,4 @@
-"""Limits how many proposals of a `Server` are in flight, and how long they take."""
+"""Limits the number and size of a `Server`'s proposals in flight, and enforces their deadlines."""
 
 import asyncio
 from collections import deque
@@ -8,56 +8,56 @@ from typing import Final
 from raft.errors import ProposalDropped
 from raft.runtime.replicated_state import ReplicatedState
 
-# More would not be faster, and would delay the answers beyond the timeouts.
+# A larger window would not increase throughput, and would delay responses beyond their timeouts.
 MAX_PROPOSALS: Final = 2_000
-# Below the number of bytes that a leader accepts before a majority has them.
+# Stays below the amount of uncommitted data that a leader accepts.
 MAX_BYTES: Final = 32 * 1024 * 1024
 _TICK_SECONDS: Final = 0.05
-# A longer pause between two ticks means that something has blocked the event loop.
+# A longer gap between two ticks means that the event loop was blocked.
 _LONGEST_TICK_SECONDS: Final = 0.5
 
 
 class Window:
-    """Admits proposals in the order of their calls.
+    """Admits proposals in first-in, first-out order.
 
     Invariants:
-      1. At most `MAX_PROPOSALS` with `MAX_BYTES` are in flight, except for a single larger one.
-      2. Nobody waits while there is room.
-      3. `now` advances while proposals are in flight or wait.
+      1. At most `MAX_PROPOSALS` totaling `MAX_BYTES` are in flight, or a single larger proposal.
+      2. Once the window is open, no proposal waits while there is capacity.
+      3. `now` advances while any proposal is in flight or queued.
     """
 
     def __init__(
         self, state: ReplicatedState, patience_seconds: float, explain: Callable[[], str]
     ) -> None:
-        """All that wait are refused if no proposal ends for `patience_seconds`.
+        """All queued proposals fail if none in flight completes within `patience_seconds`.
 
-        `explain` returns the end of an error text.
+        `explain` returns a hint to append to the error message.
         """
-        # Seconds, without those in which the event loop was blocked or the state was captured. Many
-        # calls at once can block the loop for longer than their timeouts.
+        # The clock for deadlines, in seconds. It pauses during a capture and while the event loop
+        # is blocked, because a burst of calls can block the loop for longer than their timeouts.
         self.now = 0.0
         self._loop = asyncio.get_running_loop()
         self._state = state
         self._patience_seconds = patience_seconds
         self._explain = explain
-        # Whether this server has the state that was committed when it started. Before that, a
-        # snapshot of the leader could replace the state, and then nobody knows the results.
+        # Whether this server has caught up since it started. Until then, a snapshot from the leader
+        # could replace the state, and the results of proposals would be unknown.
         self._is_open = False
         self._count = 0
         self._bytes = 0
         self._waiting: deque[tuple[asyncio.Future[None], int]] = deque()
-        # When the last proposal was answered, or the first one began to wait.
+        # When a proposal last completed, or when the queue last became non-empty.
         self._moved_at = 0.0
         self._timer: asyncio.TimerHandle | None = None
         self._ticked_at = 0.0
 
     def open(self) -> None:
-        """Admit the first proposals."""
+        """Start admitting proposals."""
         self._is_open = True
         self._admit_next()
 
     async def enter(self, size_bytes: int) -> None:
-        """Wait for room. Raises ProposalDropped."""
+        """Wait until the window admits a proposal. Raises ProposalDropped."""
         if not self._waiting and self._has_room(size_bytes):
             self.admit(size_bytes)
             return
@@ -74,13 +74,13 @@ class Window:
             raise
 
     def admit(self, size_bytes: int) -> None:
-        """Count a proposal that does not wait for room."""
+        """Count a proposal as in flight, regardless of the limits."""
         self._count += 1
         self._bytes += size_bytes
         self._start_ticks()
 
     def leave(self, size_bytes: int, *, answered: bool) -> None:
-        """Make room for the next ones."""
+        """Release a proposal's capacity, and admit queued proposals that now fit."""
         self._count -= 1
         self._bytes -= size_bytes
         if answered:
@@ -88,7 +88,7 @@ class Window:
         self._admit_next()
 
     def refuse_all(self, error: Exception) -> None:
-        """Raise an error in all calls that wait."""
+        """Fail all queued proposals with `error`."""
         while self._waiting:
             admission, _ = self._waiting.popleft()
             if not admission.done():

@@ -7,9 +7,19 @@ A write passes through these modules:
     held_writes.py  delays it first if `budget.py` cannot admit it yet
     apply.py        applies the committed entry to the replicated state, and returns the result
 
-Each API version keeps its keys and users in an `ApiState` (see `apply.py` and `pyetcd/v2`). All
-versions share the membership (`membership.py`, `reconfiguration.py`), the command encoding
-(`commands.py`), cluster time (`expiry.py`), snapshots and the consistency check.
+Each API version keeps its keys and users in an `ApiState` (see `apply.py` and `pyetcd/v2`). The
+modules here are shared by all versions:
+
+    core         server, apply, interfaces, consistency_check
+    commands     commands, declarations, used_feature
+    requests     proposals, waiters, request_ids, timeouts, permission_changes
+    memory       budget, held_writes, memory_guard, readers, sizes
+    membership   membership, reconfiguration, replacement, removal, refusals
+    startup      readiness, first_election
+    leadership   leader_priority, leader_changes
+    expiry       expiry, expiration_queue
+    snapshots    snapshots, chunks, tables, ancestry
+    statistics   traffic, slow_requests
 
 Start reading at `server.py`.
 """

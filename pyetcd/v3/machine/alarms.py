@@ -1,6 +1,6 @@
-"""The alarms of a cluster: NOSPACE and CORRUPT. The log changes them, so all members have the same.
+"""The NOSPACE and CORRUPT alarms, which are replicated through the log.
 
-While one is active, members refuse the commands that etcd refuses.
+While an alarm is active, members reject the same commands as etcd does.
 """
 
 from collections.abc import Iterable
@@ -20,7 +20,7 @@ class Alarm(NamedTuple):
     kind: AlarmType
 
     def __str__(self) -> str:
-        """Return etcd's text, which ends with a blank."""
+        """Format the alarm as etcd does, including the trailing space."""
         member = f"memberID:{self.member_id} " if self.member_id else ""
         return f"{member}alarm:{self.kind.name} "
 
@@ -36,7 +36,7 @@ def check_alarms(alarms: Iterable[Alarm], row: CommandRow, command: Any) -> None
 
 
 def encode_alarms(alarms: Iterable[Alarm]) -> bytes:
-    """Return the chunk of a snapshot that has the alarms."""
+    """Encode the alarms as a snapshot chunk."""
     packed: bytes = msgpack.packb(["alarms", sorted(alarms)])
     return packed
 

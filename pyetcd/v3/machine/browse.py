@@ -1,7 +1,7 @@
-"""Finds keys for the web page: the children of a folder, the largest ones, and keys with a text.
+"""Key queries for the web UI: folder listings, space usage and text search.
 
-Each function does a bounded part of its work, so that others are served meanwhile. The next call
-continues at the key where the last one ended, so the keys can change between two calls.
+Each call does a bounded amount of work, so that other requests are served in between. The next call
+resumes at the key where the previous one stopped, and the keys may have changed by then.
 """
 
 from collections.abc import Callable, Iterator
@@ -24,15 +24,15 @@ from pyetcd.v3.messages.kv import KeyValue
 from pyetcd.v3.store.keys import Keys, end_of_prefix
 from pyetcd.v3.store.version import Version
 
-# The children in a response
+# The maximum number of children in a response
 PAGE_CHILDREN: Final[StepSize] = 200
-# The keys that a search returns
+# The maximum number of keys that a search returns
 MAX_FOUND: Final = 1000
-# The children that `Usage` names
+# How many of the largest children `Usage` reports
 MAX_LARGEST: Final = 20
-# The keys that a search for one word examines in one step: at most two milliseconds of work
+# The number of keys that a one-word search examines per step (at most 2 ms of work)
 STEP_KEYS: Final[StepSize] = 2000
-# The bytes of names and values that such a search examines in one step
+# The number of key and value bytes that a one-word search examines per step
 STEP_BYTES: Final[StepSize] = 1_000_000
 # A step scans at least one whole value for every word, so the search text must be limited.
 MAX_SEARCH_WORDS: Final = 16
@@ -40,7 +40,7 @@ MAX_SEARCH_BYTES: Final = 4096
 
 
 def children(keys: Keys, request: ChildrenRequest, readable: KeyRanges) -> ChildrenResponse:
-    """Return the first children of a folder that a user can read."""
+    """Return the first page of a folder's children that the user may read."""
     found: list[Child] = []
     for name, count in _children(keys, request, readable):
         if len(found) == PAGE_CHILDREN:
@@ -64,8 +64,8 @@ def outline(
 def _children(
     keys: Keys, request: ChildrenRequest, readable: KeyRanges
 ) -> Iterator[tuple[bytes, int]]:
-    """Yield each child with the number of its keys, which is 0 if it is a key itself."""
-    # A name has at least one character, so "/" at the beginning of a key is part of the first name.
+    """Yield each child with its key count, which is 0 if the child is a key and not a folder."""
+    # Names are never empty, so a leading "/" in a key is part of the first name.
     first_slash = len(request.folder) + 1
     at = max(request.start, request.folder)
     for start, end in readable.within(at, request.end or end_of_prefix(request.folder)):
@@ -84,21 +84,21 @@ def _children(
 
 
 class Usage:
-    """Measures a folder and its children, in steps."""
+    """Incrementally measures the size of a folder and its children."""
 
     def __init__(self, readable: KeyRanges, folder: bytes) -> None:
-        """Measure the keys that a user can read."""
-        # Those that remain, the next one at the end
+        """Measure only the keys that are `readable`."""
+        # A stack of the ranges that are left to measure
         self._ranges = readable.within(folder, end_of_prefix(folder))[::-1]
-        # As in `_children`
+        # Names are never empty; see `_children`.
         self._first_slash = len(folder) + 1
         self._child = Child()
-        # The complete ones of this step
+        # The children that were completed in the current step
         self._children: list[Child] = []
         self.response = UsageResponse()
 
     def step(self, keys: Keys) -> bool:
-        """Measure some keys; return whether there are more."""
+        """Measure the next batch of keys, and return whether any work remains."""
         if not self._ranges:
             self._end_child()
             self._keep_largest()
@@ -133,9 +133,9 @@ class Usage:
 
 
 class Search:
-    """A search for keys whose names have all words of a text, done in steps.
+    """An incremental search for keys whose names contain every word of a query.
 
-    A "*" inside a word stands for any text.
+    A "*" inside a word matches any sequence of characters.
     """
 
     def __init__(
@@ -147,15 +147,15 @@ class Search:
         values: bool = False,
         has_lease: Callable[[int], bool] = bool,
     ) -> None:
-        """Search in these ranges; with `values`, each word can also be in the value.
+        """Search the given ranges. If `values` is set, a word may also match the value.
 
-        `has_lease` tells whether a lease has not ended. Raises V3Error if the text is too long.
+        `has_lease` returns whether a lease still exists. Raises V3Error if the query is too long.
         """
         _check_search_size(len(text), MAX_SEARCH_BYTES, "bytes")
-        # Those that remain, the next one at the end
+        # A stack of the ranges that are left to search
         self._ranges = ranges[::-1]
         words = dict.fromkeys(word for word in text.lower().split() if word.strip(b"*"))
-        # The parts of each word between its asterisks
+        # Each word, split at its asterisks
         self._words = [[part for part in word.split(b"*") if part] for word in words]
         number = max(1, sum(map(len, self._words)))
         _check_search_size(number, MAX_SEARCH_WORDS, "words")
@@ -164,12 +164,12 @@ class Search:
         self._deleted = deleted
         self._values = values
         self._has_lease = has_lease
-        # The first keys in order; or the newest deletions, the last one first. Deleted keys whose
-        # lease has ended come after all others, and have its ID: ended locks leave many of them.
+        # The first matches in key order or, for deleted keys, the latest deletions, newest first.
+        # Keys whose lease is gone sort last and carry its ID, as expired locks leave many behind.
         self.found: list[KeyValue] = []
 
     def step(self, keys: Keys, compact_revision: int) -> bool:
-        """Examine some keys; return whether there are more."""
+        """Examine the next batch of keys, and return whether any work remains."""
         if not self._ranges or (not self._deleted and len(self.found) == MAX_FOUND):
             return False
         start, end = self._ranges.pop()
@@ -188,7 +188,7 @@ class Search:
         return True
 
     def _texts(self, keys: Keys, names: list[bytes]) -> list[bytes]:
-        """Return the text to search for each name, for as many as one step can examine."""
+        """Return the searchable text of each key, stopping at the byte limit for one step."""
         texts: list[bytes] = []
         size = 0
         for name in names:
@@ -202,7 +202,6 @@ class Search:
         return texts
 
     def _matches(self, text: bytes) -> bool:
-        """Return whether a text has all words."""
         for parts in self._words:
             at = 0
             for part in parts:
@@ -213,7 +212,7 @@ class Search:
         return True
 
     def _add_deletions(self, versions: list[Version | None], compact_revision: int) -> None:
-        """Add those deletions that are among the newest and can be undone."""
+        """Merge restorable deletions into the results, keeping only the newest."""
         is_full = len(self.found) == MAX_FOUND and not self.found[-1].lease
         oldest = self.found[-1].mod_revision if is_full else compact_revision
         for it in versions:
@@ -234,9 +233,9 @@ def _check_search_size(size: int, limit: int, unit: str) -> None:
 
 
 def history(keys: Keys, key: bytes, compact_revision: int) -> list[KeyValue]:
-    """Return the versions of a key without their values, the newest first.
+    """Return the versions of a key, newest first and without their values.
 
-    Each one can be read at the revision before the next change of the key.
+    Each version can be read at the revision just before the key's next change.
     """
     found: list[KeyValue] = []
     version = keys.newest(key)

@@ -21,17 +21,17 @@ class Clock(NamedTuple):
     revision: int
     # Unix time minus cluster time, in nanoseconds
     offset: int
-    # The Unix time of `revision`, so that a little skew does not make timestamps decrease
+    # The Unix time of `revision`: a lower bound that keeps timestamps monotonic despite small skew
     earliest: int
 
     def unix_time(self, cluster_second: int) -> int:
-        """Return the Unix time of a second of cluster time."""
+        """Convert a cluster time in seconds to Unix time."""
         time = cluster_second + self.offset // SECOND
         return self.earliest if 0 < self.earliest - time <= MAX_SKEW_SECONDS + 1 else time
 
 
 def trusted(clocks: Sequence[Clock]) -> list[bool]:
-    """Tell for each clock, oldest first, whether its timestamps can be shown.
+    """Return whether each clock's timestamps can be trusted. Clocks are ordered oldest first.
 
     The current clock is the reference, because users compare timestamps with it. A clock that is
     ahead of it is wrong. If two of the remaining clocks contradict each other, neither is trusted.

@@ -1,7 +1,7 @@
 """The commands of the v3 API: the writes that every member executes.
 
 Put, DeleteRange and Txn need no class here, because the request itself is the command. The table in
-`state.py` declares all of them. Passwords and tokens are never part of one, only their hashes.
+`state.py` declares every command. Commands never contain passwords or tokens, only their hashes.
 """
 
 from typing import NamedTuple
@@ -24,12 +24,12 @@ class RevokeLease(NamedTuple):
     """Remove a lease and its keys."""
 
     lease_id: int
-    # Who must be permitted to delete the keys; "" while auth is disabled
+    # The user who must have permission to delete the keys, or "" while auth is disabled
     user: str
 
 
 class RenewLeases(NamedTuple):
-    """Let leases expire a full TTL after the cluster time of the entry."""
+    """Renew leases so that they expire a full TTL after the cluster time of the entry."""
 
     lease_ids: tuple[int, ...]
 
@@ -38,33 +38,33 @@ class SetAlarm(NamedTuple):
     """Activate or deactivate an alarm of a member."""
 
     member_id: int
-    # An `AlarmType`, except NONE
+    # Any `AlarmType` except NONE
     kind: int
     is_active: bool
 
 
 class SetClock(NamedTuple):
-    """Tell all members what the clock of the leader shows at the cluster time of this entry."""
+    """Record the leader's wall-clock time at the cluster time of this entry."""
 
-    # In nanoseconds since 1970
+    # Unix time in nanoseconds
     clock: int
-    # The leader's clock also dates the changes after this revision.
+    # The clock applies retroactively to all changes after this revision.
     since: int
 
 
 class Revert(NamedTuple):
-    """Give the keys of a range the content that they had at a revision, in one new revision."""
+    """Restore a key range to its content at an earlier revision, as a single new revision."""
 
     key: bytes
-    # As in requests
+    # Same meaning as in `RangeRequest`
     range_end: bytes
     revision: int
-    # Also restore keys whose lease has ended
+    # Whether to also restore keys whose lease no longer exists
     without_lease: bool
 
 
 class Undo(NamedTuple):
-    """Reverse what certain revisions did to a range, except for keys that have changed since."""
+    """Undo the changes of the given revisions in a range, skipping keys that have changed since."""
 
     key: bytes
     range_end: bytes
@@ -81,7 +81,7 @@ class AddUser(NamedTuple):
     """Create a user."""
 
     name: str
-    # None for a user without a password, who needs a client certificate
+    # None for a passwordless user, who must authenticate with a client certificate
     password_hash: str | None
 
 
@@ -92,22 +92,22 @@ class DeleteUser(NamedTuple):
 
 
 class ChangePassword(NamedTuple):
-    """Replace the password of a user, unless the user has none."""
+    """Replace a user's password. Passwordless users remain passwordless."""
 
     name: str
-    # "" matches no password.
+    # An empty hash never matches any password.
     password_hash: str
 
 
 class GrantRole(NamedTuple):
-    """Give a role to a user."""
+    """Grant a role to a user."""
 
     user: str
     role: str
 
 
 class RevokeRole(NamedTuple):
-    """Take a role from a user."""
+    """Revoke a role from a user."""
 
     user: str
     role: str
@@ -120,13 +120,13 @@ class AddRole(NamedTuple):
 
 
 class DeleteRole(NamedTuple):
-    """Remove a role, also from its users."""
+    """Delete a role and revoke it from all users."""
 
     name: str
 
 
 class GrantPermission(NamedTuple):
-    """Add a permission to a role, or change the kind of the permission for the same range."""
+    """Add a permission to a role, or change the type of an existing one for the same range."""
 
     role: str
     key: bytes
@@ -143,7 +143,7 @@ class RevokePermission(NamedTuple):
 
 
 class EnableAuth(NamedTuple):
-    """Check the permissions of all requests from now on."""
+    """Start enforcing permissions on all requests."""
 
 
 class DisableAuth(NamedTuple):
@@ -159,6 +159,6 @@ class AddToken(NamedTuple):
 
 
 class RenewToken(NamedTuple):
-    """Let a token expire a full TTL after the cluster time of the entry."""
+    """Renew a token so that it expires a full TTL after the cluster time of the entry."""
 
     digest: bytes

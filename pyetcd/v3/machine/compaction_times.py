@@ -5,14 +5,14 @@ from typing import Final
 
 from raft import Durations
 
-# In seconds, as in etcd: from 0.5 ms, 1 ms and 100 ms
+# Bucket bounds in seconds. As in etcd, they start at 0.5 ms, 1 ms and 100 ms respectively.
 _INDEX_BOUNDS: Final = tuple(2**step / 2000 for step in range(14))
 _STEP_BOUNDS: Final = _INDEX_BOUNDS[1:]
 _TOTAL_BOUNDS: Final = tuple(2**step / 10 for step in range(14))
 
 
 class CompactionTimes:
-    """The durations of compactions and of their steps, each of which holds up all requests."""
+    """Histograms of compaction times, in total and per step. Each step blocks all requests."""
 
     def __init__(
         self, clock: Callable[[], float] = float, wall_clock: Callable[[], int] = int
@@ -23,17 +23,17 @@ class CompactionTimes:
         """
         self.clock = clock
         self._wall_clock = wall_clock
-        # The same steps in the buckets of two metrics
+        # Both histograms record the same steps, but with different buckets.
         self.index_steps = Durations(_INDEX_BOUNDS)
         self.steps = Durations(_STEP_BOUNDS)
         self.totals = Durations(_TOTAL_BOUNDS)
-        # Seconds since the epoch; 0 before the first end of a compaction
+        # Unix time at which the last compaction finished, or 0 if none has
         self.last_at = 0
-        # By `clock`; None while no compaction runs
+        # When the current compaction started according to `clock`, or None if none is running
         self._began_at: float | None = None
 
     def add_step(self, began_at: float, *, is_last: bool) -> None:
-        """Add a step that ends at this moment."""
+        """Record a compaction step that has just finished."""
         now = self.clock()
         self.index_steps.add(now - began_at)
         self.steps.add(now - began_at)

@@ -1,4 +1,4 @@
-"""The database of etcd 3: how its buckets represent the state of the v3 API.
+"""Converts between the state of the v3 API and the buckets of an etcd 3 database file.
 
     key      revision (8 bytes), "_", number of the change in that revision (8), "t" for a deletion;
              the value is a `KeyValue`
@@ -7,8 +7,8 @@
     auth, authUsers, authRoles
              whether auth is enabled, and its revision; a `User` or `Role` by name
     members, members_removed
-             ids in hexadecimal; the value of a member is JSON
-    pyetcd   what etcd has no place for, in pieces with a number (8): first an `Extra`, then the
+             member IDs in hexadecimal; the value for a current member is JSON
+    pyetcd   state that etcd cannot represent, in numbered pieces (8): first an `Extra`, then the
              state of the v2 API. etcd and its tools ignore this bucket.
 
 Numbers in keys are big-endian.
@@ -44,40 +44,40 @@ from pyetcd.v3.store.version import Version
 from pyetcd.version import CLUSTER_VERSION
 from raft import UnknownFormat
 
-# The bucket for what etcd has no place for
+# The bucket for state that etcd's format cannot represent
 EXTRA: Final = b"pyetcd"
 _REVISION: Final = Struct(">QcQ")
 _NUMBER: Final = Struct(">Q")
 _LEASE_ID: Final = Struct(">q")
-# Of revisions, indexes and terms. Leaves room for later ones.
+# The upper limit on revisions, indexes and terms, low enough that they can keep growing
 _MAX_NUMBER: Final = 2**62
-# Rows of the bucket meta
+# The keys in the `meta` bucket that hold the compacted revision
 _COMPACTIONS: Final = (b"scheduledCompactRev", b"finishedCompactRev")
 _mod_revision: Final = attrgetter("mod_revision")
-# Each takes about 1 ms.
+# The number of keys to sort or merge per step (about 1 ms of work)
 _SORTED_KEYS: Final[StepSize] = 2000
 _MERGED_KEYS: Final[StepSize] = 500
 
 
 class BadDatabase(ValueError):
-    """The rows are not those of etcd."""
+    """The rows do not form a valid etcd database."""
 
 
 class Extra(NamedTuple):
-    """The beginning of the bucket `pyetcd`."""
+    """The first row of the `pyetcd` bucket."""
 
-    # Of the state of the v2 API
+    # The format of the v2 state that follows
     format: str
-    # The cluster time, which the expirations of keys and leases refer to
+    # The cluster time that key and lease expirations are relative to
     time: int
-    # The last applied entry of the log. A member of etcd that continues has others.
+    # The index of the last applied entry. It no longer matches once etcd has written to the file.
     raft_index: int
-    # By the ID of the lease
+    # Expiration times by lease ID
     expirations: dict[int, int]
 
 
 class DatabaseFile:
-    """The state of one moment as a file of etcd. Its parts are encoded while they are drawn."""
+    """A point-in-time copy of the state as an etcd database file, encoded lazily."""
 
     def __init__(
         self,
@@ -89,11 +89,12 @@ class DatabaseFile:
         time: int = 0,
         v2: tuple[Iterable[bytes], Iterable[bytes]] | None = None,
     ) -> None:
-        """`v2` has two captures of the v2 API, one for each pass. Without it, etcd can have written
-        the file. The caller releases the store.
+        """Prepare to encode a frozen store, which the caller must release afterwards.
+
+        `v2` holds one v2 capture for each of the two passes. Without it, the file is plain etcd.
         """
         self._store = store
-        # The content at the compacted revision, in the order of its revisions
+        # The key versions at the compacted revision, sorted by `mod_revision`
         self._contents: list[Version] = []
         buckets = {
             b"meta": _meta_rows(store, raft_index, term),
@@ -103,15 +104,15 @@ class DatabaseFile:
                 (b"authEnabled", bytes([auth.enabled])),
                 (b"authRevision", _NUMBER.pack(auth.revision)),
             ],
-            # etcd fills these when it starts. With a cluster version above its own, it would not.
+            # etcd fills these at startup. It refuses to start if the cluster version is too new.
             b"alarm": [],
             b"cluster": [],
         }
         sources: dict[bytes, Callable[[], Iterable[Row]]] = {
             name: partial(sorted, rows) for name, rows in buckets.items()
         }
-        # Functions, because methods would refer back to this object. The store of the v2 API keeps
-        # what it deletes until nobody refers to the captures.
+        # Use functions, as bound methods would create a reference cycle. The v2 store retains
+        # deleted nodes for as long as anything references the captures.
         sources[b"authUsers"] = Table(auth.users, _user_row).frozen().rows
         sources[b"authRoles"] = Table(auth.roles, _role_row).frozen().rows
         sources[b"key"] = partial(_key_rows, store, self._contents)
@@ -123,7 +124,7 @@ class DatabaseFile:
 
     @property
     def size(self) -> int:
-        """The size of the file in bytes, after `prepare`."""
+        """The size of the file in bytes. Only valid after `prepare`."""
         return self._writer.size
 
     def add_bucket(self, name: bytes, rows: Callable[[], Iterable[Row]]) -> None:
@@ -136,11 +137,11 @@ class DatabaseFile:
         yield from self._writer.measure()
 
     def chunks(self) -> Iterator[bytes]:
-        """Yield the file. Draw all steps of `prepare` first."""
+        """Yield the contents of the file. `prepare` must have run to completion."""
         return self._writer.chunks()
 
     def _sort(self) -> Iterator[None]:
-        # Parts of the keys are sorted, and then merged.
+        # Sort in batches and then merge them, so that no single step takes long.
         parts: list[list[Version]] = [[]]
         for page in self._store.contents():
             parts[-1] += page
@@ -168,13 +169,13 @@ def _key_rows(store: FrozenStore, contents: list[Version]) -> Iterator[Row]:
 
 
 def _extra_rows(extra: Extra, captures: Iterator[Iterable[bytes]]) -> Iterator[Row]:
-    """Return the rows with the next capture of the v2 API."""
-    # Without empty chunks, which earlier releases cannot read
+    """Return the rows of the `pyetcd` bucket, consuming the next v2 capture."""
+    # Skip empty chunks, which earlier releases cannot read.
     return numbered_rows(chain([msgpack.packb(extra)], filter(None, next(captures))))
 
 
 def numbered_rows(pieces: Iterable[bytes]) -> Iterator[Row]:
-    """Yield a row for each piece, so that they keep their order."""
+    """Yield each piece as a row keyed by its position, which preserves the order."""
     for number, piece in enumerate(pieces):
         yield _NUMBER.pack(number), piece
 
@@ -184,7 +185,7 @@ def _lease_rows(store: FrozenStore) -> Iterator[Row]:
     # Negative IDs come last, because their highest bit is set.
     first = bisect_left(ids, 0)
     for id in ids[first:] + ids[:first]:
-        # Without the time that is left, because etcd would take it as the new TTL.
+        # Omit the remaining TTL, because etcd would treat it as the lease's new TTL.
         yield _LEASE_ID.pack(id), StoredLease(id, store.ttl(id)).encode()
 
 
@@ -216,9 +217,9 @@ def _hex(member_id: int) -> bytes:
 
 
 def read_applied(database: Database) -> tuple[int, int]:
-    """Return the index and term of the last entry that is applied. Raises ValueError.
+    """Return the index and term of the last applied entry. Raises ValueError.
 
-    Each can be 0, because etcd 3.4 saves no term.
+    Either may be 0; for example, etcd 3.4 does not store the term.
     """
     rows = dict(database.rows(b"meta"))
     index, term = (rows.get(name, b"") for name in (b"consistent_index", b"term"))
@@ -226,27 +227,27 @@ def read_applied(database: Database) -> tuple[int, int]:
 
 
 def read_compact_revision(database: Database) -> int:
-    """Return the compacted revision; -1 before the first compaction. Raises ValueError."""
+    """Return the compacted revision, or -1 if never compacted. Raises ValueError."""
     meta = dict(database.rows(b"meta"))
-    # etcd continues a compaction that it has scheduled.
+    # A scheduled compaction counts too, because etcd would resume it at startup.
     compactions = [meta[name] for name in _COMPACTIONS if name in meta]
     return max((_read_revision(it)[0] for it in compactions), default=-1)
 
 
 def read_revision(database: Database) -> int:
-    """Return the newest revision, from a few pages. Raises ValueError."""
+    """Return the latest revision, reading only a few pages. Raises ValueError."""
     row = database.last_row(b"key")
     return max(_read_revision(row[0])[0] if row else 1, read_compact_revision(database))
 
 
 def read_storage_version(database: Database) -> str:
-    """Return the version of the format, such as "3.6.0"; "" before etcd 3.6. Raises ValueError."""
+    """Return the storage version, such as "3.6.0", or "" before etcd 3.6. Raises ValueError."""
     return dict(database.rows(b"meta")).get(b"storageVersion", b"").decode()
 
 
 def key_of_row(row: bytes, value: bytes) -> tuple[bytes, bool]:
-    """Return the key that a row has changed, and whether it was deleted. Raises ValueError."""
-    # The key is the first field. If it has less than 128 bytes, one byte is its size.
+    """Return the key that a row changes, and whether it is a deletion. Raises ValueError."""
+    # Fast path: the key is the first field, and a length below 128 is encoded in one byte.
     if value[:1] == b"\n" and value[1] < 128:
         key = value[2 : 2 + value[1]]
     else:
@@ -271,9 +272,9 @@ def read_auth(database: Database) -> V3Auth:
 
 
 def read_extra(database: Database) -> tuple[Extra, Iterator[bytes]] | None:
-    """Return what pyetcd has added, and the state of the v2 API; None in a database of etcd.
+    """Return pyetcd's extra data and the v2 state, or None for a plain etcd database.
 
-    Raises ValueError, or UnknownFormat for that of a newer release.
+    Raises ValueError, or UnknownFormat if a newer release wrote the database.
     """
     pieces = (piece for _, piece in database.rows(EXTRA))
     if not (first := next(pieces, b"")):
@@ -291,10 +292,10 @@ def read_extra(database: Database) -> tuple[Extra, Iterator[bytes]] | None:
 
 
 def read_store(database: Database, now: int, expirations: Mapping[int, int] | None = None) -> Store:
-    """Return the newest content of all keys, and the leases. Raises ValueError.
+    """Load the leases and the latest version of each key. Raises ValueError.
 
-    The store has no history. A lease without an expiration gets its full TTL, counted from this
-    cluster time.
+    The store has no history. A lease without a recorded expiration gets its full TTL, counted from
+    the cluster time `now`.
     """
     leases = _read_leases(database, now, expirations or {})
     newest: dict[bytes, Version] = {}
@@ -342,7 +343,7 @@ def _read_leases(database: Database, now: int, expirations: Mapping[int, int]) -
     leases = {}
     for _, value in database.rows(b"lease"):
         lease = StoredLease.decode(value)
-        # Old releases of etcd allowed any TTL.
+        # Old etcd releases did not limit the TTL.
         ttl = min(max(lease.TTL, 1), MAX_TTL)
         expiration = expirations.get(lease.ID, now + ttl * NANOSECONDS)
         leases[lease.ID] = Lease(lease.ID, ttl, expiration)
@@ -371,6 +372,6 @@ def _read_version(kv: KeyValue, revision: int, leases: Container[int]) -> Versio
     created, modified = kv.create_revision, kv.mod_revision
     if modified != revision or not 0 < created <= modified or kv.version < 1:
         raise BadDatabase(f"key {kv.key!r:.60} contradicts its revision {revision}")
-    # A key keeps the ID of a lost lease in etcd, without effect.
+    # In etcd, a key can still refer to a lease that no longer exists, which has no effect.
     lease = kv.lease if kv.lease in leases else 0
     return Version(kv.key, created, modified, kv.version, kv.value, lease)

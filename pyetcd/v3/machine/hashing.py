@@ -12,11 +12,11 @@ _STEP_BYTES: Final[StepSize] = 131_072
 
 
 def hash_keys(store: FrozenStore, revision: int) -> Iterator[int]:
-    """Yield the hash after each step; the last one includes all keys at a revision.
+    """Yield the running hash after each step. The final value covers all keys at `revision`.
 
-    It includes no older versions, because members drop them at different times.
+    Older versions are excluded, because members drop them at different times.
     """
-    # As in etcd, so that it is not 0 without keys
+    # Seed the hash as etcd does, so that it is nonzero for an empty store.
     digest = crc32(b"key")
     size = 0
     for page in store.at(revision):

@@ -1,6 +1,6 @@
-"""Compares the keys with what they were, and finds out how they become that again.
+"""Queries on the key history: list changes, compare revisions, and compute reverts.
 
-Each class does its work in steps, so that a member can serve others meanwhile.
+Each class works in steps, so that the member can serve other requests in between.
 """
 
 from collections.abc import Callable, Iterator
@@ -26,11 +26,11 @@ from pyetcd.v3.store import Store
 from pyetcd.v3.store.keys import is_between
 from pyetcd.v3.store.version import Version
 
-# The changes or keys in one step: about a millisecond of work
+# The number of changes or keys per step (about 1 ms of work)
 STEP: Final[StepSize] = 2000
-# The items of an answer, whatever its request says
+# The maximum number of items in a response, regardless of the requested limit
 MAX_ITEMS: Final = 10_000
-# An answer ends before it is much larger.
+# A response is truncated once it exceeds this size.
 MAX_BYTES: Final = 2 << 20
 
 
@@ -45,7 +45,7 @@ def count_examined(store: Store, key: bytes, range_end: bytes, revision: int) ->
 def changed_keys(
     store: Store, key: bytes, range_end: bytes, revision: int
 ) -> Iterator[list[bytes]]:
-    """Yield the keys of a range that have changed after a revision. Some come repeatedly."""
+    """Yield the keys in a range that changed after `revision`, possibly with duplicates."""
     if not range_end:
         yield [key]
         return
@@ -55,7 +55,7 @@ def changed_keys(
         while page := [*islice(changes, STEP)]:
             yield [it.key for it in page if is_between(it.key, key, range_end)]
         return
-    # Existing and deleted keys together, because one can become the other between two steps.
+    # Scan live and deleted keys together, as a key may be deleted or recreated between steps.
     while names := sorted(
         name
         for deleted in (False, True)
@@ -69,7 +69,7 @@ def changed_keys(
 def examine_changed(
     store: Store, key: bytes, range_end: bytes, revision: int, examine: Callable[[bytes], None]
 ) -> Iterator[None]:
-    """Examine the keys of a range that have changed after a revision, in steps and in order."""
+    """Call `examine` on each key in a range that changed after `revision`, in key order."""
     found: set[bytes] = set()
     for page in changed_keys(store, key, range_end, revision):
         found.update(page)
@@ -82,7 +82,7 @@ def examine_changed(
 
 
 class Changes:
-    """The changes of a key or a range, the newest first."""
+    """Collects the changes to a key or range, newest first."""
 
     def __init__(self, store: Store, times: RevisionTimes, request: ChangesRequest) -> None:
         self._store = store
@@ -98,7 +98,7 @@ class Changes:
 
     def steps(self) -> Iterator[None]:
         """Find the changes."""
-        # What happened before the compacted revision is only known for keys that it did not change.
+        # Changes before the compacted revision are only known for keys that it did not modify.
         oldest = self._store.compact_revision
         if not self._request.range_end:
             version = self._store.keys.newest(self._request.key)
@@ -119,7 +119,7 @@ class Changes:
             yield
 
     def _add(self, version: Version) -> bool:
-        """Add a change if it is in the range of revisions; return whether to go on."""
+        """Add a change if its revision was requested, and return whether to continue."""
         if version.mod_revision > self._last:
             return True
         if version.mod_revision < self._first:
@@ -138,7 +138,7 @@ class Changes:
 
 
 def describe(version: Version, times: RevisionTimes, *, keys_only: bool = False) -> HistoryEvent:
-    """Return a change with its time and its user."""
+    """Return the history event for a version, including its timestamp and author."""
     time, user = times.origin_of(version.mod_revision)
     kv = without_value(version) if keys_only else version
     kind = EventType.DELETE if version.is_deletion else EventType.PUT
@@ -149,7 +149,7 @@ class Comparison:
     """The keys of a range that differ between two revisions."""
 
     def __init__(self, store: Store, times: RevisionTimes, request: CompareRequest) -> None:
-        """Raise V3Error if the store does not have both revisions."""
+        """Raise V3Error if either revision is compacted or in the future."""
         self._store = store
         self._times = times
         self._request = request
@@ -185,7 +185,7 @@ class Comparison:
 
 
 def are_equal(one: Version | None, other: Version | None) -> bool:
-    """Tell whether a key had the same content at two revisions."""
+    """Return whether two versions have the same value and lease."""
     if one is None or other is None:
         return one is other
     return one is other or (one.value == other.value and one.lease == other.lease)
@@ -195,9 +195,9 @@ class Reversion:
     """The changes that a `Revert` or an `Undo` makes."""
 
     def __init__(self, store: Store, command: Revert | Undo, writable: KeyRanges) -> None:
-        """Keys get a lease back only if its other keys are `writable`, too.
+        """Prepare the changes. A key regains its lease only if all keys on it are `writable`.
 
-        Raises V3Error if the store does not have the revision.
+        Raises V3Error if the revision is compacted or in the future.
         """
         self._store = store
         self._command = command
@@ -206,11 +206,11 @@ class Reversion:
         self._revision = command.revision
         store.check_revision(self._revision)
         store.check_revision(max(self._undone, default=self._revision))
-        # Past versions, and the leases that they get
+        # The versions to restore, each with the lease to attach
         self._puts: list[tuple[Version, int]] = []
         self._deleted: list[bytes] = []
         self._left_out: list[Reverted] = []
-        # What the keys need more than now
+        # The net increase in the size of the store, in bytes
         self.growth = 0
 
     @property
@@ -219,7 +219,7 @@ class Reversion:
         return len(self._puts) + len(self._deleted)
 
     def steps(self) -> Iterator[None]:
-        """Find out what changes."""
+        """Compute the changes, yielding between steps."""
         key, range_end = self._command[:2]
         return examine_changed(self._store, key, range_end, self._revision, self._examine)
 
@@ -267,11 +267,11 @@ class Reversion:
         return newest.at(first - 1 if first else newest.mod_revision)
 
     def apply(self) -> None:
-        """Change the keys in one revision."""
+        """Apply all changes as a single revision."""
         self._store.restore_keys(self._puts, self._deleted)
 
     def response(self) -> RevertResponse:
-        """Return the numbers, and the first keys."""
+        """Return a response with the totals and up to `MAX_ITEMS` of the affected keys."""
         changed = [Reverted(past.key, Outcome.PUT) for past, _ in self._puts[:MAX_ITEMS]]
         changed += [Reverted(key, Outcome.DELETE) for key in self._deleted[:MAX_ITEMS]]
         changed.sort(key=lambda it: it.key)

@@ -23,17 +23,17 @@ from pyetcd.v3.messages.rpc import (
     TxnRequest,
 )
 
-# A key and the end of its range, as in requests: b"" is no range, b"\0" the end of all keys.
+# A key and a range end, as in requests: an end of b"" means a single key, and b"\0" means no limit.
 KeyRange: TypeAlias = tuple[bytes, bytes]
 
 
 class KeyRanges:
-    """A set of keys: the union of some ranges."""
+    """A set of keys, represented as a union of ranges."""
 
     __slots__ = ("_ends", "_starts")
 
     def __init__(self, ranges: Iterable[KeyRange]) -> None:
-        # Sorted ranges with a gap between them. An end of b"" is the end of all keys.
+        # Sorted ranges that neither overlap nor touch. An end of b"" means unbounded.
         self._starts: list[bytes] = []
         self._ends: list[bytes] = []
         for key, range_end in sorted(ranges):
@@ -46,7 +46,7 @@ class KeyRanges:
                 self._ends[-1] = end and max(last, end)
 
     def contain(self, key: bytes, range_end: bytes = b"") -> bool:
-        """Tell whether all keys of a range are in the set."""
+        """Return whether the set contains the entire range."""
         position = bisect_right(self._starts, key) - 1
         if position < 0:
             return False
@@ -54,7 +54,7 @@ class KeyRanges:
         return not end or (key < end and range_end != b"\0" and range_end <= end)
 
     def contain_all(self, other: "KeyRanges") -> bool:
-        """Tell whether another set is a subset of this one."""
+        """Return whether `other` is a subset of this set."""
         return all(self.contain(*part) for part in other.within(b"", b"\0"))
 
     def within(self, key: bytes, range_end: bytes) -> list[KeyRange]:
@@ -72,17 +72,17 @@ class KeyRanges:
         return parts
 
     def first_outside(self, keys: set[bytes]) -> bytes | None:
-        """Return one of these keys that is not in the set; None if all are."""
+        """Return any one of `keys` that is not in the set, or None if it contains them all."""
         if not keys:
             return None
         first, last = min(keys), max(keys)
-        # Most users have a few permissions, and then this spares a look at each key.
+        # Most users have only a few ranges, so this usually avoids checking every key.
         if self.contain(first, last) and self.contain(last):
             return None
         return next((key for key in (first, last, *keys) if not self.contain(key)), None)
 
 
-# The keys that root may read, and everybody without auth
+# The keys accessible to root, and to everyone while auth is disabled
 ALL_KEYS: Final = KeyRanges([(b"", b"\0")])
 
 
@@ -90,16 +90,16 @@ class Lease(Protocol):
     """What the rules need to know about a lease."""
 
     def is_within(self, keys: KeyRanges) -> bool:
-        """Return whether all of its keys are in a set."""
+        """Return whether all keys attached to the lease are in `keys`."""
 
 
 class Leases(Protocol):
-    """The leases of the store, which pyetcdctl cannot import."""
+    """The store's leases, as a protocol because pyetcdctl cannot import the store."""
 
     def get(self, id: int) -> Lease | None: ...
 
     def are_within(self, keys: KeyRanges) -> bool:
-        """Return whether the keys of all leases are in a set."""
+        """Return whether all keys attached to any lease are in `keys`."""
 
 
 # Returns whether a user without the root role may send a request
@@ -130,8 +130,8 @@ def any_user(access: Access, request: Message, _: Leases) -> bool:
 
 
 def may_range(access: Access, request: Any, _: Leases) -> bool:
-    """The rule for any request that reads from its `key` to its `range_end`."""
-    # The empty key of a watch means the first one.
+    """Check any request that reads the range from `key` to `range_end`."""
+    # In a watch, an empty key stands for the smallest possible key.
     return access.readable.contain(request.key or b"\0", request.range_end)
 
 
@@ -139,7 +139,7 @@ def may_put(access: Access, request: PutRequest, leases: Leases) -> bool:
     return (
         access.writable.contain(request.key)
         and (not request.prev_kv or access.readable.contain(request.key))
-        # Otherwise the user could not revoke the lease.
+        # Attaching a key would otherwise let the user interfere with a lease they cannot revoke.
         and (not request.lease or _owns_lease(access, request.lease, leases))
     )
 
@@ -152,7 +152,7 @@ def may_delete_range(access: Access, request: DeleteRangeRequest, _: Leases) -> 
 
 
 def may_txn(access: Access, request: TxnRequest, leases: Leases) -> bool:
-    """Check both branches, so that the answer tells nothing about keys."""
+    """Check both branches, so that the outcome reveals nothing about the keys."""
     return all(
         access.readable.contain(compare.key, compare.range_end) for compare in request.compare
     ) and all(

@@ -1,4 +1,4 @@
-"""Checks of requests that need no store: members refuse them before they propose a command."""
+"""Stateless request validation, which a member performs before it proposes a command."""
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable
@@ -28,9 +28,9 @@ from pyetcd.v3.messages.rpc import (
 )
 from pyetcd.v3.messages.wire import MAX_DEPTH, read_field
 
-# Smaller requests are decoded in some tenths of a millisecond.
+# Requests up to this size take well under a millisecond to decode.
 _SMALL_BYTES: Final[StepSize] = 4 << 10
-# The fields of a request that is not a transaction
+# The field limit for requests other than transactions
 _SINGLE_FIELDS: Final = 9_000
 # The tags of the operations in a transaction, and of a nested transaction in an operation
 _SUCCESS: Final = 18
@@ -41,18 +41,18 @@ _LAST_TARGET: Final = int(max(SortTarget))
 
 
 def max_fields(max_operations: int) -> int:
-    """Return how many fields a request can have, with those of nested transactions."""
-    # An operation has two: its own, and the one with its request.
+    """Return the maximum number of fields in a request, including nested transactions."""
+    # Each operation counts twice: once for the `RequestOp` and once for the request inside it.
     return max(2 * _max_cost(max_operations), _SINGLE_FIELDS)
 
 
 def check_fields(request: type[Message], data: bytes, limit: int) -> int:
-    """Return how many fields an encoded request has, or 0 if it is small.
+    """Count the fields of an encoded request. Small requests are not scanned and count as 0.
 
-    Each field can become an object of a hundred bytes, so this comes before decoding. Raises
-    V3Error if there are more than the limit, and DecodeError.
+    This runs before decoding, because each field can expand to an object of a hundred bytes. Raises
+    V3Error if the count exceeds `limit`, and DecodeError if the data is malformed.
     """
-    # Each field has at least two bytes.
+    # Each field takes at least two bytes.
     if len(data) <= _SMALL_BYTES and len(data) <= 2 * limit:
         return 0
     is_txn = request is TxnRequest
@@ -65,7 +65,7 @@ def check_fields(request: type[Message], data: bytes, limit: int) -> int:
 def _count_fields(
     data: bytes, at: int, end: int, left: int, is_txn: bool, is_operation: bool, depth: int
 ) -> int:
-    """Return how many more fields are allowed; a negative number if there are too many."""
+    """Return how many more fields are allowed, or a negative number if the limit is exceeded."""
     if depth > 2 * MAX_DEPTH:
         raise DecodeError(f"more than {MAX_DEPTH} messages are nested")
     while at < end and left >= 0:
@@ -83,7 +83,7 @@ def check_range(request: RangeRequest) -> None:
     if not (0 <= request.sort_order <= _LAST_ORDER and 0 <= request.sort_target <= _LAST_TARGET):
         raise V3Error(*INVALID_SORT_OPTION)
     if request.revision < 0:
-        # As in etcd, this is the newest revision.
+        # As in etcd, a negative revision means the latest one.
         request.revision = 0
 
 
@@ -104,29 +104,29 @@ def check_delete_range(request: DeleteRangeRequest) -> None:
 
 
 class TxnContent:
-    """What the branches of a transaction have, nested transactions included."""
+    """A summary of a transaction's operations, including those of nested transactions."""
 
     __slots__ = ("can_write", "cost", "has_ranges", "reads")
 
     def __init__(self) -> None:
         self.can_write = False
-        # The number of operations that read
+        # The number of read operations
         self.reads = 0
-        # Whether one of these, or a comparison, covers a range instead of a single key
+        # Whether any read or comparison covers a range instead of a single key
         self.has_ranges = False
-        # Most operations count as 1.
+        # The estimated cost of execution, in which most operations count as 1
         self.cost = 0
 
 
 def check_txn(request: TxnRequest, max_operations: int) -> TxnContent:
-    """Return what a transaction has.
+    """Validate a transaction and return a summary of its operations.
 
-    Raises V3Error if it is invalid, or has more operations than allowed. Unlike in etcd, there
-    is also a limit for all nested transactions together, in which a range counts as much as many
-    writes. Otherwise one request could delay all others by seconds.
+    Raises V3Error if it is invalid or has too many operations. Unlike etcd, this also limits the
+    total cost of all nested transactions, with a range read costing as much as many writes.
+    Otherwise a single request could stall all others for seconds.
     """
     content = TxnContent()
-    # So many that all operations of a transaction without nested ones can be ranges
+    # Chosen so that a transaction without nesting can still consist entirely of range reads
     range_cost = max_operations // 8 + 1
     _check_operations(request, max_operations, range_cost, content)
     if content.cost > _max_cost(max_operations):
@@ -167,15 +167,15 @@ def count_operations(request: TxnRequest) -> int:
 
 
 def _max_cost(max_operations: int) -> int:
-    # The comparisons and the two branches of a transaction, and the most writes that one branch can
-    # have in nested transactions of one level. 4,096 writes take about 20 ms.
+    # Allow for the comparisons and both branches, plus the most writes that one branch can hold
+    # with one level of nesting. 4,096 writes take about 20 ms.
     return 3 * max_operations + max_operations * max_operations // 4
 
 
 def ranges_read(request: TxnRequest, branch: Iterable[RequestOp]) -> list[RangeRequest]:
-    """Return what a transaction reads for its comparisons and for one of its branches.
+    """Return the ranges that a transaction reads in its comparisons and in the given branch.
 
-    Includes both branches of nested transactions.
+    Both branches of nested transactions are included.
     """
     found = [
         RangeRequest(it.key, it.range_end, keys_only=it.target != CompareTarget.VALUE)
@@ -194,7 +194,7 @@ def ranges_read(request: TxnRequest, branch: Iterable[RequestOp]) -> list[RangeR
 def _check_operations(
     request: TxnRequest, max_operations: int, range_cost: int, content: TxnContent
 ) -> None:
-    """Check both branches, and add what they have to `content`. Raises V3Error."""
+    """Validate both branches and add their operations to `content`. Raises V3Error."""
     operations = request.success + request.failure
     # `max` with two arguments is much faster when compiled.
     longer_branch = max(len(request.success), len(request.failure))
@@ -227,14 +227,14 @@ def _check_operations(
 
 
 def _is_single(operations: list[RequestOp]) -> bool:
-    """Tell whether there is at most one operation, and no nested transaction."""
+    """Return whether there is at most one operation and no nested transaction."""
     return not operations or (len(operations) == 1 and operations[0].request_txn is None)
 
 
 class _Deleted:
-    """The keys that some operations delete: sorted ranges with a gap between them.
+    """The keys deleted by a list of operations, as sorted, disjoint ranges.
 
-    A transaction can have thousands of operations, so the range of a key must be found fast.
+    Lookups use binary search, because a transaction can have thousands of operations.
     """
 
     def __init__(self) -> None:
@@ -261,9 +261,9 @@ class _Deleted:
         self._ends[first:last] = [end]
 
     def add_all(self, other: "_Deleted") -> None:
-        """Add the keys of another object, which is not used after that."""
+        """Merge in the ranges of `other`, which must not be used afterwards."""
         if len(self._starts) < len(other._starts):
-            # Otherwise, each level of nested transactions would add all keys again.
+            # Merge the smaller into the larger, or each nesting level would re-add every range.
             self._starts, other._starts = other._starts, self._starts
             self._ends, other._ends = other._ends, self._ends
         for start, end in zip(other._starts, other._ends, strict=True):
@@ -271,16 +271,16 @@ class _Deleted:
 
 
 def _check_changed_keys(operations: list[RequestOp]) -> tuple[set[bytes], _Deleted]:
-    """Refuse operations that put a key twice, or put a key that another one deletes.
+    """Reject operations that put a key twice, or that both put and delete it.
 
-    Returns the keys that the operations put and delete. As in etcd, a transaction can delete a key
-    that an earlier nested transaction puts. It can also put a key that it deletes with a
+    Returns the keys that the operations put and delete. As in etcd, a transaction may delete a key
+    that an earlier nested transaction puts. It may also put a key that it deletes with a
     `range_end` of one zero byte.
     """
     put: set[bytes] = set()
     deleted = _Deleted()
     deletions = [it.request_delete_range for it in operations if it.request_delete_range]
-    # Sorted, because it is faster to add a range at the end.
+    # Sort first, because appending a range is faster than inserting one.
     for start, end in sorted((it.key, it.range_end or it.key + b"\0") for it in deletions):
         deleted.add(start, end)
     for operation in operations:
@@ -307,7 +307,7 @@ def _check_changed_keys(operations: list[RequestOp]) -> tuple[set[bytes], _Delet
 
 
 def _union(left: set[bytes], right: set[bytes]) -> set[bytes]:
-    """Add the smaller set to the larger one, and return that."""
+    """Merge the smaller set into the larger one, and return the result."""
     if len(left) < len(right):
         left, right = right, left
     left |= right

@@ -1,8 +1,8 @@
 """Plans a revert so that it never removes the only copy of a renamed value.
 
-The commands `Revert` and `Undo` judge each key alone, so they delete the new name of a renamed key
-even if they cannot restore the old one. Their effect is fixed, because members of earlier releases
-apply them too. A plan therefore becomes an ordinary transaction where that matters.
+The `Revert` and `Undo` commands treat each key independently, so they delete a renamed key's new
+name even if they cannot restore the old one. Their behavior cannot change, because members of
+earlier releases apply them too. Where this matters, the plan runs as an ordinary transaction.
 """
 
 from collections import defaultdict
@@ -25,29 +25,29 @@ from pyetcd.v3.messages.rpc import (
 from pyetcd.v3.store import Store
 from pyetcd.v3.store.version import Version
 
-# Old name -> the versions that may be its value under a new name
+# Maps a deleted key to the versions that may hold its value under a new name
 Renames: TypeAlias = dict[bytes, list[Version]]
 
 
 class RevertPlan(Reversion):
-    """A reversion that leaves a renamed key alone unless its old name gets the value back."""
+    """A reversion that leaves a renamed key alone unless its value is restored to the old name."""
 
     def __init__(
         self, store: Store, command: Revert | Undo, writable: KeyRanges, readable: KeyRanges
     ) -> None:
-        """Only old names that are `readable` count, so that the result reveals no other value."""
+        """Consider only old names that are `readable`, so that the result leaks no other values."""
         super().__init__(store, command, writable)
         self._readable = readable
         # The existing keys that the plan changes, as they were when it examined them
         self._examined: dict[bytes, Version] = {}
         self.reverses_rename = False
-        # The new names that stay
+        # The renamed keys that are left in place, by their new name
         self.kept: dict[bytes, Reverted] = {}
         # The number of changes that were searched for renames
         self.searched = 0
 
     def steps(self) -> Iterator[None]:
-        """Find out what changes."""
+        """Compute the changes, yielding between steps."""
         yield from super().steps()
         if not self._examined:
             return
@@ -64,9 +64,9 @@ class RevertPlan(Reversion):
             self._examined[key] = now
 
     def _find_renames_of_left_out(self) -> Generator[None, None, Renames]:
-        """Return where each key that is left out went when it was first deleted.
+        """Find each skipped key's new name in the revision that first deleted the key.
 
-        Among all changes since a point in time, other equal values are mostly a coincidence.
+        Equal values in other revisions are usually a coincidence.
         """
         by_revision: dict[int, Renames] = {}
         renames: Renames = {}
@@ -85,7 +85,7 @@ class RevertPlan(Reversion):
         return renames
 
     def _find_renames(self, revisions: Iterable[int]) -> Generator[None, None, Renames]:
-        """Match the keys that some revisions deleted with those that got the same content."""
+        """Match the keys deleted in `revisions` with keys that were given the same content."""
         first: dict[bytes, Version] = {}
         last: dict[bytes, Version] = {}
         changes = chain.from_iterable(self._store.history.between(it, it) for it in revisions)
@@ -116,7 +116,7 @@ class RevertPlan(Reversion):
         return renames
 
     def _keep_copies(self, renames: Renames) -> Iterator[None]:
-        """Leave out each new name whose old name will not have the value."""
+        """Skip each renamed key whose value will not be restored to its old name."""
         self.reverses_rename = bool(renames)
         restored = {past.key: past for past, _ in self._puts}
         reasons = {it.key: it.outcome for it in self._left_out}
@@ -129,7 +129,7 @@ class RevertPlan(Reversion):
             result = restored.get(name) or self._store.keys.get(name)
             if not copies or (result is not None and result.value == copies[0].value):
                 continue
-            # Old names can share the list, which one of them is enough to exhaust.
+            # Several old names may share this list, in which case the first one drains it.
             while copies:
                 copy = copies.pop()
                 now = self._examined.get(copy.key)
@@ -138,7 +138,7 @@ class RevertPlan(Reversion):
                     self.kept[copy.key] = Reverted(copy.key, outcome, renamed_from=name)
                     past = restored.pop(copy.key, None)
                     self.growth -= (past.size if past else 0) - now.size
-                    # It may be the old name in another rename, which it now cannot reverse.
+                    # This key may be the old name in another rename, which now cannot be undone.
                     pending.append(copy.key)
         if self.kept:
             self._puts = [it for it in self._puts if it[0].key not in self.kept]

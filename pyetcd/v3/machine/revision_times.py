@@ -1,8 +1,8 @@
-"""Remembers when each revision was written, and by whom.
+"""Records when each revision was written, and by whom.
 
-The log has the cluster time of each change. People need the time of day, so each leader replicates
-what its clock shows (`SetClock`), and all members derive the same timestamps from that. A timestamp
-is unknown if the clocks of the leaders contradict each other (`clocks.py`).
+The log contains only the cluster time of each change. To show the time of day, each leader
+replicates its wall clock (`SetClock`), from which all members derive the same timestamps. A
+timestamp is unknown if the leaders' clocks contradict each other (see `clocks.py`).
 """
 
 from bisect import bisect_left, bisect_right
@@ -14,51 +14,51 @@ import msgpack
 from pyetcd.v3.machine.clocks import SECOND, Clock, trusted
 from pyetcd.v3.machine.runs import Runs
 
-# The timestamps of compacted revisions that are kept, for old keys and the age of locks
+# How many timestamps of compacted revisions are kept, to date old keys and locks
 MAX_OLD_TIMES: Final = 10_000
-# Each leader sets one. Before the oldest one, times are unknown.
+# Each leader adds a clock. Revisions older than the oldest retained clock have no timestamp.
 _MAX_CLOCKS: Final = 1000
-# With more, those who wrote none of the kept revisions are forgotten.
+# Above this many users, those who wrote none of the retained revisions are dropped.
 _MAX_USERS: Final = 1000
 _LAST_SECOND: Final = 2**32 - 1
 
 
 class UncertainTime(Exception):
-    """The revisions around this time have no timestamps that can be trusted."""
+    """The revisions around the requested time have no reliable timestamps."""
 
 
 class Origin(NamedTuple):
     """When a revision was written, and by whom."""
 
-    # In seconds since 1970; 0 if unknown
+    # Unix time in seconds, or 0 if unknown
     time: int
-    # "" if unknown, or without authentication; None if a lease has ended by itself
+    # "" if the user is unknown or auth was disabled, and None if the change was a lease expiration
     user: str | None
 
 
 class RevisionTimes:
-    """The times and users of the revisions.
+    """The timestamp and author of each revision.
 
-    Before the first clock, each member knows only the cluster times of what it has applied itself.
+    Until a clock is set, a member knows only the cluster times of entries that it applied itself.
     """
 
     def __init__(self) -> None:
-        # Cluster time in seconds, rounded so that each second of the clock begins a new run
+        # Cluster time in seconds, aligned so that each wall-clock second starts a new run
         self._seconds = Runs()
-        # Places in `_users`
+        # Indexes into `_users`
         self._writers = Runs()
-        # As in `Origin`
+        # User names, with the same special values as `Origin.user`
         self._users: list[str | None] = []
         self._places: dict[str | None, int] = {}
         self._clocks: list[Clock] = []
         self._trusted: list[bool] = []
 
     def clear(self) -> None:
-        """Forget everything."""
+        """Discard all timestamps, authors and clocks."""
         self.install(RevisionTimes())
 
     def install(self, other: "RevisionTimes") -> None:
-        """Take over the content of another object."""
+        """Replace the contents with those of `other`."""
         self._seconds, self._writers = other._seconds, other._writers
         self._users, self._places = other._users, other._places
         self._set_clocks(other._clocks)
@@ -69,10 +69,10 @@ class RevisionTimes:
     # --------------------------------------------------------------------------------- changes
 
     def note_change(self, now: int, before: int, user: str | None = "") -> None:
-        """Remember when an entry has written the revisions after `before`, and by whom."""
+        """Record the time and author of the revisions that an entry wrote after `before`."""
         second = self._second_of(now)
         if second > self._seconds.last:
-            # Without an earlier note, the revision before is at least as old.
+            # The first record also covers the preceding revision, which is at least as old.
             self._seconds.add(before + 1 if len(self._seconds) else before, second)
         place = self._places.get(user)
         if place is None:
@@ -87,10 +87,10 @@ class RevisionTimes:
         return min((now + offset % SECOND) // SECOND, _LAST_SECOND)
 
     def set_clock(self, now: int, clock: int, since: int, newest: int) -> None:
-        """Let the clock show `clock` at a cluster time, both in nanoseconds.
+        """Record that the wall clock read `clock` at cluster time `now`, both in nanoseconds.
 
-        This holds for all changes after the revision `since`; `newest` is the newest revision. The
-        first clock holds only for later changes, because members may know different older ones.
+        The clock applies to all changes after revision `since`. The very first clock applies only
+        after `newest`, the current revision, because members may disagree about earlier times.
         """
         clocks, offset = self._clocks, clock - now
         if not clocks:
@@ -102,14 +102,14 @@ class RevisionTimes:
         since = max(min(since, newest), first.revision)
         earliest = self.time_of(since)
         if since == first.revision:
-            # No earlier change has a time. A clock that goes back was wrong from the beginning.
+            # No earlier change has a timestamp. If the clock went back, it was wrong all along.
             second = self._seconds.at(since) or 0
             earliest = min(first.earliest, second + offset // SECOND)
         kept = [it for it in clocks[1 - _MAX_CLOCKS :] if it.revision < since]
         self._set_clocks([*kept, Clock(since, offset, earliest)])
 
     def compact(self, revision: int) -> None:
-        """Forget the users of all revisions before this one, and most of the times."""
+        """Drop the authors and most of the timestamps of the revisions before `revision`."""
         self._seconds.drop_before(revision, keep=MAX_OLD_TIMES)
         self._writers.drop_before(revision, keep=0)
         if len(self._users) > _MAX_USERS:
@@ -117,9 +117,9 @@ class RevisionTimes:
             self._places = {user: place for place, user in enumerate(self._users)}
 
     def drop_sampled_times(self, compact_revision: int) -> None:
-        """Forget old timestamps that a snapshot of release 1.1 has only a sample of.
+        """Drop old timestamps if they came from a release 1.1 snapshot, which stores only a sample.
 
-        They cannot be told from exact ones, but a sample always exceeds `MAX_OLD_TIMES`.
+        Sampled timestamps look like exact ones, but a sample always exceeds `MAX_OLD_TIMES`.
         """
         if self._seconds.count_before(compact_revision) > MAX_OLD_TIMES:
             self._seconds.drop_before(compact_revision, keep=0)
@@ -128,16 +128,16 @@ class RevisionTimes:
 
     @property
     def offset(self) -> int | None:
-        """The nanoseconds between cluster time and the time of day; None without a clock."""
+        """Unix time minus cluster time in nanoseconds, or None if no clock is set."""
         return self._clocks[-1].offset if self._clocks else None
 
     def offset_of(self, revision: int) -> int:
-        """Return the offset of the clock that dates a revision; 0 if none does."""
+        """Return the offset of the clock that applies to a revision, or 0 if there is none."""
         position = bisect_left(self._clocks, revision, key=_revision_of)
         return self._clocks[position - 1].offset if position else 0
 
     def time_of(self, revision: int) -> int:
-        """Return when a revision was written, in seconds since 1970; 0 if unknown."""
+        """Return the Unix time at which a revision was written, or 0 if it is unknown."""
         position = bisect_left(self._clocks, revision, key=_revision_of) - 1
         second = self._seconds.at(revision)
         if position < 0 or second is None or not self._trusted[position]:
@@ -145,14 +145,14 @@ class RevisionTimes:
         return self._clocks[position].unix_time(second)
 
     def origin_of(self, revision: int) -> Origin:
-        """Return what is known about a revision."""
+        """Return the timestamp and author of a revision, as far as they are known."""
         writer = self._writers.at(revision)
         return Origin(self.time_of(revision), "" if writer is None else self._users[writer])
 
     def known_since(self, oldest: int, newest: int) -> tuple[int, int]:
-        """Return the first revision from `oldest` on that `newest_at` can find, and its time.
+        """Return the earliest revision that `newest_at` can find, and its timestamp.
 
-        The time is 0 if no time is known.
+        The search starts at `oldest`. The timestamp is 0 if none is known.
         """
         if not self._clocks:
             return oldest, 0
@@ -163,9 +163,9 @@ class RevisionTimes:
         return (spans[0][0], self.time_of(spans[0][0])) if spans else (oldest, 0)
 
     def newest_at(self, time: int, oldest: int, newest: int) -> int:
-        """Return the newest revision at a Unix time, or 0 if that is before `known_since`.
+        """Return the revision that was current at a Unix time, or 0 if that precedes `known_since`.
 
-        Raises UncertainTime if the answer depends on a revision without a timestamp.
+        Raises UncertainTime if the result depends on a revision without a timestamp.
         """
         found, first_time = self.known_since(oldest, newest)
         if not 0 < first_time <= time:
@@ -180,7 +180,7 @@ class RevisionTimes:
         return found
 
     def _dated(self, oldest: int, newest: int) -> list[range]:
-        """Return the revisions between two that have timestamps, one range for each clock."""
+        """Return the timestamped revisions from `oldest` to `newest`, as one range per clock."""
         ends = [*(clock.revision for clock in self._clocks[1:]), newest]
         spans = [
             range(max(clock.revision + 1, oldest), end + 1)
@@ -190,20 +190,20 @@ class RevisionTimes:
         return [span for span in spans if span]
 
     def revision_at(self, time: int) -> int:
-        """Return a revision that was written before a cluster time; 0 if none is known."""
+        """Return a revision written before the given cluster time, or 0 if none is known."""
         return self._seconds.newest_with(self._second_of(time))
 
     def age_of(self, revision: int, now: int) -> int | None:
-        """Return for how many nanoseconds a revision exists; None if it is older than all notes."""
+        """Return the age of a revision in nanoseconds, or None if it predates all records."""
         second = self._seconds.at(revision)
         return None if second is None else max(self._second_of(now) - second, 0) * SECOND
 
     # ------------------------------------------------------------------------------- snapshots
 
     def capture(self) -> Iterator[bytes]:
-        """Return the chunks of a snapshot with the content of this moment.
+        """Capture the current contents as snapshot chunks.
 
-        There are none before the first clock, because not all members may understand them.
+        There are no chunks until a clock is set, because older members may not understand them.
         """
         if not self._clocks:
             return iter(())
@@ -212,7 +212,7 @@ class RevisionTimes:
         return _encode(("times", clocks, self._users.copy()), runs)
 
     def take(self, record: Any) -> bool:
-        """Add one decoded chunk; return False if it belongs to something else.
+        """Load a decoded snapshot chunk, or return False if it belongs to another component.
 
         Raises ValueError.
         """

@@ -1,4 +1,4 @@
-"""Compact storage for numbers that many revisions in a row have in common."""
+"""Run-length encoding for per-revision numbers, which rarely change between revisions."""
 
 from array import array
 from bisect import bisect_right
@@ -8,39 +8,39 @@ from typing import Final, TypeAlias
 
 from pyetcd.step_size import StepSize
 
-# The first revision of each run and its number, both as the difference to the run before
+# The first revision and the number of each run, both delta-encoded against the previous run
 Page: TypeAlias = tuple[list[int], list[int]]
 
-# The runs that are encoded at a time: about a millisecond of work
+# The number of runs encoded per step (about 1 ms of work)
 _PAGE_RUNS: Final[StepSize] = 10_000
-# Runs of revisions that are farther apart do not fit into 32 bits.
+# Revisions are stored as 32-bit offsets, which limits how far apart runs can be.
 MAX_DISTANCE: Final = 2**32 - 1
 
 
 class Runs:
-    """A number for each revision. A run of 8 bytes holds it for all revisions up to the next one.
+    """Maps each revision to a number. A run takes 8 bytes and extends to the start of the next.
 
     Invariants:
-      1. Revisions increase, and two runs in a row differ.
-      2. Runs are only added at the end. Everything else replaces the arrays, so a capture keeps its
-         own.
+      1. Revisions increase, and adjacent runs have different numbers.
+      2. The arrays are append-only. Any other change replaces them, so existing captures stay
+         valid.
     """
 
     __slots__ = ("_first", "_numbers", "_revisions", "last")
 
     def __init__(self) -> None:
-        # The first revision, and the distances of all others from it
+        # `_revisions` holds offsets from this base revision.
         self._first = 0
         self._revisions = array("I")
         self._numbers = array("I")
-        # The number of the newest run; -1 without one
+        # The number in the latest run, or -1 if there are no runs
         self.last = -1
 
     def __len__(self) -> int:
         return len(self._revisions)
 
     def add(self, revision: int, number: int) -> None:
-        """Let all revisions from this one on have a number."""
+        """Assign `number` to `revision` and all later revisions."""
         if number == self.last:
             return
         if not self._revisions:
@@ -52,7 +52,7 @@ class Runs:
         self.last = number
 
     def _forget_half(self) -> None:
-        """Forget the older half of the runs."""
+        """Drop the older half of the runs."""
         start = (len(self._revisions) + 1) // 2
         kept = [self._first + distance for distance in self._revisions[start:]]
         self._first = kept[0] if kept else self._first + MAX_DISTANCE
@@ -60,14 +60,14 @@ class Runs:
         self._numbers = self._numbers[start:]
 
     def at(self, revision: int) -> int | None:
-        """Return the number of a revision; None before the first run."""
+        """Return the number assigned to a revision, or None if it precedes the first run."""
         position = bisect_right(self._revisions, revision - self._first) - 1
         return None if position < 0 else self._numbers[position]
 
     def newest_with(self, number: int) -> int:
-        """Return the first revision of the last run up to a number; 0 without one.
+        """Return the first revision of the last run whose number is at most `number`, or 0.
 
-        Only for numbers that never decrease.
+        Only valid if the numbers never decrease.
         """
         position = bisect_right(self._numbers, number) - 1
         return 0 if position < 0 else self._first + self._revisions[position]
@@ -77,13 +77,13 @@ class Runs:
         return max(bisect_right(self._revisions, revision - self._first) - 1, 0)
 
     def drop_before(self, revision: int, *, keep: int) -> None:
-        """Forget the runs that end before a revision, except for the newest `keep`."""
+        """Drop the runs that end before `revision`, except for the newest `keep` of them."""
         if (dropped := self.count_before(revision) - keep) > 0:
             self._revisions = self._revisions[dropped:]
             self._numbers = self._numbers[dropped:]
 
     def renumber(self) -> list[int]:
-        """Replace the numbers by 0, 1, 2, ...; return the old ones in this order."""
+        """Map the numbers to 0, 1, 2, ..., and return the old numbers in that order."""
         old = sorted(set(self._numbers))
         places = {number: place for place, number in enumerate(old)}
         self._numbers = array("I", [places[number] for number in self._numbers])
@@ -91,7 +91,7 @@ class Runs:
         return old
 
     def capture(self) -> Iterator[Page]:
-        """Return the runs of this moment, in pages."""
+        """Capture the current runs as a sequence of pages."""
         return _pages(self._first, self._revisions, self._numbers, len(self._revisions))
 
     def restore(self, page: Sequence[Sequence[int]]) -> int:

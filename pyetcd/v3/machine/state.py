@@ -1,4 +1,4 @@
-"""The replicated state of the v3 API: keys, users and alarms, changed by commands of the log."""
+"""The replicated state of the v3 API (keys, users and alarms), and the commands that change it."""
 
 import logging
 import sys
@@ -37,30 +37,30 @@ from pyetcd.v3.store.leases import LEASE_BYTES, MAX_TTL
 
 log = logging.getLogger(__name__)
 
-# The compacted versions that one step frees. A command frees this many more than it adds.
+# How many compacted versions are freed per step. A command frees this many more than it adds.
 _DISCARDED_VERSIONS: Final[StepSize] = 200
-# Of a value that was replaced, for the consistency check
+# How much of a replaced value the consistency check covers
 _COMPARED_BYTES: Final = 1000
 
 
 class V3State:
-    """`pyetcd.server.apply.ApiState` of the v3 API."""
+    """The v3 implementation of `pyetcd.server.apply.ApiState`."""
 
     def __init__(self) -> None:
         self.store = Store()
         self.auth = V3Auth()
         self.alarms: set[Alarm] = set()
-        # How often an alarm was activated since the start of this member, even if it was active
+        # The number of alarm activations since startup, including those of already active alarms
         self.alarm_activations = 0
         self.compaction_times = CompactionTimes()
         self.revision_times = RevisionTimes()
-        # Called after a change of the members, or of what they understand
+        # Called when the membership or the members' supported command version changes
         self.on_members: Callable[[], object] = _do_nothing
         self.commands = _COMMANDS
 
     @property
     def auth_revision(self) -> int:
-        """The revision of users and roles; 0 while auth is disabled."""
+        """The revision of users and roles, or 0 while auth is disabled."""
         return self.auth.revision_in_force
 
     @property
@@ -70,15 +70,15 @@ class V3State:
 
     @property
     def copied_size(self) -> int:
-        """The bytes that a snapshot copies in one piece: those of users and roles."""
+        """The size of the users and roles, which a snapshot copies in a single step."""
         return self.auth.size
 
     @property
     def history_size(self) -> int:
-        """The bytes of history that count towards its budget.
+        """The bytes that count towards the history budget.
 
-        What the last revision replaced cannot be freed before the next write, so it must not
-        prevent that write.
+        The versions replaced by the latest revision cannot be freed until the next write, so they
+        must not block that write.
         """
         store = self.store
         can_shrink = store.compact_revision < store.revision or store.is_discarding
@@ -93,7 +93,7 @@ class V3State:
                 check_alarms(self.alarms, row, command)
             return row.apply(self, command, now, user)
         except V3Error as error:
-            # A traceback would lead to the callers, which keep the result: a reference cycle.
+            # The traceback would create a reference cycle with the callers that hold the result.
             return error.with_traceback(None)
         finally:
             if store.revision != before:
@@ -102,7 +102,7 @@ class V3State:
                 self.discard(store.change_count - changes)
 
     def discard(self, added: int = 0) -> None:
-        """Free some compacted versions: more than the number that was just `added`.
+        """Free a batch of compacted versions, larger than the number just `added`.
 
         Members may do this at different times, because no result depends on it.
         """
@@ -122,10 +122,10 @@ class V3State:
         return [(alarm.kind.name, alarm.member_id) for alarm in self.alarms]
 
     def outcome(self, result: object) -> tuple[int, str]:
-        """Return what the consistency check digests for this result.
+        """Return the values that the consistency check digests for this result.
 
-        Equal states of two members give equal values. After a change here, raise DIGEST_VERSION.
-        The values cover the revisions, the content that the last change replaced, and the error.
+        They cover the revisions, the content that the last change replaced, and the error, and are
+        equal on members with equal state. Increment DIGEST_VERSION if you change them.
         """
         revisions = self.store.revision + self.auth.revision
         if isinstance(result, V3Error):
@@ -134,16 +134,16 @@ class V3State:
         return revisions + (crc32(replaced) << 32), ""
 
     def on_membership_changed(self, hidden_keys: int) -> None:
-        """Tell who watches the members. Revisions do not count these changes."""
+        """Notify the membership listener. Membership changes do not advance the revision."""
         self.on_members()
 
     def next_expiration(self) -> int | None:
-        """Return the cluster time at which the first lease or token expires; None without any."""
+        """Return the cluster time of the next lease or token expiration, or None."""
         times = (self.store.next_expiration(), self.auth.next_expiration())
         return min((time for time in times if time is not None), default=None)
 
     def expire(self, now: int, limit: int) -> None:
-        """Revoke leases that have expired, until about `limit` keys are deleted, and tokens."""
+        """Remove expired tokens, and revoke expired leases until about `limit` keys are deleted."""
         before = self.store.revision
         self.store.expire(now, limit)
         if self.store.revision != before:
@@ -178,7 +178,7 @@ class V3State:
             self.alarms.clear()
             self.alarms.update(alarms)
             self.revision_times.install(times)
-            # Last, because watchers receive the events that they have missed.
+            # Install the store last, because that sends watchers the events they missed.
             self.store.install(store)
 
         return install
@@ -218,7 +218,7 @@ def _grant_lease(state: V3State, command: commands.GrantLease, now: int, user: s
 
 def _revoke_lease(state: V3State, command: commands.RevokeLease, now: int, user: str) -> None:
     if command.user:
-        # The lease can have got keys since a member checked the permission.
+        # Keys may have been attached to the lease since the proposer checked permissions.
         access = state.auth.access_of(command.user)
         access.check(may_change_lease, LeaseRevokeRequest(command.lease_id), state.store.leases)
     state.store.revoke_lease(command.lease_id)
@@ -229,7 +229,7 @@ def _renew_leases(state: V3State, command: commands.RenewLeases, now: int, user:
 
 
 def _set_alarm(state: V3State, command: commands.SetAlarm, now: int, user: str) -> bool:
-    """Change an alarm; return whether it is active, or was."""
+    """Set or clear an alarm, and return whether it was active before or is now."""
     alarm = Alarm(command.member_id, AlarmType(command.kind))
     was_active = alarm in state.alarms
     if command.is_active:
@@ -295,7 +295,7 @@ _COMMANDS: Final = declare(
     CommandRow(47, commands.SetAlarm, 1, _set_alarm,
         _valid(lambda it: it.kind in (AlarmType.NOSPACE, AlarmType.CORRUPT)), None, NO_ALARM),
     CommandRow(48, commands.SetClock, 2, _set_clock, None, None, NO_ALARM),
-    # What these two add depends on the history, so `HistoryService.revert` measures it first.
+    # The space these two need depends on the history, so `HistoryService.revert` measures it first.
     CommandRow(49, commands.Revert, 2, _revert, None, lambda it: 1, ANY_ALARM),
     CommandRow(63, commands.Undo, 3, _revert,
         _valid(lambda it: min(it.revisions, default=0) >= 2), lambda it: 1, ANY_ALARM),
@@ -315,7 +315,7 @@ _COMMANDS: Final = declare(
     CommandRow(58, commands.RevokePermission, 1, _auth(V3Auth.revoke), None, None, NO_ALARM),
     CommandRow(59, commands.EnableAuth, 1, _auth(V3Auth.enable), None, None, NO_ALARM),
     CommandRow(60, commands.DisableAuth, 1, _auth(V3Auth.disable), None, None, NO_ALARM),
-    # Tokens have a limit of their own, and do not count towards the quota.
+    # Tokens have their own limit and do not count towards the quota.
     CommandRow(61, commands.AddToken, 1, _add_token,
         _valid(lambda it: 1 <= it.ttl <= MAX_TTL), None, NO_ALARM),
     CommandRow(62, commands.RenewToken, 1, _renew_token, None, None, NO_ALARM),

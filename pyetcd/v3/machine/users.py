@@ -1,7 +1,7 @@
 """Users, roles and tokens of the v3 API, with the rules and errors of etcd 3.6.
 
-The commands of the log call the methods that change them, with hashes of passwords and tokens. Only
-the services hash and verify passwords.
+Replicated commands call the mutating methods and pass only hashes of passwords and tokens. Hashing
+and verifying passwords is left to the services.
 """
 
 from bisect import bisect_left
@@ -32,32 +32,32 @@ from pyetcd.v3.store.leases import NANOSECONDS
 
 # The user that must exist to enable auth, and the role with all permissions.
 ROOT: Final = "root"
-# A few megabytes. The oldest token is dropped first; its client authenticates again. All members
-# must drop the same ones, so a release can change this number only together with a new command.
+# This many tokens take a few megabytes. The oldest is evicted first, and its client logs in again.
+# All members must evict the same tokens, so changing this limit requires a new command.
 MAX_TOKENS: Final = 10_000
-# Of a new user. Each token has a copy of the name.
+# The limit on the names of new users, because every token holds a copy of the name
 MAX_NAME_BYTES: Final = 4096
-# The memory that a user, a role, a granted role or a permission needs besides its strings
+# The memory overhead of a user, role, role grant or permission, excluding its strings
 _ITEM_BYTES: Final = 300
-# The cache of merged permissions, which has a copy of a role for each combination that includes it
+# The limit on the merged-permission cache, which copies a role into each combination containing it
 _MAX_MERGED_BYTES: Final = 64 << 20
 
 
 class BadAuth(ValueError):
-    """The value does not describe users and roles."""
+    """The value is not a valid encoding of users and roles."""
 
 
 class User(NamedTuple):
-    """A user."""
+    """A user's password hash and roles."""
 
-    # In bcrypt's format. "" matches no password; None is a user who needs a client certificate.
+    # A bcrypt hash. "" never matches, and None marks a user who needs a client certificate.
     password_hash: str | None
-    # Sorted
+    # In sorted order
     roles: tuple[str, ...] = ()
 
 
 class Permission(NamedTuple):
-    """The permission for a key or a range, as in requests."""
+    """A permission on a key or range, in the same form as in requests."""
 
     key: bytes
     range_end: bytes
@@ -65,7 +65,7 @@ class Permission(NamedTuple):
 
 
 class Token(NamedTuple):
-    """An authenticated client."""
+    """The owner and lifetime of an auth token."""
 
     user: str
     ttl: int  # seconds
@@ -73,10 +73,10 @@ class Token(NamedTuple):
 
 
 class V3Auth:
-    """The users, roles and tokens after a certain log entry.
+    """The users, roles and tokens as of the last applied log entry.
 
     Invariants:
-      1. `revision` increases with every change of users and roles.
+      1. `revision` increases with every change to users and roles.
       2. `revision_in_force` is `revision` while auth is enabled, and 0 otherwise.
       3. All tokens belong to existing users.
       4. `size` is the size of all users and roles.
@@ -87,32 +87,32 @@ class V3Auth:
         self.users: dict[str, User] = {}
         # The permissions of each role, sorted by key
         self.roles: dict[str, tuple[Permission, ...]] = {}
-        # By digest, the last renewed one at the end
+        # Keyed by digest, and ordered from least to most recently renewed
         self.tokens: dict[bytes, Token] = {}
         self.size = 0
         self.revision = 1
         self.revision_in_force = 0
-        # The revisions before which signed tokens are invalid, by user, and for all others
+        # Signed tokens issued before these revisions are invalid: per user, with a default.
         self._valid_from: dict[str, int] = {}
         self._all_valid_from = 0
-        # By user, since the last change
+        # Cached permissions by user, cleared on every change
         self._accesses: dict[str, Access] = {}
-        # What users with some roles may read and write, since the last change
+        # Cached readable and writable ranges by role combination, cleared on every change
         self._ranges: dict[tuple[str, ...], tuple[KeyRanges, KeyRanges]] = {}
         self._merged_bytes = 0
 
-    # ------------------------------------------------------------------------------ questions
+    # -------------------------------------------------------------------------------- queries
 
     def password_hash(self, user: str) -> str | None:
-        """Return the hash of a user's password; None for unknown users and without a password."""
+        """Return a user's password hash, or None if the user is unknown or has no password."""
         found = self.users.get(user)
         return None if found is None else found.password_hash
 
     def accepts_token_of(self, user: str, revision: int) -> bool:
-        """Tell whether a user who logged in at a revision is still the same, with this password.
+        """Return whether a user's account and password are unchanged since a login at `revision`.
 
-        A member does not know this for revisions before its last snapshot, and refuses them.
-        Permissions do not matter, because each request looks at the present ones.
+        A member cannot tell for revisions before its last snapshot, so it rejects those. Changes to
+        permissions are irrelevant, because every request is checked against the current ones.
         """
         return revision >= self._valid_from.get(user, self._all_valid_from)
 
@@ -146,7 +146,7 @@ class V3Auth:
         self._accesses, self._ranges, self._merged_bytes = {}, {}, 0
 
     def _merge(self, roles: tuple[str, ...]) -> tuple[KeyRanges, KeyRanges]:
-        """Return what some roles together may read and write."""
+        """Return the combined readable and writable ranges of the given roles."""
         granted = [it for role in roles for it in self.roles.get(role, ())]
 
         def ranges(kind: Type) -> KeyRanges:
@@ -162,7 +162,7 @@ class V3Auth:
         _check_new(name, self.users, USER_NAME_EMPTY, USER_EXISTS)
         self.users[name] = User(password_hash)
         self.size += name_size(name)
-        # An earlier user can have had the same name.
+        # Invalidate tokens issued to a deleted user of the same name.
         self._valid_from[name] = self.revision + 1
         self._advance()
 
@@ -229,7 +229,7 @@ class V3Auth:
     def revoke(self, role: str, key: bytes, range_end: bytes) -> None:
         permissions = self._role(role)
         start, end = _positions(permissions, key)
-        # All of them, because etcd can grant one twice, and its data is imported.
+        # Remove every match, because data imported from etcd can contain duplicates.
         kept = [it for it in permissions[start:end] if it.range_end != range_end]
         if len(kept) == end - start:
             raise V3Error(*PERMISSION_NOT_GRANTED)
@@ -255,7 +255,7 @@ class V3Auth:
             self._advance()
 
     def _advance(self) -> None:
-        """Start a new revision. Every change of users or roles ends with this."""
+        """Start a new revision. Must be called after every change to users or roles."""
         self.revision += 1
         self.revision_in_force = self.revision if self.enabled else 0
         self._forget_accesses()
@@ -276,7 +276,7 @@ class V3Auth:
         self.size -= user.roles.count(role) * name_size(role)
 
     def _protect_root(self, is_about_root: bool) -> None:
-        """Refuse a change that would leave nobody to change users."""
+        """Reject a change that would lock root out of user management."""
         if self.enabled and is_about_root:
             raise V3Error(*INVALID_AUTH_CHANGE)
 
@@ -293,8 +293,8 @@ class V3Auth:
             self.tokens[digest] = token._replace(expiration=now + token.ttl * NANOSECONDS)
 
     def next_expiration(self) -> int | None:
-        """Return the cluster time at which the first token expires; None if there is no token."""
-        # If members have different TTLs, others can expire earlier. They stay longer in memory.
+        """Return the cluster time at which the oldest token expires, or None if there is none."""
+        # If members use different TTLs, a later token may expire first. It is just freed late.
         token = next(iter(self.tokens.values()), None)
         return None if token is None else token.expiration
 
@@ -312,11 +312,11 @@ class V3Auth:
     # ------------------------------------------------------------------------------ snapshots
 
     def encode(self) -> list[object]:
-        """Return the state as values for msgpack. Equal states give equal values."""
+        """Return the state as msgpack-compatible values. Equal states encode identically."""
         return expand(self._record())
 
     def capture(self) -> Iterator[bytes]:
-        """Capture the same values now, and pack them while the chunks are drawn."""
+        """Capture the same values as `encode`, and pack them lazily into chunks."""
         return pack_in_steps(self._record())
 
     def _record(self) -> list[object]:
@@ -330,7 +330,7 @@ class V3Auth:
 
     @staticmethod
     def decode(value: object) -> "V3Auth":
-        """Return the state that `encode` has encoded. Raises BadAuth."""
+        """Rebuild the state from the output of `encode`. Raises BadAuth."""
         match value:
             case [int() as revision, bool() as enabled, [*users], [*roles], [*tokens]]:
                 auth = V3Auth()
@@ -389,9 +389,9 @@ def _role_size(name: str, permissions: tuple[Permission, ...]) -> int:
 
 
 def _positions(permissions: tuple[Permission, ...], key: bytes) -> tuple[int, int]:
-    """Return the first position of the permissions that begin with a key, and that after the last.
+    """Return the start and end index of the permissions whose range starts at `key`.
 
-    A role can have thousands of permissions, so they are not compared one by one.
+    Uses binary search, because a role can have thousands of permissions.
     """
     start = end = bisect_left(permissions, key, key=attrgetter("key"))
     while end < len(permissions) and permissions[end].key == key:
@@ -402,7 +402,7 @@ def _positions(permissions: tuple[Permission, ...], key: bytes) -> tuple[int, in
 def _check_new(
     name: str, names: Iterable[str], empty: tuple[int, str], exists: tuple[int, str]
 ) -> None:
-    """Raise V3Error if no user or role can get this name."""
+    """Raise V3Error if the name is empty or already taken."""
     if not name:
         raise V3Error(*empty)
     if name in names:
@@ -414,7 +414,7 @@ def _decode_user(value: object) -> tuple[str, User]:
         case [str() as name, None | str() as password_hash, [*roles]]:
             return name, User(password_hash, tuple(map(_text, roles)))
         case _:
-            raise BadAuth("not a user")  # without the value, which may contain a password hash
+            raise BadAuth("not a user")  # Omit the value, which may contain a password hash.
 
 
 def _decode_role(value: object) -> tuple[str, tuple[Permission, ...]]:

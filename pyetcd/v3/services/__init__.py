@@ -5,27 +5,27 @@
     browse.py           the keys as the web UI shows them
     history.py          who changed what and when, and reverts
     key_file.py         parses the files that the web UI imports
-    lock_listing.py     who owns and who waits for locks and elections
+    lock_listing.py     the holders and waiters of locks and elections
     slow_requests.py    the recent slow requests
     watch_delivery.py   sends the events of watches; `watch_events.py` encodes them
     top.py              the busiest clients and prefixes
     snapshot.py         streams etcd's database file
-    service.py          what the classes share: headers, writes, reads and errors of the cluster
+    service.py          the base class: headers, writes, reads and cluster errors
     waiting.py          what coroutine methods wait for, with the permission re-check and the retry
     coroutines.py       runs those methods
     guard.py            checks permissions; `tokens.py` and `signatures.py` identify the user
-    quota.py            activates and deactivates the alarm NOSPACE
+    quota.py            raises and clears the NOSPACE alarm
     pagination.py       splits large responses
     contention.py       waits for a lock or an election
-    candidate_queue.py  the order of those who wait
+    candidate_queue.py  orders the waiters
     checks.py           the checks before each method
-    leader_check.py     calls that end when the cluster has no leader
+    leader_check.py     fails calls that require a leader while there is none
 
-A write is checked, proposed, and answered when this member has applied it. A read waits until the
+A write is checked and proposed, and completes once this member applies it. A read waits until the
 member has applied all acknowledged writes, unless the client allows stale data. Begin with `kv.py`.
 
-The hot path (`kv.py`, `watch.py`, `keep_alive.py`) uses callbacks, and so do streams once they have
-begun. The other methods are coroutines that return their response.
+The hot path (`kv.py`, `watch.py`, `keep_alive.py`) uses callbacks, and so do streams once they are
+open. The other methods are coroutines that return their response.
 """
 
 from collections.abc import Callable
@@ -81,7 +81,7 @@ def methods(
     keep_alive = KeepAliveService(*shared, leader_check)
     lease = LeaseService(*shared, keep_alive)
     watch = WatchService(*shared, leader_check)
-    # By the names that the method table uses
+    # Keyed by the names used in the method table
     services = {
         "kv": kv,
         "watch": watch,

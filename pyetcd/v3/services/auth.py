@@ -1,6 +1,6 @@
-"""The service Auth: users, roles and tokens.
+"""The Auth service, which manages users, roles and tokens.
 
-Passwords leave this module as hashes only, and appear in no log line or error.
+Passwords leave this module only as hashes, and never appear in log lines or errors.
 """
 
 import logging
@@ -63,7 +63,7 @@ def _grant_permission(request: api.AuthRoleGrantPermissionRequest) -> GrantPermi
     return GrantPermission(request.name, permission.key, permission.range_end, permission.permType)
 
 
-# Of all changes except passwords
+# Builds the command for each request that does not involve a password
 COMMANDS: Final[Mapping[type[Message], Callable[[Any], Command]]] = {
     api.AuthEnableRequest: lambda _: EnableAuth(),
     api.AuthDisableRequest: lambda _: DisableAuth(),
@@ -75,7 +75,7 @@ COMMANDS: Final[Mapping[type[Message], Callable[[Any], Command]]] = {
     api.AuthRoleGrantPermissionRequest: _grant_permission,
     api.AuthRoleRevokePermissionRequest: lambda it: RevokePermission(it.role, it.key, it.range_end),
 }
-# Log lines about the first fields of commands; without keys, which can be secret
+# Log formats, filled in with a command's leading fields. Keys are omitted, as they may be secret.
 _NOTICES: Final[Mapping[type[Command], str]] = {
     EnableAuth: "auth: enabled auth",
     DisableAuth: "auth: disabled auth",
@@ -92,7 +92,7 @@ _NOTICES: Final[Mapping[type[Command], str]] = {
 
 
 class AuthService(WaitingService):
-    """The methods of the service."""
+    """Implements the methods of the Auth service."""
 
     def __init__(
         self,
@@ -109,15 +109,15 @@ class AuthService(WaitingService):
         self._tokens = tokens
         self._passwords = passwords
         self._v2_access = v2_access
-        # Otherwise, users can have certificates, or tokens of another issuer.
+        # Passwords are optional if users can log in with certificates or externally issued JWTs.
         self._needs_passwords = not config.client_tls.names_users and config.jwt is None
         self._changes = PermissionChanges(server)
 
     # --------------------------------------------------------------------------------- tokens
 
     async def authenticate(self, request: api.AuthenticateRequest, call: Call) -> Message:
-        """Return a token for a user with the right password."""
-        # Another member may have changed the password.
+        """Verify a user's password and return a token."""
+        # The password may have just been changed through another member.
         await self.catch_up(request, call)
         while True:
             stored = await self._check_password(request, call)
@@ -126,7 +126,7 @@ class AuthService(WaitingService):
                 return api.AuthenticateResponse(self.header(), token)
 
     async def _check_password(self, request: api.AuthenticateRequest, call: Call) -> str:
-        """Return the hash that the password matches. Raises V3Error."""
+        """Verify the password and return the stored hash that it matched. Raises V3Error."""
         name = request.name
         known = self._auth.password_hash(name)
         if not self._auth.enabled:
@@ -142,7 +142,7 @@ class AuthService(WaitingService):
         raise V3Error(*AUTH_FAILED)
 
     def _issue_token(self, name: str, checked_hash: str, done: Done, _last_sweep: int) -> None:
-        """Call `done` with a token, or with None if the password has changed since its check."""
+        """Call `done` with a token, or with None if the password changed after it was verified."""
         if self._auth.password_hash(name) == checked_hash:
             self._tokens.issue(name, done)
         else:
@@ -167,7 +167,7 @@ class AuthService(WaitingService):
     async def user_change_password(
         self, request: api.AuthUserChangePasswordRequest, call: Call
     ) -> Message:
-        """Replace a password. As in etcd, nobody can authenticate with an empty one after that."""
+        """Replace a password. As in etcd, setting an empty one disables password login."""
         password_hash = await self._hash(request, call) if request.password else ""
         return await self._apply_change(request, call, ChangePassword(request.name, password_hash))
 
@@ -192,7 +192,7 @@ class AuthService(WaitingService):
                 log.warning("auth: %s", open_access)
             administrators = [it for it in self._auth.users.values() if ROOT in it.roles]
             if self._needs_passwords and not any(it.password_hash for it in administrators):
-                # Some add the users first, and restart the members with certificates after that.
+                # Only warn, because some operators add users first and configure TLS afterwards.
                 log.warning(
                     "auth: no administrator has a password, so nobody can change users or roles;"
                     " restart this member with https URLs, --client-cert-auth and"

@@ -1,6 +1,6 @@
-"""The keys as the web UI shows them. etcd has no such service.
+"""Key browsing for the web UI. etcd has no such service.
 
-The methods answer from the state of this member, so the UI works without a leader, too.
+The methods read this member's local state, so the UI keeps working without a leader.
 """
 
 from pyetcd.v3.machine import browse
@@ -20,15 +20,15 @@ from pyetcd.v3.transport.call import Call
 
 
 class BrowseService(WaitingService):
-    """The methods of the service."""
+    """Implements the methods of the Browse service."""
 
     async def children(self, request: ChildrenRequest, call: Call) -> Message:
-        """Return the first children of a folder."""
+        """Return the first page of a folder's children."""
         response = browse.children(self.store.keys, request, self.guard.readable(call))
         return divided_listing(response, "children")
 
     async def outline(self, request: ChildrenRequest, call: Call) -> Message:
-        """Return the places of all children in a folder."""
+        """Return the number of children in a folder, and the key at which each page starts."""
         readable, response = self.guard.readable(call), OutlineResponse()
         remaining = ChildrenRequest(request.folder, request.start, request.end)
 
@@ -40,13 +40,13 @@ class BrowseService(WaitingService):
         return response
 
     async def usage(self, request: UsageRequest, call: Call) -> Message:
-        """Return what takes the space in a folder."""
+        """Return the size of a folder and its largest children."""
         usage = browse.Usage(self.guard.readable(call), request.folder)
         await self.in_steps(request, call, iter(lambda: usage.step(self.store.keys), False))
         return divided_listing(usage.response, "largest")
 
     async def search(self, request: SearchRequest, call: Call) -> Message:
-        """Return the keys that contain a text."""
+        """Return the keys that match a search query."""
         ranges = self.guard.readable(call).within(b"", b"\0")
         search = browse.Search(
             ranges,
@@ -68,7 +68,7 @@ class BrowseService(WaitingService):
         return divided_listing(SearchResponse(self.header(), search.found, writings), "kvs")
 
     async def history(self, request: RangeRequest, call: Call) -> Message:
-        """Return the versions of a key without their values, the newest first."""
+        """Return the versions of a key, newest first and without their values."""
         store = self.store
         versions = browse.history(store.keys, request.key, store.compact_revision)
         return divided_listing(RangeResponse(self.header(), versions), "kvs")

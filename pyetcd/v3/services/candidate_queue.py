@@ -7,10 +7,10 @@ from pyetcd.step_size import StepSize
 from pyetcd.v3.store import Store
 from pyetcd.v3.store.keys import is_between
 
-# It takes longer to read more changes than all candidates.
+# With this many more changes than candidates, reloading the queue is faster than replaying them.
 _CHANGES: StepSize = 1000
-# All queues together keep at most this many keys more than the store has. Only nested names, such
-# as "a" and "a/b", can exceed that, because their queues contain the same keys.
+# Together, the queues may cache this many more keys than the store holds. Only nested names such as
+# "a" and "a/b" can reach the limit, because their queues contain the same keys.
 _EXTRA_KEYS: StepSize = 10_000
 
 
@@ -21,10 +21,10 @@ class _Total:
 
 
 class CandidateQueue:
-    """The keys with one name, in the order of their creation.
+    """The keys of one lock or election, in creation order.
 
-    Thousands can wait for the same lock. So the queue stays in memory, and each look reads only
-    what has changed since the last one.
+    Thousands of clients can wait for the same lock, so the queue is cached in memory and each
+    lookup reads only the changes since the previous one.
     """
 
     def __init__(self, store: Store, name: bytes, total: _Total) -> None:
@@ -32,17 +32,17 @@ class CandidateQueue:
         self._total = total
         # The number of keys that this queue has added to the total
         self._counted = 0
-        # "0" follows "/".
+        # "0" is the character after "/", so this range covers the prefix.
         self._range = (name + b"/", name + b"0")
-        # The revision at each creation, and the key
+        # Sorted (create revision, key) pairs
         self._order: list[tuple[int, bytes]] = []
         self._created: dict[bytes, int] = {}
-        # `Store.installs` and the revision at the last look
+        # `Store.installs` and the store's revision at the last update
         self._installs = -1
         self._revision = 0
 
     def newest_before(self, revision: int) -> bytes | None:
-        """Return the last key that was created before a revision, and still exists."""
+        """Return the newest existing key that was created before `revision`."""
         self._update()
         position = bisect_left(self._order, (revision, b""))
         key = self._order[position - 1][1] if position else None
@@ -50,14 +50,14 @@ class CandidateQueue:
         return key
 
     def oldest(self) -> bytes | None:
-        """Return the key that was created first; None if there is none."""
+        """Return the key that was created first, or None if the queue is empty."""
         self._update()
         key = self._order[0][1] if self._order else None
         self._limit_memory()
         return key
 
     def _limit_memory(self) -> None:
-        """Forget the keys if all queues together have too many, and read them again next time."""
+        """Drop the cached keys if the queues are over their limit. The next lookup reloads them."""
         others = self._total.keys - self._counted
         if others + len(self._order) > self._store.key_count + _EXTRA_KEYS:
             self._order, self._created, self._installs = [], {}, -1
@@ -79,7 +79,7 @@ class CandidateQueue:
             self._order = sorted((created, key) for key, created in self._created.items())
             return
         for change in changes:
-            # Others neither create nor delete the key.
+            # Only creations and deletions affect the order, and both have a version of at most 1.
             if change.version <= 1 and is_between(change.key, *self._range):
                 created = self._created.pop(change.key, None)
                 if created is not None:
@@ -90,7 +90,7 @@ class CandidateQueue:
 
 
 class CandidateQueues:
-    """The queues that somebody waits in."""
+    """A registry of the queues that are currently in use."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
@@ -98,7 +98,7 @@ class CandidateQueues:
         self._total = _Total()
 
     def get(self, name: bytes) -> CandidateQueue:
-        """Return the queue with a name. The caller keeps it."""
+        """Return the queue for a name. It stays cached only while the caller holds a reference."""
         queue = self._queues.get(name)
         if queue is None:
             queue = self._queues[name] = CandidateQueue(self._store, name, self._total)

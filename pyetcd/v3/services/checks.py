@@ -1,4 +1,4 @@
-"""Checks that come before the methods: the start, learners, a missing leader, and permissions."""
+"""Checks that run before each method: readiness, learner status, leader and permissions."""
 
 from functools import partial
 from typing import Any, Final
@@ -19,8 +19,8 @@ from pyetcd.v3.services.guard import Guard
 from pyetcd.v3.services.leader_check import LeaderCheck
 from pyetcd.v3.transport.call import Call, Receiver, StreamMethod, UnaryMethod, charge
 
-# What a client can send on a stream before the member has caught up, and the memory that a message
-# needs besides its content.
+# How much a client may send on a stream before the member has caught up, and the memory overhead of
+# each buffered message
 _MAX_WAITING_BYTES: Final = 1024**2
 _MESSAGE_BYTES: Final = 1_000
 
@@ -28,9 +28,9 @@ _MESSAGE_BYTES: Final = 1_000
 def checked(
     server: MemberServer, leader_check: LeaderCheck, guard: Guard, row: Row, method: UnaryMethod
 ) -> UnaryMethod:
-    """Refuse calls that learners do not answer, without permission, or without a needed leader.
+    """Wrap a method so that it rejects calls that fail the learner, leader or permission check.
 
-    Calls wait until the member has caught up, except those that ask for its health.
+    Except for health checks, calls wait until the member has caught up.
     """
     auth = guard.auth
     guarded = guard.guarded(method)
@@ -40,7 +40,7 @@ def checked(
 
     def checked(request: Message, call: Call) -> None:
         if is_endless:
-            # Transports apply the deadline, and do not wait at shutdown, if a call is cancellable.
+            # Mark the call cancellable, so that its deadline applies and shutdown does not wait.
             call.on_cancel(_do_nothing)
         if not server.is_ready and waits_for_start:
             server.wait_ready(partial(_go_on, row, checked, request, call))
@@ -57,7 +57,7 @@ def checked(
 
 
 def checked_stream(server: MemberServer, row: Row, method: StreamMethod) -> StreamMethod:
-    """Like `checked`, for a stream of requests. Its method must pass each one to `Guard.admit`."""
+    """Like `checked`, for client streams. The method must pass each request to `Guard.admit`."""
 
     def checked(call: Call) -> Receiver:
         if not server.is_ready:
@@ -75,9 +75,9 @@ def _do_nothing() -> None: ...
 def _go_on(
     row: Row, method: UnaryMethod, request: Message, call: Call, refused: EtcdError | None
 ) -> None:
-    """Call a method when the member has caught up."""
+    """Resume a call once the member has caught up, or fail it if the wait was unsuccessful."""
     if refused is not None:
-        # Clients retry this error on another member, although they retry no other write.
+        # Report writes as NOT_SENT, so that clients retry them on another member.
         is_write = row.touches is Touches.KEYS and row.effect is not Effect.READS
         call.fail(V3Error(*NOT_SENT) if is_write else unavailable(refused))
         return
@@ -91,7 +91,7 @@ def _go_on(
 
 
 class _WaitingReceiver:
-    """Keeps the messages of a client until the member has caught up."""
+    """Buffers a client's messages until the member has caught up."""
 
     def __init__(self, server: MemberServer, method: StreamMethod, call: Call) -> None:
         self._method = method

@@ -1,4 +1,4 @@
-"""The service Cluster: lists, adds, promotes, changes and removes members."""
+"""The Cluster service, which lists, adds, promotes, updates and removes members."""
 
 from functools import partial
 from typing import Final
@@ -24,7 +24,7 @@ from pyetcd.v3.transport.call import Call
 _BAD_URLS: Final = (INVALID_ARGUMENT, "etcdserver: given member URLs are invalid")
 _NOT_FOUND: Final = (NOT_FOUND, "etcdserver: member not found")
 _NOT_ENOUGH_STARTED: Final = (UNKNOWN, membership.NotEnoughStartedMembers.message)
-# The v3 API has other texts than the v2 API for some refusals.
+# Some membership errors have different messages in the v3 API than in the v2 API.
 _REFUSALS: Final[dict[type[membership.MembershipError], tuple[int, str]]] = {
     membership.IdExists: (FAILED_PRECONDITION, "etcdserver: member ID already exist"),
     membership.IdNotFound: _NOT_FOUND,
@@ -41,7 +41,7 @@ _REFUSALS: Final[dict[type[membership.MembershipError], tuple[int, str]]] = {
 
 
 class ClusterService(WaitingService):
-    """The methods of the service. `pyetcd.server` decides, for the v2 API as well."""
+    """Implements the Cluster service on the membership logic that both APIs share."""
 
     async def member_list(self, request: api.MemberListRequest, call: Call) -> Message:
         """List the members."""
@@ -62,7 +62,7 @@ class ClusterService(WaitingService):
         return api.MemberAddResponse(self._header(), _message(added[0]), self._members())
 
     async def member_promote(self, request: api.MemberPromoteRequest, call: Call) -> Message:
-        """Give a learner a vote."""
+        """Promote a learner to a voting member."""
         self.accepted(await until(partial(self.server.promote_member, request.ID, client=call)))
         return api.MemberPromoteResponse(self._header(), self._members())
 
@@ -78,7 +78,7 @@ class ClusterService(WaitingService):
         return api.MemberRemoveResponse(self._header(), self._members())
 
     def refusal(self, result: Result) -> V3Error | None:
-        """Return the error for the result of a change; None if it succeeded."""
+        """Return the error for the result of a membership change, or None if it succeeded."""
         if isinstance(result, membership.MembershipError):
             return V3Error(*_REFUSALS[type(result)])
         return super().refusal(result)
@@ -87,7 +87,7 @@ class ClusterService(WaitingService):
         return [_message(member) for member in self.server.cluster.in_order()]
 
     def _header(self) -> ResponseHeader:
-        """Return a header without a revision, because changes of the members create none."""
+        """Return a header without a revision, because membership changes do not create one."""
         server = self.server
         return ResponseHeader(server.cluster_id, server.member_id, raft_term=server.term)
 
@@ -103,7 +103,7 @@ def _message(member: membership.Member) -> api.Member:
 
 
 def _read_urls(texts: list[str]) -> Urls:
-    """Return valid peer URLs. Raises V3Error."""
+    """Parse and validate peer URLs. Raises V3Error."""
     try:
         return parse_urls(texts, allow_unix=True)
     except UrlError:

@@ -1,8 +1,8 @@
-"""The keys behind locks and elections, as etcd's Go package `concurrency` lays them out.
+"""The keys behind locks and elections, laid out as in etcd's Go package `concurrency`.
 
-Each candidate has the key NAME/LEASE, with the lease in hexadecimal. The oldest key owns the lock,
-or leads. Every other candidate waits until the next older key is deleted, so the end of one wakes
-up only one other.
+Each candidate has the key NAME/LEASE, with the lease ID in hexadecimal. The oldest key holds the
+lock or is the leader. Every other candidate waits for the deletion of the key just before its own,
+so each release wakes only one waiter.
 """
 
 from collections.abc import Callable
@@ -31,9 +31,9 @@ from pyetcd.v3.services.lease import LeaseService
 from pyetcd.v3.store import KeyChange, RangeWatcher
 from pyetcd.v3.transport.call import Call, UnaryMethod
 
-# Of the leases for requests without one, as in etcd
+# The TTL of the lease that is granted if a request has none, as in etcd
 _TTL: Final = 60
-# After a read index that the cluster did not confirm
+# The delay before retrying a failed read index request
 _RETRY_SECONDS: Final = 1.0
 
 
@@ -43,12 +43,12 @@ class Winner(NamedTuple):
     key: bytes
     create_revision: int
     lease: int
-    # Of the transaction that put or found the key
+    # The header of the transaction that created or found the key
     header: ResponseHeader | None
 
 
 class Contention:
-    """What locks and elections share. The client's permissions apply to every request."""
+    """The logic shared by locks and elections. Every request runs with the client's permissions."""
 
     def __init__(self, kv: KVService, leases: LeaseService) -> None:
         self.kv = kv
@@ -61,8 +61,8 @@ class Contention:
         return lease or int((await ask(self._grant, LeaseGrantRequest(_TTL), call)).ID)
 
     async def contend(self, name: bytes, value: bytes, lease: int, call: Call) -> Winner | None:
-        """Put the key of a lease and wait until it is the oldest; None if it is deleted first."""
-        # Held from the start, because a queue lives only as long as somebody refers to it.
+        """Put the lease's key and wait until it is the oldest. Return None if it gets deleted."""
+        # Take the reference early, because a queue is dropped as soon as nothing refers to it.
         queue = self.queues.get(name)
         lease = await self.lease_for(lease, call)
         key = b"%b/%x" % (name, lease)
@@ -70,7 +70,7 @@ class Contention:
         if response.succeeded:
             created = response.header.revision
         else:
-            # An earlier call has put the key of the same lease.
+            # An earlier call with the same lease already created the key.
             (found,) = response.responses[0].response_range.kvs
             created = found.create_revision
             if found.value != value:
@@ -95,12 +95,12 @@ class Contention:
         server = self.kv.server
         while (older := queue.newest_before(create_revision)) is not None:
             await until_or_cancel(partial(self._watch_for_deletion, older, call))
-            # If this member lags behind, the lease may have expired, and another may own the lock.
+            # On a lagging member, the lease may have expired and the lock passed to another client.
             while await until(server.read_index) is not None or self.kv.store.is_dropped:
                 await until(partial(server.call_later, _RETRY_SECONDS))
 
     def _watch_for_deletion(self, key: bytes, call: Call, resume: Resume) -> Callable[[], None]:
-        """Call `resume` when the key may have been deleted; return what stops the watch."""
+        """Call `resume` when the key may have been deleted. Return a function to stop watching."""
 
         def on_changes(revision: int, changes: list[KeyChange]) -> None:
             if any(change.is_deletion for change in changes):
@@ -113,11 +113,11 @@ class Contention:
         return partial(store.unwatch, watcher)
 
     def _withdraw(self, key: bytes, create_revision: int, call: Call) -> None:
-        """Delete the key of a client that has left, even if it has lost its permission meanwhile.
+        """Delete the key of a disconnected client, even if it has since lost its permission.
 
-        If its token is no longer valid, the key stays until its lease expires. There is no second
-        attempt: a late one could take the lock from the client, which may be waiting with the same
-        key at another member.
+        If its token is no longer valid, the key stays until its lease expires. The deletion is not
+        retried, because a late attempt could take the lock away from the client, which may by then
+        be waiting on another member with the same key.
         """
         inner = _InnerCall(call, lambda _: None, None, is_cleanup=True)
         inner.invoke(self.kv.txn, removal(key, create_revision))
@@ -136,24 +136,24 @@ def _entry(name: bytes, key: bytes, value: bytes, lease: int) -> TxnRequest:
 
 
 def oldest_key(name: bytes) -> RangeRequest:
-    """Return the request for the key that owns a lock, or leads."""
-    # "0" follows "/".
+    """Return a request for the key of the current lock holder or leader."""
+    # "0" is the character after "/", so this range covers the prefix.
     return RangeRequest(name + b"/", name + b"0", limit=1, sort_target=SortTarget.CREATE)
 
 
 def is_created_at(key: bytes, revision: int) -> Compare:
-    """Return the condition that a key was created at a revision; 0 if it must not exist."""
+    """Return the condition that a key was created at `revision`, or does not exist if that is 0."""
     return Compare(target=CompareTarget.CREATE, key=key, create_revision=revision)
 
 
 def replacement(key: bytes, create_revision: int, value: bytes, lease: int) -> TxnRequest:
-    """Return the transaction that changes a value if the key was not created again."""
+    """Return a transaction that updates a key unless it has been deleted or recreated."""
     put = RequestOp(request_put=PutRequest(key, value, lease))
     return TxnRequest([is_created_at(key, create_revision)], [put])
 
 
 def removal(key: bytes, create_revision: int) -> TxnRequest:
-    """Return the transaction that deletes a key if it was not created again."""
+    """Return a transaction that deletes a key unless it has been recreated."""
     deletion = RequestOp(request_delete_range=DeleteRangeRequest(key))
     return TxnRequest([is_created_at(key, create_revision)], [deletion])
 
@@ -163,8 +163,8 @@ async def ask(
 ) -> Any:
     """Call another service on behalf of a client, and return the response.
 
-    Raises V3Error, whose code is UNKNOWN as in etcd. Requests that can examine thousands of keys
-    need `scheduler`.
+    Raises V3Error with the code UNKNOWN, as etcd does. Pass `scheduler` if the request may examine
+    thousands of keys.
     """
     result = await until(
         lambda done: _InnerCall(call, done, scheduler, is_cleanup=False).invoke(method, request)
@@ -175,10 +175,10 @@ async def ask(
 
 
 class _InnerCall:
-    """The call of a method with one response by another service.
+    """A unary call that one service makes to another on a client's behalf.
 
-    `done` receives the response or a V3Error. A cleanup is retried even if the client has left.
-    Everything else is that of the client's call.
+    `done` receives the response or a V3Error. A cleanup call is retried even if the client has
+    disconnected. All other attributes are delegated to the client's call.
     """
 
     is_closed = False
@@ -218,7 +218,7 @@ class _InnerCall:
             self._scheduler.add(self._draw(message), self)
 
     def _draw(self, message: Parts) -> Work:
-        """Draw the parts of a response, and then pass it on."""
+        """Collect the parts of a response, and pass the complete message to `done`."""
         drawn: list[Message] = []
         for part in message.draw():
             if part is not None:
@@ -230,10 +230,10 @@ class _InnerCall:
         self._done(error)
 
     def give_up(self, reason: str) -> None:
-        """Do nothing, because drawing a response does not wait for the client."""
+        """Do nothing, because collecting a response never waits for the client."""
 
     def on_cancel(self, callback: Callable[[], None]) -> None:
-        """Do nothing, because the other service answers soon."""
+        """Do nothing, because inner calls complete quickly."""
 
     def remind(self, name: str, seconds: int, callback: Callable[[str], None]) -> None:
-        """Do nothing, because other requests of the client keep its token valid."""
+        """Do nothing, because the client's other requests keep its token valid."""

@@ -1,8 +1,8 @@
-"""Runs the methods that are coroutines, without asyncio's tasks and futures.
+"""Runs coroutine methods without asyncio's tasks and futures.
 
-A method returns its response or raises V3Error. It waits for callbacks with `until`, and continues
-inside the callback, so nothing else can happen between an event and the code after the `await`.
-It cannot await anything from asyncio. Once its client has left, its next wait raises `ClientLeft`.
+A method returns its response or raises V3Error. It waits for callbacks with `until` and resumes
+inside the callback, so nothing else can run between an event and the code after the `await`. It
+cannot await anything from asyncio. Once its client disconnects, its next wait raises `ClientLeft`.
 
 Do not compile modules with such methods: compiled code does not run `finally` on every path.
 """
@@ -17,16 +17,16 @@ from pyetcd.v3.transport.call import Call, UnaryMethod, charge
 
 # Resumes the method. Its optional argument becomes the result of the `await`.
 Resume: TypeAlias = Callable[..., None]
-# Returning None means that the method has handed the call to something else, which will end it.
+# A method returns None if it has handed the call over to something else that will complete it.
 Running: TypeAlias = Coroutine[Any, Any, Message | None]
-# Ends a call with the response of its method
+# Completes a call with the method's response
 Answer: TypeAlias = Callable[[Call, Message], None]
-# What a suspended method, such as a waiting lock, counts towards its client's budget
+# The bytes charged to the client's budget for a suspended method, such as a waiting lock
 METHOD_BYTES: Final = 4000
 
 
 class ClientLeft(BaseException):
-    """Stops a method whose client has left. The method may clean up, but must not wait again."""
+    """Raised in a method whose client disconnected. It may clean up, but must not wait again."""
 
 
 def _answer(call: Call, response: Message) -> None:
@@ -34,7 +34,7 @@ def _answer(call: Call, response: Message) -> None:
 
 
 def as_callback(method: Callable[[Any, Call], Running], answer: Answer = _answer) -> UnaryMethod:
-    """Return a coroutine method in the form that the transports call."""
+    """Adapt a coroutine method to the callback interface that the transports use."""
 
     def start(request: Any, call: Call) -> None:
         charge(call, METHOD_BYTES)
@@ -46,8 +46,8 @@ def as_callback(method: Callable[[Any, Call], Running], answer: Answer = _answer
 async def until(start: Callable[[Resume], object]) -> Any:
     """Call `start(resume)`, and wait until something calls `resume`.
 
-    This is for waits that have a timeout. They complete even if the client leaves meanwhile, so
-    the method still learns the result of a write.
+    Use this for waits that have a timeout. They complete even if the client disconnects, so the
+    method still learns the result of a write.
     """
     return await _Wait(start, is_cancellable=False, is_finite=True)
 
@@ -55,10 +55,10 @@ async def until(start: Callable[[Resume], object]) -> Any:
 async def until_or_cancel(
     start: Callable[[Resume], Callable[[], object]], *, is_finite: bool = False
 ) -> Any:
-    """Like `until`, but raise ClientLeft as soon as the client leaves.
+    """Like `until`, but raise ClientLeft as soon as the client disconnects.
 
-    `start` returns a function that stops what it has started, and is called however the wait ends.
-    A finite wait also begins for a client that has only closed its side of the connection.
+    `start` returns a cleanup function, which is called no matter how the wait finishes. With
+    `is_finite`, the wait starts even if the client has half-closed the connection.
     """
     stops: list[Callable[[], object]] = []
     try:
@@ -66,7 +66,7 @@ async def until_or_cancel(
             lambda resume: stops.append(start(resume)), is_cancellable=True, is_finite=is_finite
         )
     finally:
-        # Removed, because they can refer to this wait.
+        # Pop the functions to break their reference cycle with this wait.
         while stops:
             stops.pop()()
 
@@ -92,22 +92,22 @@ class _Runner:
         self._method = method
         self._answer = answer
         self._call = call
-        # The only wait that may resume the method; None while it runs, and after its end
+        # The only wait that may resume the method, or None if it is running or has finished
         self._wait: _Wait | None = None
-        # While `start` runs, a list for the result that it may deliver before it returns
+        # Set while `start` runs, to collect a result that it delivers synchronously
         self._early: list[object] | None = None
 
     def advance(self, result: object) -> None:
-        """Run the method until it has to wait, or ends."""
+        """Run the method until it suspends or finishes."""
         try:
             if (response := self._run(result)) is not None:
                 self._answer(self._call, response)
         except ClientLeft:
-            # The transport counts the call as running until it ends.
+            # Fail the call, or the transport would keep counting it as active.
             self._call.fail(V3Error(CANCELED, "context canceled"))
         except V3Error as error:
             self._close()
-            # The frames of its traceback can refer to the error, which is a reference cycle.
+            # Drop the traceback, whose frames may form a reference cycle with the error.
             self._call.fail(error.with_traceback(None))
         except Exception as bug:
             self._close()
@@ -123,7 +123,7 @@ class _Runner:
         return None
 
     def _begin(self, wait: object) -> list[object]:
-        """Start a wait; return its result in a list if it is over already."""
+        """Start a wait. If it completes immediately, return a list containing its result."""
         if not isinstance(wait, _Wait):
             raise TypeError(f"a v3 method awaited {wait!r}; wrap a callback with `until` instead")
         call = self._call
@@ -151,7 +151,7 @@ class _Runner:
             try:
                 self._method.throw(ClientLeft())
             except ClientLeft:
-                pass  # The transport ends the call, with the right status.
+                pass  # The transport closes the call with the appropriate status.
 
     def _close(self) -> None:
         self._wait = None

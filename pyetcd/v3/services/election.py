@@ -1,4 +1,4 @@
-"""The service Election. A leader has a value, and leads until it resigns or its lease ends."""
+"""The Election service. A candidate leads until it resigns or its lease expires."""
 
 from functools import partial
 from typing import Final
@@ -24,10 +24,10 @@ NO_ELECTED_LEADER: Final = (UNKNOWN, "election: no leader")
 
 
 class ElectionService(Contention):
-    """The methods of the service."""
+    """Implements the methods of the Election service."""
 
     async def campaign(self, request: api.CampaignRequest, call: Call) -> api.CampaignResponse:
-        """Wait until the lease leads, and return the key that `proclaim` needs."""
+        """Wait to win the election, and return the leader key that `proclaim` needs."""
         winner = await self.contend(request.name, request.value, request.lease, call)
         if winner is None:
             raise V3Error(*NOT_LEADER)
@@ -45,7 +45,7 @@ class ElectionService(Contention):
         return api.ProclaimResponse(response.header)
 
     async def resign(self, request: api.ResignRequest, call: Call) -> api.ResignResponse:
-        """Let the next candidate lead. A key that is already deleted is no error."""
+        """Give up leadership. Succeeds even if the key has already been deleted."""
         leader = _leader_of(request)
         response = await ask(self.txn, removal(leader.key, leader.rev), call)
         return api.ResignResponse(response.header)
@@ -58,7 +58,7 @@ class ElectionService(Contention):
         return api.LeaderResponse(response.header, response.kvs[0])
 
     async def observe(self, request: api.LeaderRequest, call: Call) -> None:
-        """Send the key and value of the leader, and again after each change."""
+        """Stream the leader's key and value, initially and after each change."""
         count = oldest_key(request.name)
         count.count_only = True
         # This also checks the permissions of the client.
@@ -73,7 +73,7 @@ class ElectionService(Contention):
 
 
 class _Observer:
-    """One call of `observe`."""
+    """The state of a single `observe` call."""
 
     def __init__(
         self,
@@ -93,11 +93,11 @@ class _Observer:
         call.on_cancel(self._cancel)
 
     def look(self) -> None:
-        """Send the leader if it is new or has another value, and wait for the next change."""
+        """Send the leader's key if it has changed, and watch for the next change."""
         store = self._kv.store
         if self._watcher is not None:
             store.unwatch(self._watcher)
-            # Its callbacks refer to this object.
+            # Break the reference cycle through the watcher's callbacks.
             self._watcher = None
         if self._is_canceled:
             return
@@ -118,14 +118,14 @@ class _Observer:
         store.watch(self._watcher, limit=1)
         if found and found[0].mod_revision != self._sent_revision:
             self._sent_revision = found[0].mod_revision
-            # Last, because this cancels the call of a client that reads too slowly.
+            # Send last, because sending cancels the call if the client reads too slowly.
             self._call.send(api.LeaderResponse(self._kv.header(), found[0]))
 
     def _on_changes(self, revision: int, changes: list[KeyChange]) -> None:
         self._look_later()
 
     def _look_later(self) -> None:
-        # Not now, because thousands can wait for one change.
+        # Defer the work, because one change can wake thousands of observers.
         scheduler = self._kv.scheduler
         scheduler.call_later(0, partial(scheduler.call, _Observer.look, self, self._call))
 

@@ -1,7 +1,7 @@
-"""Admits the requests of the v3 API whose senders have permission.
+"""Authenticates v3 requests and checks their permissions.
 
-A member may not know the newest users, roles and tokens yet. So each refusal is confirmed by
-another look after the member has applied all acknowledged changes.
+A member's view of users, roles and tokens may be stale. Before it rejects a request, it therefore
+applies all acknowledged changes and checks again.
 """
 
 from collections.abc import Callable
@@ -23,15 +23,15 @@ from pyetcd.v3.transport.call import Call, UnaryMethod
 
 R = TypeVar("R", bound=Message)
 
-# The streams whose tokens are renewed in one step
+# The number of streams whose tokens are renewed per step
 STREAMS_PER_STEP: Final[StepSize] = 100
 
 
 class Login(NamedTuple):
-    """Who opened a stream, which can outlive both its token and the user's password."""
+    """The user who opened a stream, which can outlive both the token and the password."""
 
     user: str
-    # The revision of users and roles at which the token was valid; None for a certificate
+    # The auth revision at which the token was valid, or None for a client certificate
     revision: int | None
     password_hash: str | None
 
@@ -55,7 +55,7 @@ class Guard:
         self._is_scheduled = False
 
     def guarded(self, method: UnaryMethod) -> UnaryMethod:
-        """Return a method that fails for senders without permission."""
+        """Wrap a method so that it fails if the sender lacks permission."""
 
         def guarded(request: Message, call: Call) -> None:
             self.admit(request, call, method, call.fail)
@@ -69,7 +69,7 @@ class Guard:
         method: Callable[[R, Call], None],
         fail: Callable[[V3Error], None],
     ) -> None:
-        """Call `method(request, call)` if the sender has permission; otherwise `fail` later."""
+        """Call `method(request, call)` if the sender has permission, or else call `fail` later."""
         try:
             self.check(request, call)
         except V3Error:
@@ -85,9 +85,9 @@ class Guard:
         fail: Callable[[V3Error], None],
         unconfirmed: EtcdError | None = None,
     ) -> None:
-        """Do the same after a read index, which tells the newest change of users and roles.
+        """Like `admit`, but final. Called after a read index has brought auth up to date.
 
-        If the cluster has not confirmed it, the client has to ask another member.
+        If the read index failed (`unconfirmed`), the client must retry on another member.
         """
         if unconfirmed is not None:
             fail(unavailable(unconfirmed))
@@ -99,7 +99,7 @@ class Guard:
             fail(error)
 
     def check(self, request: Message, call: Call) -> None:
-        """Raise V3Error if the sender of a request has no permission."""
+        """Raise V3Error if the sender lacks permission for the request."""
         auth = self.auth
         if auth.enabled:
             row = BY_REQUEST[type(request)]
@@ -118,11 +118,11 @@ class Guard:
         if self.auth.enabled and _token_of(call):
             user, revision = self._identify(call)
             return Login(user, revision, self.auth.password_hash(user))
-        # This also names the user of a stream that begins before auth is enabled.
+        # This also identifies the user of a stream that was opened before auth was enabled.
         return Login(call.common_name, None, None) if call.common_name else _ANONYMOUS
 
     def check_login(self, request: Message, login: Login) -> None:
-        """Raise V3Error if a stream's user has lost the permission, or has a new password."""
+        """Raise V3Error if a stream's user has lost permission or changed their password."""
         auth = self.auth
         if auth.enabled:
             user, revision, password_hash = login
@@ -136,11 +136,11 @@ class Guard:
                     raise V3Error(*INVALID_TOKEN)
 
     def user_of(self, call: Call) -> str:
-        """Return the sender of an admitted request; "" while auth is disabled."""
+        """Return the sender of an admitted request, or "" while auth is disabled."""
         return self._identify(call).user if self.auth.enabled else ""
 
     def sender_of(self, call: Call) -> str:
-        """Return the sender of any call, for display only; "" if unknown. No side effects."""
+        """Return the sender of any call, or "" if unknown. For display only; no side effects."""
         token = _token_of(call) if self.auth.enabled else ""
         return self._tokens.owner(token.removeprefix("Bearer ")) if token else call.common_name
 
@@ -159,7 +159,7 @@ class Guard:
             token = token.removeprefix("Bearer ")
             identity = self._tokens.identify(token)
             if self._tokens.expire_unused:
-                # Many clients cannot log in again after they were idle.
+                # Keep the token alive, as many clients cannot log in again after being idle.
                 call.remind(token, self._renewal_seconds, self._renew)
             return identity
         return Identity(call.common_name, self.auth.revision)
@@ -167,15 +167,15 @@ class Guard:
     # ----------------------------------------------------------------- connections and streams
 
     def _renew(self, token: str) -> None:
-        """Keep a token valid whose connection is open."""
-        # There can be thousands in the same event-loop iteration.
+        """Renew a token whose connection is still open."""
+        # Use the scheduler, as thousands of renewals can be due in one event-loop iteration.
         self._server.scheduler.call(self._renew_now, token, None)
 
     def _renew_now(self, token: str) -> None:
         try:
             self._tokens.identify(token)
         except V3Error:
-            pass  # The token was invalid before.
+            pass  # The token was already invalid.
 
     def add_stream(self, call: Call) -> None:
         """Keep the token of a stream valid, because the client needs it for other requests."""
@@ -184,7 +184,7 @@ class Guard:
             self._schedule()
 
     def remove_stream(self, call: Call) -> None:
-        """Forget a stream that has ended."""
+        """Stop renewing the token of a closed stream."""
         self._streams.discard(call)
 
     def _schedule(self) -> None:
@@ -202,7 +202,7 @@ class Guard:
             try:
                 self._identify(call)
             except V3Error:
-                pass  # The token was invalid before.
+                pass  # The token was already invalid.
             if count % STREAMS_PER_STEP == 0:
                 yield None
 

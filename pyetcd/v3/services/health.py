@@ -12,15 +12,15 @@ CHECK_SECONDS: Final = 1.0
 
 
 class HealthService:
-    """The methods of the service. A member is healthy if it has caught up since its start.
+    """Reports a member as healthy once it has caught up after startup.
 
-    As in etcd, it stays healthy without a leader. Otherwise, probes would restart all members when
-    they have lost the majority.
+    As in etcd, a member stays healthy without a leader. Otherwise, liveness probes would restart
+    every member when the cluster loses quorum.
     """
 
     def __init__(self, server: MemberServer) -> None:
         self._server = server
-        # The last status of each watch. One timer for all, because there can be thousands.
+        # The last status sent to each watcher. They share one timer, as there can be thousands.
         self._sent: dict[Call, ServingStatus] = {}
         self._has_timer = False
 

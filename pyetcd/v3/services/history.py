@@ -44,27 +44,27 @@ from pyetcd.v3.services.waiting import WaitingService
 from pyetcd.v3.store import Store
 from pyetcd.v3.transport.call import Call, charge_work
 
-# The keys that one revert changes at most. Nothing else runs meanwhile, for about half a second.
+# The maximum number of keys per revert, which blocks the member for about half a second
 MAX_REVERTED: Final = 100_000
-# The changes that it examines at most, unless the range has fewer keys
+# The maximum number of changes that a revert examines, unless the range has fewer keys
 MAX_EXAMINED: Final = 500_000
-# What each change or key that a request collects counts towards its client's budget
+# The bytes charged to the client's budget for each change or key that a request collects
 ITEM_BYTES: Final = 150
 # The limit on a revert that is proposed as a transaction, which carries its keys and values
 MAX_TRANSACTION_BYTES: Final = 4 << 20
-# How often such a revert is planned while other clients change its keys
+# How many times such a revert is planned if other clients keep changing its keys
 _ATTEMPTS: Final = 5
 
 
 class HistoryService(WaitingService):
-    """The methods of the service."""
+    """Implements the methods of the History service."""
 
     def __init__(self, server: MemberServer, store: Store, config: Config, guard: Guard) -> None:
         super().__init__(server, store, config, guard)
         self._times = guard.state.revision_times
 
     async def moment(self, request: MomentRequest, call: Call) -> MomentResponse:
-        """Return the newest revision at a time."""
+        """Return the revision that was current at a given time."""
         if not request.serializable:
             if not self.server.is_leader:
                 # An idle follower has no recent entry from which to tell the leader's time.
@@ -75,7 +75,7 @@ class HistoryService(WaitingService):
         return self._moment(request)
 
     def _now(self, request: MomentRequest) -> int:
-        """Return the Unix time by the clock that dates the revisions, which is the leader's."""
+        """Return the current Unix time by the leader's clock, which timestamps the revisions."""
         server, offset = self.server, self._times.offset
         if offset is None or server.is_leader or request.serializable:
             return server.wall_clock() // SECOND
@@ -95,7 +95,7 @@ class HistoryService(WaitingService):
         return MomentResponse(self.header(), revision, first, first_time, now)
 
     async def changes(self, request: ChangesRequest, call: Call) -> ChangesResponse:
-        """Return the newest changes of a key or a range."""
+        """Return the most recent changes to a key or range."""
         _check_key(request.key)
         if not request.serializable:
             await self.catch_up(request, call)
@@ -121,7 +121,7 @@ class HistoryService(WaitingService):
         return CompareResponse(self.header(), comparison.found, comparison.count)
 
     async def revert(self, request: RevertRequest, call: Call) -> RevertResponse:
-        """Give the keys of a range the content of a revision, or tell what that would change."""
+        """Restore a range to an earlier revision or, in a dry run, report what would change."""
         _check_key(request.key)
         command = _command_for(request)
         await self.catch_up(request, call)
@@ -163,14 +163,14 @@ class HistoryService(WaitingService):
         return plan
 
     async def _read_past(self, request: Message, call: Call, steps: Iterator[object]) -> None:
-        """Take steps that read old versions, which a compaction must not free meanwhile."""
+        """Run steps that read old versions, preventing compaction from freeing them meanwhile."""
         reader, installs = self.store.keep_history(), self.store.installs
         try:
             await self.in_steps(request, call, steps)
         finally:
             reader.release()
         if self.store.installs != installs:
-            # The snapshot may lack the revisions that the later steps have read.
+            # A snapshot was installed, which may lack the revisions that later steps needed.
             raise V3Error(*RESTORING)
 
 

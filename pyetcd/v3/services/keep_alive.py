@@ -1,4 +1,4 @@
-"""The method LeaseKeepAlive, which is on the hot path."""
+"""The LeaseKeepAlive method, which is on the hot path."""
 
 from functools import partial
 from typing import Final, TypeAlias
@@ -18,7 +18,7 @@ from pyetcd.v3.services.service import Service
 from pyetcd.v3.store import Store
 from pyetcd.v3.transport.call import Call, charge
 
-# What a renewal counts towards its client's budget until it is answered
+# The bytes charged to the client's budget for each pending renewal
 RENEWAL_BYTES: Final = 200
 
 
@@ -35,14 +35,14 @@ class KeepAliveService(Service):
     ) -> None:
         super().__init__(server, store, config, guard)
         self.leader_check = leader_check
-        # The user and `host:port` of the last client that granted or renewed a lease through this
-        # member, and the expiration that resulted
+        # For each lease, the user and `host:port` of the last client that granted or renewed it
+        # through this member, and the resulting expiration time
         self.holders: dict[int, tuple[str, str, int]] = {}
-        # The renewals that are not proposed yet
+        # The renewals that have not been proposed yet
         self._renewals: list[Renewal] = []
 
     def keep_alive(self, call: Call) -> "KeepAlive":
-        """Renew the lease of each request of a stream."""
+        """Open a stream on which each request renews a lease."""
         return KeepAlive(self, call)
 
     def note_holder(self, lease_id: int, user: str, address: str) -> None:
@@ -55,7 +55,7 @@ class KeepAliveService(Service):
             self.holders = {id: it for id, it in self.holders.items() if leases.get(id)}
 
     def renew(self, renewal: "Renewal") -> None:
-        """Renew a lease, together with all others of this event-loop iteration."""
+        """Add a renewal to the batch for this event-loop iteration."""
         if not self._renewals:
             self.server.call_later(0, self._propose_renewals)
         self._renewals.append(renewal)
@@ -81,14 +81,14 @@ class KeepAliveService(Service):
 
 
 class KeepAlive:
-    """A stream of renewals. It ends when the client has ended it and has all responses."""
+    """A stream of renewals. It closes once the client has half-closed it and has all responses."""
 
     def __init__(self, service: KeepAliveService, call: Call) -> None:
         self._service = service
         self._call = call
         self._user = service.guard.sender_of(call)
         self._address = call.remote_address
-        # The unanswered renewals, and the most that there have been, for which it is charged
+        # The number of pending renewals and its peak, which is what the client is charged for
         self._waiting = 0
         self._most_waiting = 0
         # Whether the client has sent all its requests
@@ -104,7 +104,7 @@ class KeepAlive:
         self.try_renewal(request)
 
     def try_renewal(self, request: LeaseKeepAliveRequest) -> None:
-        """Renew a lease if the client may change its keys; otherwise end the stream."""
+        """Renew a lease if the client may write its keys, and fail the stream otherwise."""
         self._service.guard.admit(request, self._call, self._renew, self.fail)
 
     def _renew(self, request: LeaseKeepAliveRequest, _: Call) -> None:
@@ -127,7 +127,7 @@ class KeepAlive:
             self._end_if_answered()
 
     def fail(self, error: V3Error) -> None:
-        """End the stream with an error, unless it has ended."""
+        """Close the stream with an error, unless it is already closed."""
         if self._is_open:
             self.on_cancel()
             self._call.fail(error)
@@ -138,5 +138,5 @@ class KeepAlive:
             self._call.end()
 
 
-# A request of a stream
+# A renewal request and the stream that it arrived on
 Renewal: TypeAlias = tuple[KeepAlive, LeaseKeepAliveRequest]

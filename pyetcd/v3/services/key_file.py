@@ -14,17 +14,17 @@ from pyetcd.v3.transport.call import Call, charge_work
 
 # `ui/static/keys/import.js` checks the same limit before it uploads a file.
 MAX_FILE_BYTES: Final = 1536 << 10
-# Without libyaml, PyYAML needs about a microsecond per byte of a scalar, and cannot pause in one.
+# Without libyaml, PyYAML takes about a microsecond per byte of a scalar and cannot pause midway.
 _MAX_FILE_BYTES_WITHOUT_LIBYAML: Final = 64 << 10
 MAX_KEYS: Final = 50_000
-# About a millisecond of work
+# The number of bytes parsed per step (about 1 ms of work)
 _STEP_BYTES: Final[StepSize] = 50_000
-# The memory of a parsed value or key, apart from its text
+# The memory overhead of a parsed key or value, excluding its text
 _VALUE_BYTES: Final = 250
 
 
 class KeyFileService(WaitingService):
-    """The methods of the service."""
+    """Implements the KeyFile service."""
 
     async def parse(self, request: ParseFileRequest, call: Call) -> Message:
         """Return the keys in a file. This neither reads nor changes the store."""

@@ -1,4 +1,4 @@
-"""The service KV: reads and writes keys."""
+"""The KV service, which reads and writes keys."""
 
 from collections.abc import Iterator
 from functools import partial
@@ -45,12 +45,12 @@ from pyetcd.v3.store.branch import Branch
 from pyetcd.v3.store.ranges import PAGE_BYTES
 from pyetcd.v3.transport.call import REFERENCE_BYTES, Call, charge
 
-# What a key counts in a response without values, which cannot share the store's versions
+# The bytes charged per key in a keys-only response, which must copy the store's versions
 _COPY_BYTES: Final = 120
 
 
 class KVService(Service):
-    """The methods of the service."""
+    """Implements the methods of the KV service."""
 
     def range(self, request: RangeRequest, call: Call) -> None:
         """Read a key or a range."""
@@ -61,7 +61,7 @@ class KVService(Service):
             self.read(request, call, self._range)
 
     def _charge_for(self, request: RangeRequest, call: Call) -> None:
-        """Charge for a range within a write, which has to collect its keys at once."""
+        """Charge for a range read inside a write, which must collect all its keys at once."""
         count = self.store.keys.count(request.key, request.range_end)
         count = min(count, request.limit) if request.limit > 0 else count
         charge(call, count * (_COPY_BYTES if request.keys_only else REFERENCE_BYTES))
@@ -78,9 +78,9 @@ class KVService(Service):
         return response
 
     def range_stream(self, request: RangeRequest, call: Call) -> None:
-        """Read a range, and send it in several messages.
+        """Read a range, and stream it in several messages.
 
-        etcd 3.7 refuses most sort orders and all filters, or sorts each message by itself.
+        etcd 3.7 rejects all filters and most sort orders here, or sorts each message separately.
         """
         check_range(request)
         if request.serializable:
@@ -108,7 +108,7 @@ class KVService(Service):
         self.write(request, call, request, self._written)
 
     def txn(self, request: TxnRequest, call: Call) -> None:
-        """Execute a transaction. One that cannot write is a read, and is not in the log."""
+        """Execute a transaction. A read-only transaction is served as a read and is not logged."""
         try:
             content = check_txn(request, self.config.max_txn_operations)
         except V3Error as error:
@@ -139,7 +139,7 @@ class KVService(Service):
     def _execute_after(
         self, steps: Iterator[None], request: TxnRequest, content: TxnContent, call: Call
     ) -> Work:
-        """Execute a transaction after some steps, which can refuse it."""
+        """Run the remaining validation steps, and execute the transaction if they pass."""
         try:
             for _ in steps:
                 yield None
@@ -161,7 +161,7 @@ class KVService(Service):
         return self._read_branch(self.header(), self.store.choose(request))
 
     def _read_branch(self, header: ResponseHeader, branch: Branch) -> Message:
-        """Execute the operations. Later writes do not change what they read in later steps."""
+        """Execute a branch. Its results are unaffected by writes that happen between steps."""
         results: list[ResponseOp | Outer] = []
         for operation, nested in branch.operations:
             if nested is not None:
@@ -172,7 +172,7 @@ class KVService(Service):
         return txn_with(TxnResponse(header, branch.succeeded), results, PAGE_BYTES)
 
     def _written(self, response: PutResponse | DeleteRangeResponse | TxnResponse) -> Message:
-        """Complete the response of the store."""
+        """Add the header to the store's response."""
         response.header = self.header()
         return response
 
@@ -210,6 +210,6 @@ def _streamed(response: Parts) -> Iterator[Message | None]:
 
 
 def _is_serializable(request: TxnRequest) -> bool:
-    """Tell whether a transaction only has reads, and all of them can be stale."""
+    """Return whether a transaction consists only of serializable reads."""
     ranges = [operation.request_range for operation in (*request.success, *request.failure)]
     return bool(ranges) and all(it is not None and it.serializable for it in ranges)

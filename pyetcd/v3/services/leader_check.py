@@ -1,7 +1,7 @@
-"""Refuses or ends calls that need a leader, while the cluster has none.
+"""Fails calls that require a leader while the cluster has none.
 
-A client demands this with the metadata `hasleader`, so that it can connect to another member. Other
-watches continue without a leader, because they resume by themselves.
+A client opts in with the `hasleader` metadata, so that it can fail over to another member. Other
+watches stay open without a leader, because they resume automatically.
 """
 
 from collections.abc import Callable
@@ -12,12 +12,12 @@ from pyetcd.v3.errors import NO_LEADER, V3Error
 from pyetcd.v3.transport.call import Call
 
 CHECK_SECONDS: Final = 1.0
-# Streams end after so many checks without a leader, because an election is usually shorter.
+# Streams fail after this many consecutive checks without a leader. Most elections finish sooner.
 MAX_MISSES: Final = 3
 
 
 class LeaderCheck:
-    """The streams of one member that need a leader."""
+    """Tracks the streams on this member that require a leader."""
 
     def __init__(self, server: MemberServer) -> None:
         self._server = server
@@ -31,9 +31,9 @@ class LeaderCheck:
             raise V3Error(*NO_LEADER)
 
     def add(self, call: Call, fail: Callable[[V3Error], None]) -> None:
-        """Call `fail` when the leader is lost, if the stream needs one.
+        """If the stream requires a leader, arrange for `fail` to be called when it is lost.
 
-        Raises V3Error if there is none already.
+        Raises V3Error if there is no leader now.
         """
         self.check(call)
         if _needs_leader(call):
@@ -41,7 +41,7 @@ class LeaderCheck:
             self._schedule()
 
     def remove(self, call: Call) -> None:
-        """Forget a stream that has ended."""
+        """Stop tracking a closed stream."""
         self._streams.pop(call, None)
 
     def _schedule(self) -> None:

@@ -1,4 +1,4 @@
-"""The service Lease. A lease expires at a point in cluster time, whatever member leads."""
+"""The Lease service. Leases expire by cluster time, regardless of which member is the leader."""
 
 import math
 from operator import itemgetter
@@ -33,12 +33,12 @@ from pyetcd.v3.store.leases import MAX_TTL, NANOSECONDS
 from pyetcd.v3.store.ranges import PAGE_BYTES, Recorded, sort_in_steps
 from pyetcd.v3.transport.call import REFERENCE_BYTES, Call, charge_work
 
-# What each lease of a list counts towards its client's budget
+# The bytes charged to the client's budget for each listed lease
 _LISTED_BYTES = 120
 
 
 class LeaseService(WaitingService):
-    """The methods of the service."""
+    """Implements the methods of the Lease service."""
 
     def __init__(
         self,
@@ -52,11 +52,11 @@ class LeaseService(WaitingService):
         # As in etcd: one and a half election timeouts
         self._min_ttl = math.ceil(1.5 * config.election_milliseconds / 1000)
         self._keep_alive = keep_alive
-        # The time makes it unlikely that an id is in use; otherwise the next one is tried.
+        # Seeding with the time makes ID collisions unlikely. On a collision, `grant` retries.
         self._ids = RequestIds(server.member_id, server.wall_clock() // 1000)
 
     async def grant(self, request: LeaseGrantRequest, call: Call) -> LeaseGrantResponse:
-        """Add a lease. Without an ID in the request, the member chooses one."""
+        """Grant a lease, generating an ID if the request has none."""
         if request.TTL > MAX_TTL:
             raise V3Error(*LEASE_TTL_TOO_LARGE)
         ttl = max(request.TTL, self._min_ttl)
@@ -83,10 +83,10 @@ class LeaseService(WaitingService):
         lease = self.store.leases.get(request.ID)
         left = -1 if lease is None else lease.expiration - self.server.cluster_time()
         if lease is None or left < 0:
-            # Also if it has expired and is revoked soon
+            # This includes leases that have expired but are not revoked yet.
             return LeaseTimeToLiveResponse(self.header(), request.ID, -1)
         keys = list(lease.keys) if request.keys else []
-        # Less than the TTL from the start, as in etcd, whose clock has gone on since then.
+        # Always report less than the full TTL, as etcd does because some time has always passed.
         seconds = max(0, left - 1) // NANOSECONDS
         response = LeaseTimeToLiveResponse(self.header(), request.ID, seconds, lease.ttl)
         if len(keys) <= PAGE_KEYS and sum(map(len, keys)) <= PAGE_BYTES:
@@ -97,10 +97,10 @@ class LeaseService(WaitingService):
         return paged_listing("keys", response, Recorded(pages), len, _with_keys)
 
     async def leases(self, request: LeaseLeasesRequest, call: Call) -> Message:
-        """List all leases, the one that expires first at the beginning."""
+        """List all leases in order of expiration."""
         await self.catch_up(request, call)
         charge_work(call, _LISTED_BYTES * len(self.store.leases))
-        # A copy, so the steps can read it later.
+        # This is a copy, so it is safe to read in later steps.
         expirations = self.store.leases.expirations()
         pages = sort_in_steps(expirations.items(), key=itemgetter(1, 0), size_of=lambda _: 0)
         response = LeaseLeasesResponse(self.header())

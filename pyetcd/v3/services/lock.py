@@ -1,4 +1,4 @@
-"""The service Lock. A lock belongs to a lease, and ends with it."""
+"""The Lock service. A lock is held by a lease, and is released when the lease expires."""
 
 from typing import Final
 
@@ -12,7 +12,7 @@ SESSION_EXPIRED: Final = (UNKNOWN, "mutex: session is expired")
 
 
 class LockService(Contention):
-    """The methods of the service."""
+    """Implements the methods of the Lock service."""
 
     async def lock(self, request: LockRequest, call: Call) -> LockResponse:
         """Wait until the lease owns the lock, and return the key that `unlock` needs."""

@@ -1,7 +1,7 @@
-"""Shows who owns and who waits for locks and elections, and which other keys block these.
+"""Lists the holders and waiters of locks and elections, and any other keys that block them.
 
-etcd has no such service. `contention.py` describes the keys. A lock waits for every older key below
-its name, also for one that belongs to no candidate, such as a restored key without a lease.
+etcd has no such service. `contention.py` describes the keys. A lock waits for every older key under
+its name, even one that belongs to no candidate, such as a restored key without a lease.
 """
 
 from collections.abc import Iterator
@@ -23,15 +23,15 @@ from pyetcd.v3.store.leases import NANOSECONDS, Leases
 from pyetcd.v3.store.version import Version
 from pyetcd.v3.transport.call import Call
 
-# The oldest candidates in an answer
+# A response lists at most this many candidates, oldest first.
 MAX_CANDIDATES: Final = 1000
 _VALUE_BYTES: Final = 200
-# The keys with a lease that are examined in one step: about a millisecond of work
+# The number of leased keys examined per step (about 1 ms of work)
 _STEP_KEYS: Final[StepSize] = 2000
 
 
 class CandidatesService(WaitingService):
-    """The methods of the service."""
+    """Implements the Candidates service."""
 
     def __init__(
         self,
@@ -54,13 +54,13 @@ class CandidatesService(WaitingService):
     def _find(
         self, readable: KeyRanges, found: dict[tuple[bytes, bytes], Candidate]
     ) -> Iterator[None]:
-        """Add the candidates to `found`, by their names and keys."""
-        # The newest candidate of each name
+        """Add the candidates to `found`, keyed by name and key."""
+        # The create revision of the newest candidate for each name
         newest: dict[bytes, int] = {}
-        # `_keys_below` needs the names of all candidates, so the keys are drawn one by one.
+        # The chain must be lazy, because `_keys_below` needs the names of all candidates.
         keys = chain(_leased_keys(self.store.leases), self._keys_below(newest))
         for count, (name, key) in enumerate(keys, start=1):
-            # It can have been deleted since the last step.
+            # The key may have been deleted since the last step.
             version = self.store.keys.get(key) if key and readable.contain(key) else None
             if version is not None and (name, key) not in found:
                 if version.lease and key == b"%b/%x" % (name, version.lease):
@@ -68,16 +68,16 @@ class CandidatesService(WaitingService):
                 if version.create_revision <= newest.get(name, 0):
                     found[name, key] = self._describe(name, version)
             if count % _STEP_KEYS == 0:
-                # Names can be nested, so each key can block thousands of locks.
+                # Trim as we go: names can be nested, so one key can block thousands of locks.
                 for it in _oldest_first(found)[MAX_CANDIDATES:]:
                     del found[it.name, it.key]
                 yield None
 
     def _keys_below(self, names: dict[bytes, int]) -> Iterator[tuple[bytes, bytes]]:
-        """Yield the keys below each name. `names` is complete when the iteration begins."""
+        """Yield the keys under each name. `names` must be complete when iteration starts."""
         for name in [*names]:
             start, end = name + b"/", name + b"0"  # "0" follows "/".
-            # In pages, because keys can be added and deleted between two steps.
+            # Read in pages, because keys can be added and deleted between steps.
             while page := [*islice(self.store.keys.names(start, end), _STEP_KEYS)]:
                 for key in page:
                     yield name, key
@@ -104,7 +104,7 @@ def _oldest_first(found: dict[tuple[bytes, bytes], Candidate]) -> list[Candidate
 
 
 def _leased_keys(leases: Leases) -> Iterator[tuple[bytes, bytes]]:
-    """Yield the name and the key of each candidate; b"" twice for other keys and empty leases."""
+    """Yield (name, key) for each candidate, and (b"", b"") for other keys and empty leases."""
     for id, lease in leases.by_id().items():
         end = b"/%x" % id
         for key in [*lease.keys] or [b""]:

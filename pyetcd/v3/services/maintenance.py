@@ -1,4 +1,4 @@
-"""Maintenance: the state of one member, alarms, compaction and leadership."""
+"""The Maintenance service: member status, alarms, compaction and leadership transfer."""
 
 import re
 from collections import deque
@@ -32,17 +32,17 @@ _BAD_VERSION: Final = (
 _BAD_TARGET: Final = (INVALID_ARGUMENT, "etcdserver: invalid downgrade target version")
 _VERSION: Final = r"\d+\.\d+(\.\d+([-+].*)?)?"
 
-# Clients take a size of 0 for an unknown one.
+# The size reported for an empty store, because clients treat a size of 0 as unknown
 _EMPTY_BYTES: Final = 4096
-# Clients can activate alarms for any member ID, and every write examines all of them.
+# A limit is needed because clients can raise alarms for any member ID, and every write scans them.
 MAX_ALARMS: Final = 1000
 
 
 class MaintenanceService(WaitingService):
-    """The methods of the service."""
+    """Implements the methods of the Maintenance service."""
 
     async def status(self, request: api.StatusRequest, call: Call) -> Message:
-        """Return the state of this member, without asking the others."""
+        """Return this member's status, without contacting the other members."""
         server = self.server
         size = _EMPTY_BYTES + server.budget.size
         errors = [] if server.leader else [NO_LEADER[1]]
@@ -50,7 +50,7 @@ class MaintenanceService(WaitingService):
         return api.StatusResponse(
             header=self.header(),
             version=ETCD_VERSION,
-            # Equal, because tools take a difference as a reason to defragment.
+            # Report equal sizes, because tools treat a difference as a reason to defragment.
             dbSize=size,
             dbSizeInUse=size,
             dbSizeQuota=server.budget.reported_quota,
@@ -65,7 +65,7 @@ class MaintenanceService(WaitingService):
         )
 
     async def alarm(self, request: api.AlarmRequest, call: Call) -> Message:
-        """List, activate or deactivate alarms. In a listing, the kind NONE selects all."""
+        """List, activate or deactivate alarms. When listing, the type NONE matches all alarms."""
         try:
             kind = api.AlarmType(request.alarm)
         except ValueError:
@@ -87,30 +87,30 @@ class MaintenanceService(WaitingService):
                 raise V3Error(
                     RESOURCE_EXHAUSTED, f"{MAX_ALARMS} alarms are active; disarm them first"
                 )
-            if await self.apply(request, call, command):  # It is active, or was until now.
+            if await self.apply(request, call, command):  # The alarm is or was active.
                 alarms = [api.AlarmMember(request.memberID, kind)]
         return api.AlarmResponse(self.header(), alarms)
 
     async def defragment(self, request: api.DefragmentRequest, call: Call) -> Message:
-        """Succeed at once, because the store has no file that could be fragmented."""
+        """Succeed immediately, because the store has no file to defragment."""
         return api.DefragmentResponse()
 
     async def compact(self, request: CompactionRequest, call: Call) -> Message:
         """Drop the history before a revision.
 
-        `physical` needs no attention, because the memory of old versions is freed in any case.
+        `physical` is ignored, because the memory of old versions is always freed.
         """
         await self.apply(request, call, Compact(request.revision))
         return CompactionResponse(header=self.header())
 
     async def hash(self, request: api.HashRequest, call: Call) -> Message:
-        """Hash all keys. etcd includes everything else in its file, which pyetcd does not have."""
+        """Hash all keys. etcd also hashes the rest of its database file, which pyetcd lacks."""
         digest = await self._hash(request, call, self.store.revision)
         return api.HashResponse(self.header(), digest)
 
     async def hash_kv(self, request: api.HashKVRequest, call: Call) -> Message:
-        """Hash the keys up to a revision; 0 is the current one."""
-        # Before the wait, because older clients compare members by the revision in the header.
+        """Hash the keys at a revision, where 0 means the current one."""
+        # Take the header before waiting, as older clients compare members by its revision.
         header, store = self.header(), self.store
         store.check_revision(request.revision)
         compacted, revision = store.compact_revision, request.revision or store.revision
@@ -118,21 +118,21 @@ class MaintenanceService(WaitingService):
         return api.HashKVResponse(header, digest, compacted, revision)
 
     async def _hash(self, request: Message, call: Call, revision: int) -> int:
-        # Only the last one, which includes all keys
+        # Keep only the last digest, which covers all keys.
         digests = deque[int](maxlen=1)
         steps = map(digests.append, hash_keys(self.store.freeze(), revision))
         await self.in_steps(request, call, steps)
         return digests[0]
 
     async def downgrade(self, request: api.DowngradeRequest, call: Call) -> Message:
-        """Refuse a downgrade, because pyetcd has none. So there is nothing to cancel."""
+        """Reject downgrades, which pyetcd does not support. Cancelling one is a no-op."""
         if request.action == api.DowngradeAction.CANCEL:
             return api.DowngradeResponse(self.header(), major_minor(CLUSTER_VERSION))
         is_valid = re.fullmatch(_VERSION, request.version) is not None
         raise V3Error(*(_BAD_TARGET if is_valid else _BAD_VERSION))
 
     async def move_leader(self, request: api.MoveLeaderRequest, call: Call) -> Message:
-        """Let another voting member lead. Only the leader can do this."""
+        """Transfer leadership to another voting member. Must be called on the leader."""
         server = self.server
         if not server.is_leader:
             raise V3Error(*NOT_LEADER)

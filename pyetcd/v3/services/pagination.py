@@ -22,10 +22,10 @@ from pyetcd.v3.transport.call import Call
 
 T = TypeVar("T")
 
-# The most that gRPC clients accept by default, so ordinary responses are no larger
+# The default message size limit of gRPC clients, which ordinary responses therefore stay below
 SHORT_BYTES: Final = 4 << 20
 
-# The names and the numbers of the fields that lead to the response of an operation
+# The paths to an operation's response within a transaction, as (field name, field number) pairs
 _OPERATION: Final = ("responses", 3)
 _RANGE: Final = (_OPERATION, ("response_range", 1))
 _DELETION: Final = (_OPERATION, ("response_delete_range", 3))
@@ -33,7 +33,7 @@ _TXN: Final = (_OPERATION, ("response_txn", 4))
 
 
 class _Keys(RangeResponse):
-    """A part of a range, which is measured without being encoded."""
+    """A part of a range response that can compute its size without encoding itself."""
 
     def encoded_size(self) -> int:
         size = 0
@@ -82,7 +82,7 @@ def listing(
     size: Callable[[T], int],
     make: Callable[[list[T]], Message],
 ) -> Parts:
-    """Return `first` with these items in its list `name`. `make` returns a message with some."""
+    """Return `first` with `items` in its field `name`. `make` builds a message from a slice."""
     parts = paged_listing(name, first, [items], size, make)
     parts.is_short = len(items) <= PAGE_KEYS and sum(map(size, items)) <= SHORT_BYTES
     return parts
@@ -111,7 +111,7 @@ def paged_listing(
 def _in_parts(
     items: list[T], size: Callable[[T], int], make: Callable[[list[T]], Message]
 ) -> Iterator[Message | None]:
-    """Yield parts with some items each, and None after each step."""
+    """Yield the items in parts, and yield None at the end of each step."""
     for at in range(0, len(items), PAGE_KEYS):
         page = items[at : at + PAGE_KEYS]
         start = total = 0
@@ -145,7 +145,7 @@ def range_in_parts(header: ResponseHeader, found: LargeRange) -> Parts:
 
 
 def divided_listing(response: Message, name: str) -> Message:
-    """Return the response, in parts if the keys of the items in its list `name` are long."""
+    """Return the response, in parts if the keys listed in its field `name` are large in total."""
     items = getattr(response, name)
     if sum(map(_key_size, items)) <= PAGE_BYTES:
         return response
@@ -158,7 +158,7 @@ def _key_size(item: Any) -> int:
 
 
 def txn_with(response: TxnResponse, operations: list[ResponseOp | Outer], limit: int) -> Message:
-    """Return a response with the results of some operations, in parts if it is large."""
+    """Add the operations' results to a transaction response, splitting it if it is large."""
     results = [operation for operation in operations if not isinstance(operation, Outer)]
     if len(results) == len(operations) and _are_small(results, limit):
         response.responses = results
@@ -182,7 +182,7 @@ def txn_with(response: TxnResponse, operations: list[ResponseOp | Outer], limit:
 
 
 def _lists_in(result: ResponseOp) -> list[list[KeyValue]]:
-    """Return the keys of each operation in a result that has some."""
+    """Return one list of keys for each operation in `result` that returned any."""
     if result.response_txn is not None:
         return [kvs for nested in result.response_txn.responses for kvs in _lists_in(nested)]
     found: list[KeyValue] = []
@@ -196,7 +196,7 @@ def _are_small(results: list[ResponseOp], limit: int) -> bool:
 
 
 def _collect(results: list[ResponseOp], kvs: list[KeyValue]) -> int:
-    """Add all keys in some results to a list; return the number of results inside of them."""
+    """Append all keys in `results` to `kvs`, and return the number of nested results."""
     nested = 0
     for result in results:
         if result.response_range is not None:
@@ -241,7 +241,7 @@ def _divided_operation(operation: ResponseOp) -> ResponseOp | Outer:
 
 
 def is_large(kvs: list[KeyValue], limit: int) -> bool:
-    """Return whether there are many keys, or they exceed `limit` bytes with their values."""
+    """Return whether `kvs` exceeds one page of keys or `limit` bytes."""
     if len(kvs) > PAGE_KEYS:
         return True
     size = 0

@@ -1,8 +1,8 @@
-"""Activates and deactivates the alarm NOSPACE.
+"""Raises and clears the NOSPACE alarm.
 
-The first write that exceeds the quota activates the alarm. Then all members refuse writes that need
-space, until keys were deleted or a user has deactivated the alarm. A member whose memory limit is
-too low for the data also activates it, because it has to apply the writes that the others accept.
+The first write that exceeds the quota raises the alarm. All members then reject writes that need
+space, until enough keys are deleted or a user disarms it. A member whose memory limit is too low
+for the data also raises it, because it has to apply the writes that the others accept.
 """
 
 import logging
@@ -18,7 +18,7 @@ from pyetcd.v3.messages.maintenance import AlarmType
 log = logging.getLogger(__name__)
 
 CHECK_SECONDS: Final = 10.0
-# How often a member that is short of memory activates its alarm again, so that the leader keeps it
+# How often a member that is short of memory renews its alarm, so that the leader does not clear it
 _RENEWAL_SECONDS: Final = 4.0
 
 
@@ -30,7 +30,7 @@ class Quota:
         self._budget = server.budget
         self._state = state
         self._max_request_bytes = config.max_request_bytes
-        # Whether there was space at the last check during an alarm
+        # Whether the previous check found enough free space while the alarm was active
         self._had_space = False
         # `V3State.alarm_activations` at the last check
         self._activations = 0
@@ -84,7 +84,7 @@ class Quota:
         )
 
     def _is_exhausted(self) -> bool:
-        """Tell whether the data exceeds this member's memory, which the others cannot see."""
+        """Return whether the data exceeds this member's memory limit, which others cannot see."""
         budget = self._budget
         return budget.quota < min(budget.size, budget.configured_quota)
 
@@ -95,10 +95,10 @@ class Quota:
             self._server.call_later(_RENEWAL_SECONDS, self._renew)
 
     def _check(self) -> None:
-        """Deactivate the alarm on all members if there was space for a whole period."""
+        """Clear the alarm on all members if space has been available for a full check interval."""
         self.start()
         budget, state = self._budget, self._state
-        # With less than the space for any single request, the next one could activate it again.
+        # Require space for a maximum-size request, or the next write could raise the alarm again.
         needed = min(self._max_request_bytes, budget.quota // 2)
         has_space = budget.has_alarm and needed <= budget.room
         was_renewed = state.alarm_activations != self._activations

@@ -1,4 +1,4 @@
-"""What all services share: response headers, writes, reads and the errors of the cluster."""
+"""The base class of all services: response headers, writes, reads and cluster errors."""
 
 from collections.abc import Callable
 from functools import partial
@@ -36,11 +36,11 @@ R = TypeVar("R", bound=Message)
 
 
 class _Header(ResponseHeader):
-    """A header of this member. Every response has one, so it is encoded in fewer steps."""
+    """A response header with a faster encoder, since every response carries one."""
 
     __slots__ = ("ids",)
 
-    # The encoded ids of the cluster and the member
+    # The pre-encoded cluster and member IDs
     ids: bytes
 
     def write(self, parts: list[bytes]) -> int:
@@ -63,14 +63,14 @@ class Service:
         self._encoded_ids = ResponseHeader(server.cluster_id, server.member_id).encode()
 
     def header(self) -> ResponseHeader:
-        """Return a header with the newest revision that is applied here."""
+        """Return a header with the latest revision that this member has applied."""
         server = self.server
         header = _Header(server.cluster_id, server.member_id, self.store.revision, server.term)
         header.ids = self._encoded_ids
         return header
 
     def answer(self, call: Call, response: Message, request: Message | None = None) -> None:
-        """End a call with a response that can refer to any number of versions."""
+        """Complete a call with a response of any size, pinning the versions that it refers to."""
         response = divided(response, whole_bytes(call))
         if isinstance(response, Parts):
             revision = self.store.compact_revision
@@ -80,7 +80,7 @@ class Service:
         call.answer(response)
 
     def crash_later(self, call: Call, error: Exception) -> None:
-        """End a call because of a bug in its watcher, once the store has applied its write."""
+        """Fail a call whose watcher hit a bug, once the store has finished the current write."""
         self.scheduler.call_later(0.0, partial(call.crash, error))
 
     def write(
@@ -91,15 +91,15 @@ class Service:
         respond: Callable[[Any], Message],
         last_sweep: int = 0,
     ) -> None:
-        """Propose a command, and answer with `respond(result)` when it is applied.
+        """Propose a command, and send `respond(result)` once it is applied.
 
-        `last_sweep` is the deadline of a retry.
+        When retrying, pass the original deadline as `last_sweep`.
         """
         done = _Write(self, request, call, command, respond)
         self.server.propose(command, done, last_sweep, call, self.guard.user_of(call))
 
     def refusal(self, result: Result) -> V3Error | None:
-        """Return the error for the result of a command; None if the command succeeded."""
+        """Return the error for the result of a command, or None if the command succeeded."""
         if isinstance(result, V3Error):
             return result
         if isinstance(result, PermissionsChanged):
@@ -114,9 +114,9 @@ class Service:
         return V3Error(UNAVAILABLE, result.cause)
 
     def read(self, request: R, call: Call, respond: Callable[[R], Message]) -> None:
-        """Answer with `respond(request)` when all acknowledged writes are applied here.
+        """Send `respond(request)` once this member has applied all acknowledged writes.
 
-        `respond` can raise V3Error.
+        `respond` may raise V3Error.
         """
         revision = self.guard.auth.revision_in_force
         done = partial(self._on_confirmed, request, call, respond, revision)
@@ -145,7 +145,7 @@ class Service:
 
 
 class _Write:
-    """A proposed command, which receives its result by a call."""
+    """The callback that receives the result of a proposed command."""
 
     __slots__ = ("_call", "_command", "_request", "_respond", "_service")
 
@@ -164,13 +164,13 @@ class _Write:
         self._respond = respond
 
     def __call__(self, result: Result) -> None:
-        """Answer the client."""
+        """Respond to the client, or retry if permissions changed."""
         service, call = self._service, self._call
         error = None if isinstance(result, Message) else service.refusal(result)
         if error is None:
             service.answer(call, self._respond(result))
         elif isinstance(result, PermissionsChanged):
-            # The command was not applied.
+            # The command was not applied, so it is safe to propose it again.
             again = partial(
                 service.write,
                 command=self._command,

@@ -1,7 +1,7 @@
-"""Signs and verifies tokens with the keys that `-auth-token` names.
+"""Signs and verifies tokens with the keys given in `--auth-token`.
 
-HS256 and its relatives use a secret that all members share. The other algorithms use a pair of
-keys. A member that has only the public key accepts tokens, but issues none.
+The HMAC algorithms (HS256 and so on) use a secret that all members share, and the others use a key
+pair. A member that has only the public key accepts tokens but cannot issue them.
 """
 
 import logging
@@ -16,17 +16,17 @@ from pyetcd.config import JwtConfig
 
 log = logging.getLogger(__name__)
 
-# RFC 7518 wants as many as HS256 has.
+# RFC 7518 requires a secret at least as long as the hash, which is 32 bytes for HS256.
 MIN_SECRET_BYTES: Final = 32
-# What a file contains if a script writes an unset variable to it: white space, quotes, and the
-# marks that Windows adds.
+# The bytes that a file can contain if a script writes an unset variable to it: whitespace, quotes,
+# and the byte order marks that Windows adds.
 _BLANK: Final = b"\xef\xbb\xbf\xff\xfe\0\t\n\v\f\r \"'"
-# What PEM files contain that everybody may have
+# PEM markers of content that is public and therefore unfit as a secret
 _PUBLIC: Final = (b"PUBLIC KEY-----", b"-----BEGIN CERTIFICATE")
 
 
 class Signatures:
-    """Signatures with one key, or with one pair of keys."""
+    """Creates and verifies signatures with a shared secret or a key pair."""
 
     def __init__(self, config: JwtConfig) -> None:
         """Read the keys. Raises TlsError, or OSError for a file that cannot be read."""
@@ -53,7 +53,7 @@ class Signatures:
         return self._private is not None
 
     def warn_if_short(self) -> None:
-        """Log a warning if everybody who tries for a while can find out the secret."""
+        """Log a warning if the secret is short enough to be brute-forced."""
         secret = self._private
         if isinstance(secret, bytes) and len(secret.strip(_BLANK)) < MIN_SECRET_BYTES:
             log.warning(
@@ -64,15 +64,15 @@ class Signatures:
             )
 
     def sign(self, content: bytes) -> bytes:
-        """Return the signature of some content; only if `can_sign`."""
+        """Return the signature of `content`. Requires `can_sign`."""
         return self._algorithm.sign(content, self._private)
 
     def verify(self, content: bytes, signature: bytes) -> bool:
-        """Return whether the signature belongs to the content."""
+        """Return whether `signature` is valid for `content`."""
         return self._algorithm.verify(content, self._public, signature)
 
     def _read(self, option: str, config: JwtConfig) -> Any:
-        """Return the key in the file of an option."""
+        """Load the key from the file that the given option names."""
         path = config.key_file if option == "priv-key" else config.public_key_file
         assert path is not None, f"{option} is not set"
         flag = f"--auth-token: {option}={path}"
@@ -89,7 +89,7 @@ class Signatures:
                     " sign-method to match its key pair, or use a file with a secret: openssl rand"
                     " -hex 32 >jwt.secret"
                 )
-            return content  # with its line end, as in etcd
+            return content  # including any trailing newline, as in etcd
         content = b"".join(read_blocks(content)) or content
         try:
             if b"-----BEGIN CERTIFICATE" in content:
@@ -119,5 +119,5 @@ def _recipe(algorithm: str) -> str:
 
 def _reason(error: Exception) -> str:
     text = str(error).partition("\n")[0]
-    _, _, kind = text.partition(", got: ")  # of another algorithm
+    _, _, kind = text.partition(", got: ")  # The key is for another algorithm.
     return (f"it has an {kind}" if kind else text).partition(". ")[0]

@@ -1,8 +1,8 @@
-"""Keeps a slow client from holding more old versions than the history's budget allows.
+"""Prevents a slow client from retaining more old versions than the history budget allows.
 
-A large response refers to versions until its client has read them, which can take for ever. So it
-pins them in the store, where the budget counts them, and fails if it holds up writes for too
-long.
+A large response refers to versions until the client has read them, which may never happen. The
+response therefore pins them in the store, where they count towards the budget, and fails if it
+blocks writes for too long.
 """
 
 from collections.abc import Sequence
@@ -19,12 +19,12 @@ from pyetcd.v3.transport.call import Call
 
 
 def keep_history_for(call: Call, store: ApiState) -> PastReader:
-    """Keep old versions until the result is released, but fail the call if they take too much."""
+    """Retain old versions until the reader is released. Fail the call if that blocks writes."""
     return store.add_reader(partial(_interrupt, call))
 
 
 def keep_versions_of(response: Parts, since: int, call: Call, store: Store) -> Sequence[PastReader]:
-    """Like `keep_history_for`, but only for what a response shows of revisions from `since` on."""
+    """Like `keep_history_for`, but pin only the response's versions from revision `since` on."""
     if response.sources is None:
         return [store.add_reader(partial(_interrupt, call))]
     pins: list[Pin] = []
@@ -36,9 +36,9 @@ def keep_versions_of(response: Parts, since: int, call: Call, store: Store) -> S
 def keep_events(
     key: bytes, range_end: bytes, revision: int, call: Call, store: Store
 ) -> Sequence[PastReader]:
-    """Keep what the events of one revision show of a range.
+    """Pin the versions that one revision's events in a range refer to.
 
-    The later changes, with which the watch continues, are kept only until memory is short.
+    The later changes that the watch still needs are retained only until memory runs short.
     """
     later = store.keep_history(revision)
     weak = ref(later)

@@ -13,10 +13,10 @@ from pyetcd.v3.transport.call import Call
 
 
 class SlowRequestsService(Service):
-    """The methods of the service."""
+    """Implements the SlowRequests service."""
 
     async def list(self, request: SlowRequestsRequest, call: Call) -> SlowRequestsResponse:
-        """Answer GET or POST `/v3/maintenance/slow`; with authentication, only for root.
+        """Handle GET or POST `/v3/maintenance/slow`. Requires root if auth is enabled.
 
             {"requests": [{"ended_at": "2026-12-22T20:30:01.234Z", "seconds": 1.25, "kind": "Put",
                            "key": "Zm9v", "client": "127.0.0.1:40312", "waited_for": "disk"}],
@@ -25,18 +25,18 @@ class SlowRequestsService(Service):
                           "name": "infra0", "seconds_without": 0.03,
                           "reason": "the last leader was not reachable"}]}
 
-        The newest request comes first. `count` has all since the start of the member, of which at
-        most 100 are remembered, and at most 5 of one second. As everywhere in the JSON gateway,
+        The newest request comes first. `count` is the total since startup, but at most 100 requests
+        are retained, and at most 5 per second. As everywhere in the JSON gateway,
         keys are base64, and empty fields are omitted.
 
-        - `kind` is the method of the v3 API ("Put", "Range", "DeleteRange", "Txn", ...), or for the
-          v2 API that of HTTP ("PUT"), with the path as `key`.
+        - `kind` is the v3 method ("Put", "Range", "DeleteRange", "Txn", ...) or, for the v2 API,
+          the HTTP method ("PUT"), with the path as `key`.
         - `range_end` is as in the request. For a transaction, `key` and `range_end` are those of
           its first operation.
         - `client` is empty for a request that came through another member.
         - `waited_for` is "disk" (of this member), "majority" (the other members), "leader" (an
           election), "other requests", or "its own work".
-        - `leaders` has the latest leaders, for how long this member knew none before, and why.
+        - `leaders` lists recent leader changes, how long the member was leaderless, and why.
         """
         slow = self.server.pending.slow
         cluster = self.server.cluster

@@ -1,7 +1,7 @@
-"""Streams a snapshot: etcd's database file, and then its SHA-256.
+"""Streams a snapshot: an etcd database file followed by its SHA-256.
 
-The state is captured at one moment, and encoded while the client reads. So the member goes on
-serving requests, and the file is never in memory as a whole.
+The state is captured at one point in time and encoded as the client reads, so the member keeps
+serving requests and never holds the whole file in memory.
 """
 
 import logging
@@ -23,20 +23,20 @@ from pyetcd.version import CLUSTER_VERSION
 
 log = logging.getLogger(__name__)
 
-# What a download counts towards its client's budget, in addition to the sorted list of all keys
+# The bytes charged to the client's budget per download, in addition to the sorted key list
 _ENCODER_BYTES: Final = 1 << 20
 
 
 class SnapshotService(WaitingService):
-    """The method Maintenance.Snapshot."""
+    """Implements the Maintenance.Snapshot method."""
 
     async def snapshot(self, request: SnapshotRequest, call: Call) -> None:
         """Send a snapshot with every write that was acknowledged before the request."""
         charge(call, _ENCODER_BYTES + REFERENCE_BYTES * self.store.key_count)
-        # Before the first wait, so that the transport applies the client's deadline.
+        # Register before the first wait, so that the transport applies the client's deadline.
         call.on_cancel(lambda: None)
         if (refused := await until(self.server.read_index)) is not None:
-            # As in etcd, because this can be the last member that is left.
+            # Continue anyway, as etcd does, because this may be the last surviving member.
             log.warning(
                 "the snapshot for %s may be outdated: %s", call.remote_address, refused.cause
             )
@@ -74,7 +74,7 @@ class SnapshotService(WaitingService):
 def capture(
     server: MemberServer, frozen: FrozenStore, auth: V3Auth, *, has_v2: bool = True
 ) -> DatabaseFile:
-    """Return the present state of a member as a file of etcd. The caller releases the store."""
+    """Capture a member's current state as an etcd database. The caller must release `frozen`."""
     applier = server.applier
     state = applier.states[0]
     v2 = (state.capture(), state.capture()) if has_v2 else None
@@ -84,7 +84,7 @@ def capture(
 
 
 def with_digest(chunks: Iterator[bytes]) -> Iterator[bytes]:
-    """Yield a file of etcd, and then the SHA-256 that a snapshot has at its end."""
+    """Yield the chunks of a database file, followed by the snapshot's SHA-256 trailer."""
     digest = sha256()
     for chunk in chunks:
         digest.update(chunk)
@@ -93,7 +93,7 @@ def with_digest(chunks: Iterator[bytes]) -> Iterator[bytes]:
 
 
 def _encode(file: DatabaseFile) -> Iterator[SnapshotResponse | None]:
-    """Yield the messages, and None before them after each step of other work."""
+    """Yield None after each preparation step, and then the messages of the snapshot."""
     for _ in file.prepare():
         yield None
     left = file.size

@@ -1,4 +1,4 @@
-"""Tokens: what clients send instead of their passwords."""
+"""Auth tokens, which clients send in place of their passwords."""
 
 import json
 import secrets
@@ -15,9 +15,9 @@ from pyetcd.v3.machine.commands import AddToken, RenewToken
 from pyetcd.v3.machine.users import V3Auth
 from pyetcd.v3.store.leases import MAX_TTL, NANOSECONDS
 
-# A token is renewed when this part of its TTL has passed, so that few requests write to the log.
+# A token is renewed only after this fraction of its TTL, so that few requests write to the log.
 _RENEWED_AFTER: Final = 0.1
-# The signed tokens that need no second check of their signature, which takes longer than a request
+# The size of the cache of verified tokens. Verifying a signature takes longer than a request.
 _MAX_VERIFIED: Final = 10_000
 
 
@@ -30,33 +30,33 @@ class Identity(NamedTuple):
 
 
 class Tokens(Protocol):
-    """Issues tokens, and finds out who sends one."""
+    """Issues tokens and maps them back to users."""
 
     @property
     def expire_unused(self) -> bool:
-        """Whether tokens stay valid as long as somebody uses them."""
+        """Whether tokens expire only when idle, so that using one keeps it valid."""
 
     def identify(self, token: str) -> Identity:
         """Return the user of a token. Raises V3Error."""
 
     def owner(self, token: str) -> str:
-        """Return the user of a token without renewing it, even if it has expired; "" if unknown."""
+        """Return the user of a token, even an expired one, or "" if unknown. Never renews it."""
 
     def issue(self, user: str, done: Callable[[Result], None]) -> None:
-        """Call `done` with a token for an authenticated user, or with the error of a proposal."""
+        """Call `done` with a new token for an authenticated user, or with an error."""
 
 
 def check_keys(config: Config) -> None:
-    """Raise TlsError or OSError if a key of `-auth-token` is unusable."""
+    """Raise TlsError or OSError if a key given in `--auth-token` is unusable."""
     if config.jwt is not None:
-        # Imported here, because few members need its libraries, and they load slowly.
+        # Import lazily, because the JWT libraries load slowly and few members need them.
         from pyetcd.v3.services.signatures import Signatures
 
         Signatures(config.jwt)
 
 
 class SimpleTokens:
-    """Random tokens that are valid on all members, until nobody has used them for some time.
+    """Random tokens that are valid on all members and expire after a period of inactivity.
 
     Their digests are part of the replicated state.
     """
@@ -67,7 +67,7 @@ class SimpleTokens:
         self._server = server
         self._auth = auth
         self._ttl = min(ttl_seconds, MAX_TTL)
-        # Digests whose renewal is proposed
+        # The digests of tokens with a renewal in flight
         self._renewing: set[bytes] = set()
 
     def identify(self, token: str) -> Identity:
@@ -96,16 +96,17 @@ class SimpleTokens:
 
 
 class JsonWebTokens:
-    """Signed tokens (RFC 7519), which need no state, but keys that all members share.
+    """Signed tokens (RFC 7519), which are stateless but require all members to share keys.
 
-    They expire, and a new password ends them for requests on keys: see `V3Auth.accepts_token_of`.
+    They have a fixed lifetime. A password change also invalidates them for requests on keys; see
+    `V3Auth.accepts_token_of`.
     """
 
     expire_unused: Final = False
 
     def __init__(self, server: MemberServer, auth: V3Auth, config: JwtConfig) -> None:
         """Raises TlsError if a key is blank or unusable, and OSError if it cannot be read."""
-        # Imported here, because few members need its libraries, and they load slowly.
+        # Import lazily, because the JWT libraries load slowly and few members need them.
         from pyetcd.v3.services.signatures import Signatures
 
         self._server = server
@@ -113,8 +114,8 @@ class JsonWebTokens:
         self._config = config
         self._signatures = Signatures(config)
         self._signatures.warn_if_short()
-        # The claims of tokens with a right signature, the oldest first. By digest, because base64
-        # ignores other characters, so there are forms of any length.
+        # The claims of verified tokens, oldest first. Keyed by digest, because base64 decoding
+        # ignores stray characters, so a valid token can be padded to any length.
         self._verified: dict[bytes, object] = {}
 
     def identify(self, token: str) -> Identity:
@@ -144,7 +145,7 @@ class JsonWebTokens:
         done(f"{content}.{_encode(self._signatures.sign(content.encode()))}")
 
     def _read_claims(self, token: str) -> object:
-        """Return the content of a token; None if its signature is wrong."""
+        """Return the claims of a token, or None if its signature is invalid."""
         digest = _digest(token)
         if digest in self._verified:
             return self._verified[digest]

@@ -1,4 +1,4 @@
-"""Answers "Who is causing this load?". etcd has no such service."""
+"""Reports which clients and key prefixes cause the most load. etcd has no such service."""
 
 from collections import defaultdict
 from collections.abc import Generator, Iterator, Sequence
@@ -21,7 +21,7 @@ from pyetcd.v3.transport.call import Call
 K = TypeVar("K")
 
 DEFAULT_DEPTH: Final = 2
-# A response has the rows that are among so many leaders of any figure.
+# A response includes the top rows by each figure, up to this many per figure.
 MAX_ROWS: Final = 50
 _ITEMS_PER_STEP: Final[StepSize] = 300
 
@@ -30,7 +30,7 @@ _ONE_LEASE: Final = (0, 0, 0, 0, 1)
 
 
 class TopService(WaitingService):
-    """The methods of the service."""
+    """Implements the Load service."""
 
     def __init__(
         self,
@@ -62,7 +62,7 @@ class TopService(WaitingService):
         prefixes: dict[bytes, list[float]] = defaultdict(lambda: [0.0] * len(FIGURES))
         requested: dict[tuple[str, str], dict[bytes, float]] = defaultdict(dict)
         for count, ((user, address, key), figures) in enumerate(self._items(), start=1):
-            # Without the port, because many programs open a connection for each request.
+            # Ignore the port, because many programs open a new connection for each request.
             client, prefix = (user, address.rpartition(":")[0]), prefix_of(key, depth)
             _add(clients[client], figures)
             if prefix:
@@ -77,7 +77,7 @@ class TopService(WaitingService):
             response.prefixes.append(_row("", "", prefix, prefixes[prefix]))
 
     def _items(self) -> Iterator[tuple[Source, Sequence[float]]]:
-        """Yield all contributions to `FIGURES`, from copies, because clients go on meanwhile."""
+        """Yield all contributions to `FIGURES`, iterating over copies since traffic continues."""
         for second in [*self._load.seconds]:
             yield from [*second.items()]
         for stream in [*self._watch.streams]:
@@ -86,13 +86,13 @@ class TopService(WaitingService):
                 yield Source(user, address, watch.request.key), _ONE_WATCH
         for lease_id, (user, address, expiration) in self._keep_alive.holders.copy().items():
             lease = self.store.leases.get(lease_id)
-            # Another expiration means that the lease was last renewed through another member.
+            # A different expiration means that the lease was last renewed through another member.
             if lease is not None and lease.expiration == expiration:
                 yield Source(user, address, next(iter(lease.keys), b"")), _ONE_LEASE
 
 
 def prefix_of(key: bytes, depth: int) -> bytes:
-    """Return the folder of a key, at most `depth` levels deep; the key itself if it has none."""
+    """Return a key's folder, at most `depth` levels deep, or the key itself if it has none."""
     key = key[:MAX_NAME_LENGTH]
     end = 0
     for _ in range(depth):
@@ -108,7 +108,7 @@ def _add(totals: list[float], figures: Sequence[float]) -> None:
 
 
 def _leaders(totals: dict[K, list[float]]) -> Generator[None, None, list[K]]:
-    """Return the names that lead in any figure, in steps; those with the most requests first."""
+    """Return the names that rank highest in any figure, busiest first, yielding between steps."""
     leaders: dict[K, None] = {}
     for column in range(len(FIGURES)):
         amounts = {name: it[column] for name, it in totals.items() if it[column]}

@@ -1,7 +1,7 @@
-"""What a coroutine method can wait for: a read index, a command, or steps of long work.
+"""The waits available to coroutine methods: a read index, a command, or long work done in steps.
 
-Permissions can change during any wait. `wait` checks them again afterwards, and `retrying` proposes
-a command again that such a change has invalidated, so a method does neither itself.
+Permissions can change during any wait. `wait` rechecks them afterwards, and `retrying` proposes a
+command again if such a change invalidated it, so methods need not handle either case.
 """
 
 from collections.abc import Awaitable, Callable, Iterable
@@ -19,7 +19,7 @@ from pyetcd.v3.services.service import Service
 from pyetcd.v3.transport.call import Call, charge_work
 
 _END: Final = object()
-# What work in steps counts towards its client's budget: a page of keys, and up to 1,000 results
+# The bytes charged to the client's budget for stepwise work: a page of keys and 1,000 results
 STEPS_BYTES: Final = 200_000
 
 
@@ -37,7 +37,7 @@ class WaitingService(Service):
         await self.wait(request, call, confirmed())
 
     async def next_slice(self, request: Message, call: Call) -> None:
-        """Wait for a time slice of this client, even if it has closed its side of a connection."""
+        """Wait for this client's next time slice, even if it has half-closed the connection."""
 
         def work(resume: Resume) -> Work:
             resume()
@@ -75,7 +75,7 @@ class WaitingService(Service):
         finished = until_or_cancel(start, is_finite=True)
         if (error := await self.wait(request, call, finished)) is not None:
             raise error
-        # Without a rule about keys, a method filters them by the permissions before its steps.
+        # An `any_user` method filters by the permissions it started with, so they must still hold.
         is_filtered = BY_REQUEST[type(request)].permission is any_user
         if is_filtered and not self.guard.readable(call).contain_all(readable):
             raise V3Error(*PERMISSION_REFUSED)
@@ -115,13 +115,13 @@ class WaitingService(Service):
         return self.accepted(result)
 
     def accepted(self, result: Result) -> Result:
-        """Return the result of a command, or raise the error that it stands for."""
+        """Return the result of a command, or raise the corresponding V3Error if it failed."""
         if (error := self.refusal(result)) is not None:
             raise error
         return result
 
     async def wait(self, request: Message, call: Call, event: Awaitable[Any]) -> Any:
-        """Return the result of a wait, provided that the client is still permitted after it."""
+        """Await `event`, recheck the client's permission, and return the result."""
         result = await event
         self.guard.check(request, call)
         return result

@@ -1,6 +1,6 @@
-"""The service Watch: the requests of a stream, which create and cancel watches or ask for progress.
+"""The Watch service, which handles requests to create and cancel watches and to report progress.
 
-One stream has any number of watches. `watch_delivery.py` sends their events.
+A stream can carry any number of watches. `watch_delivery.py` sends their events.
 """
 
 from collections import deque
@@ -36,22 +36,22 @@ from pyetcd.v3.services.watch_events import SharedResponses
 from pyetcd.v3.store import Store
 from pyetcd.v3.transport.call import Call, charge
 
-# What a stream of watches counts towards its client's budget, and a watch besides its keys
+# The bytes charged to the client's budget per stream, and per watch in addition to its keys
 STREAM_BYTES: Final = 1200
 WATCH_BYTES: Final = 1400
-# The time between two notifications of progress if none is set, and the shortest time, as in etcd
+# The default and minimum intervals between progress notifications, as in etcd
 DEFAULT_PROGRESS_SECONDS: Final = 600.0
 MIN_PROGRESS_SECONDS: Final = 0.1
-# The watches whose progress is sent in one step
+# The number of watches checked for progress notifications per step
 IDLE_PER_STEP: Final[StepSize] = 200
-# The watches of an ended stream that are stopped in one step
+# The number of watches stopped per step when a stream closes
 STOPPED_PER_STEP: Final[StepSize] = 100
 
-# Instead of the id of a watch: the watch was refused, or the response is about all watches.
+# The watch ID in a response that rejects a watch or applies to all watches
 NO_WATCH: Final = -1
 EMPTY_RANGE: Final = "mvcc: watcher range is empty"
 DUPLICATE_ID: Final = "mvcc: duplicate watch ID provided on the WatchStream"
-# The codes of refusals, as Go writes them
+# Go's names for the status codes, which appear in cancel reasons
 _CODES: Final = {
     INVALID_ARGUMENT: "InvalidArgument",
     PERMISSION_DENIED: "PermissionDenied",
@@ -61,7 +61,7 @@ _CODES: Final = {
 
 
 class WatchService(Service):
-    """The methods of the service."""
+    """Implements the Watch service."""
 
     def __init__(
         self,
@@ -75,17 +75,17 @@ class WatchService(Service):
         self.leader_check = leader_check
         self.responses = SharedResponses(self)
         store.run_later = self.scheduler.add
-        # The open ones
+        # The open streams, as an ordered set
         self.streams: dict[WatchStream, None] = {}
 
     def watch(self, call: Call) -> "WatchStream":
-        """Begin a stream of watches."""
+        """Open a watch stream."""
         charge(call, STREAM_BYTES)
         return WatchStream(self, call)
 
 
 class WatchStream:
-    """The watches of one call. They continue when the client ends its requests."""
+    """The watches of one call. They keep running after the client half-closes the stream."""
 
     def __init__(self, service: WatchService, call: Call) -> None:
         self.service = service
@@ -94,13 +94,13 @@ class WatchStream:
         self._next_id = 0
         self._delivery = Delivery(service, service.responses, call)
         self._progress_timer: Timer | None = None
-        # The last revision of which all watches have received all events; 0 after a new watch.
-        # Otherwise, each of a thousand requests for progress would examine all watches.
+        # The last revision up to which all watches have received all events; reset by a new watch.
+        # Cached so that repeated progress requests do not each scan all watches.
         self._progress = 0
-        # A watch that was behind
+        # The last watch found to be behind, which is checked first next time
         self._behind: OneWatch | None = None
-        # A refusal has no watch ID, so clients match responses to requests by their order. While a
-        # permission is being confirmed, later requests therefore wait.
+        # A rejection has no watch ID, so clients match responses to requests by their order. Later
+        # requests must therefore wait while a permission is being confirmed.
         self._is_admitting = False
         self._waiting: deque[WatchRequest] | None = None
         call.patience_seconds = FOREVER
@@ -155,7 +155,7 @@ class WatchStream:
         self.service.streams.pop(self, None)
         stopping = self._stop_all()
         for _ in stopping:
-            # There are more than it can stop at once.
+            # Too many watches to stop in one step, so finish in the background.
             self.service.scheduler.add(stopping)
             return
 
@@ -172,7 +172,7 @@ class WatchStream:
         self.call.fail(error)
 
     def crash(self, error: Exception) -> None:
-        """End the stream because of a bug in sending an event, while the store applies a write."""
+        """Close the stream after a bug in event delivery. Safe while the store applies a write."""
         self.on_cancel()
         self.service.crash_later(self.call, error)
 
@@ -187,8 +187,8 @@ class WatchStream:
         if guard.auth.enabled or not self.call.metadata("token"):
             guard.admit(request, self.call, self._create, refuse)
             return
-        # The client has a token, so this member may not know yet that auth is enabled. Later, it
-        # would end the watch, which would have no user.
+        # The client has a token, so auth may be enabled without this member knowing yet. Catch up
+        # first, or the watch would be created without a user and cancelled later.
         admit = partial(guard.admit_now, request, self.call, self._create, refuse)
         service.server.read_index(admit)
 
@@ -196,7 +196,7 @@ class WatchStream:
         self._is_admitting = False
         key, range_end = request.key or b"\0", request.range_end
         if not self._delivery.is_open:
-            return  # The client has left during the check of its permission.
+            return  # The client disconnected during the permission check.
         if range_end and range_end != b"\0" and range_end <= key:
             self._refuse(request, EMPTY_RANGE)
         elif request.start_revision < 0:
@@ -226,7 +226,7 @@ class WatchStream:
     def _refuse_user(self, request: WatchCreateRequest, error: V3Error) -> None:
         self._is_admitting = False
         if error.code == UNAVAILABLE:
-            self._fail(error)  # The client tries again, also on other members.
+            self._fail(error)  # The client will retry, possibly on another member.
         else:
             self._refuse(request, _reason(error))
 
@@ -248,7 +248,7 @@ class WatchStream:
         self._delivery.forget(watch)
 
     def end_revoked(self, watch_id: int, error: V3Error) -> None:
-        """Cancel a watch whose user has lost the permission."""
+        """Cancel a watch whose user no longer has permission."""
         self._remove(watch_id)
         header = self.service.header()
         self.call.send(WatchResponse(header, watch_id, canceled=True, cancel_reason=_reason(error)))
@@ -257,7 +257,7 @@ class WatchStream:
         """Cancel a watch that needs a compacted revision."""
         self._remove(watch_id)
         header = self.service.header()
-        # As in etcd, so that no client takes this response for progress
+        # Clear the revision as etcd does, so that no client mistakes this for a progress report.
         header.revision = 0
         compact_revision = self.service.store.compact_revision
         self.call.send(
@@ -269,8 +269,8 @@ class WatchStream:
     def _report_progress(self) -> None:
         """Send the revision up to which all watches have received all events.
 
-        As in etcd, there is no response if one of them has not. Clients ask again. A client that
-        does not read its responses gets no more of them.
+        As in etcd, nothing is sent while any watch is behind, and the client asks again. Nothing is
+        sent to a client that has stopped reading either.
         """
         if self._progress != self.service.store.revision:
             if self._behind is None or not self._behind.is_behind:
@@ -291,7 +291,7 @@ class WatchStream:
             )
 
     def _notify_idle_watches(self) -> None:
-        """Send the progress of each watch that wants it, and that had no events since last time."""
+        """Send a progress notification to each watch that asked for them and has been idle."""
         self._progress_timer = None
         self.service.scheduler.add(self._notify([*self._watches]), self.call)
 
@@ -310,7 +310,7 @@ class WatchStream:
 
 
 def _size_of(request: WatchCreateRequest) -> int:
-    """Return what a watch counts. The store keeps another copy of the prefix of a range."""
+    """Return the bytes to charge for a watch. The key counts twice, as the store copies it."""
     return WATCH_BYTES + 2 * len(request.key) + len(request.range_end) + 8 * len(request.filters)
 
 
@@ -319,5 +319,5 @@ def _waiting_size(request: WatchRequest) -> int:
 
 
 def _reason(error: V3Error) -> str:
-    """Return the text from which clients learn why a watch is refused."""
+    """Format an error as the cancel reason that clients parse."""
     return f"rpc error: code = {_CODES[error.code]} desc = {error.message}"

@@ -1,9 +1,10 @@
-"""Sends the events of watches, as fast as their client reads.
+"""Delivers watch events at the pace at which the client reads them.
 
-The store notifies a watch of each change while it is applied, so events are in order and complete.
-A watch that cannot receive them now is behind. It reads the changes from the history later, a few
-per time slice, and only when its client has read enough. So a stalled client costs little, and is
-kept until its revision is compacted. Watches of past revisions start in the same way.
+The store notifies a watch of each change as it is applied, so events are complete and in order. A
+watch that cannot accept them falls behind. It later reads the missed changes from the history, a
+few per time slice, and only once its client has read enough. A stalled client therefore costs
+little, and stays connected until its revision is compacted. Watches of past revisions start the
+same way.
 """
 
 from collections import OrderedDict
@@ -26,23 +27,23 @@ from pyetcd.v3.store import KeyChange, RangeWatcher
 from pyetcd.v3.store.readers import RevisionPin
 from pyetcd.v3.transport.call import Call
 
-# The past changes that a watch examines in one step
+# The number of past changes that a watch examines per step
 HISTORY_LIMIT: Final[StepSize] = 250
-# What a watch needs for each change of a larger revision, which it collects before it sends any
+# The memory needed per change of a large revision, which is collected in full before it is sent
 _CHANGE_BYTES: Final = 100
-# A step of a stream whose watches catch up ends after so many of them, or so many bytes.
+# The limits on one catch-up step of a stream, in watches and in bytes
 WATCHES_PER_STEP: Final[StepSize] = 20
 _BYTES_PER_STEP: Final[StepSize] = 1 << 18
 
-# While the watches of a stream catch up, the changes that they need stay for so many steps after a
-# compaction. Not longer, because the history of a member that is always late would fill its memory.
+# While a stream catches up, the changes that it needs survive compaction for this many steps.
+# Without a limit, watches that never catch up would let the history fill the member's memory.
 KEPT_STEPS: Final[StepSize] = 8000
 # How often a stream that is in the middle of a large response checks whether its client has stalled
 _STALL_CHECK_SECONDS: Final = 1.0
 
 
 class Owner(Protocol):
-    """The stream that has created a watch, and is told when the watch cannot continue."""
+    """The stream that created a watch, which is notified when the watch cannot continue."""
 
     def end_revoked(self, watch_id: int, error: V3Error) -> None: ...
 
@@ -62,7 +63,7 @@ class Delivery:
         # The watches that are catching up
         self._late: OrderedDict[OneWatch, None] = OrderedDict()
         self._is_catching_up = False
-        # Keeps the changes that they need from being discarded, for so many more steps
+        # Pins the changes that the late watches need, for `_kept_steps` more steps
         self._history: RevisionPin | None = None
         self._kept_steps = 0
         self._sent_bytes = 0
@@ -71,34 +72,34 @@ class Delivery:
         # The first revision in that response
         self._sending_revision = 0
         self._has_stall_timer = False
-        # For the first late watch, while it collects the changes of a large revision
+        # Memory reserved for the first late watch while it collects a large revision
         self._reservation: Reservation | None = None
 
     def close(self) -> None:
-        """Send nothing more."""
+        """Stop sending events."""
         self.is_open = False
         self._late.clear()
         self._reservation = None
 
     def forget(self, watch: "OneWatch") -> None:
-        """Do not let a stopped watch catch up."""
+        """Remove a stopped watch from the catch-up queue."""
         if next(iter(self._late), None) is watch:
             self._reservation = None
         self._late.pop(watch, None)
 
     @property
     def has_room(self) -> bool:
-        """Whether the stream can take more events."""
+        """Whether the stream can accept more events."""
         if not self.is_open:
             return True
         if self.call.is_backlogged or (self._is_sending and not self.call.has_room):
-            # A client can stall for ever, so it must not hold up a compaction.
+            # A client can stall indefinitely, so it must not hold up compaction.
             self._history = None
             return False
         return not self._is_sending and (self._reservation is None or self._reservation.has_room)
 
     def send_events(self, response: Encoded) -> None:
-        """Send a response with some events."""
+        """Send an encoded response, unless the stream is closed."""
         if self.is_open:
             self._sent_bytes += len(response.prefixed)
             self.call.send(response)
@@ -136,14 +137,14 @@ class Delivery:
         done()
 
     def continue_later(self, watch: "OneWatch") -> None:
-        """Let a watch catch up in later time slices."""
+        """Queue a watch to catch up in later time slices."""
         if not self.is_open:
-            return  # The stream is going to stop it.
+            return  # The stream is about to stop the watch.
         self._late[watch] = None
         if not self._is_catching_up:
             self._is_catching_up = True
             self._kept_steps = KEPT_STEPS
-            # Now, because the next command can be a compaction.
+            # Pin the changes immediately, because the next command may be a compaction.
             self._history = self.service.store.keep_missed_changes()
             self.service.scheduler.add(self._catch_up(), self.call)
 
@@ -159,12 +160,12 @@ class Delivery:
         self._history = None
 
     def _reserve(self, watch: "OneWatch") -> bool:
-        """Return whether there is memory for the next revision of a watch, if that is large."""
+        """Reserve memory if the watch's next revision is large. Return whether it can proceed."""
         if self._reservation is None:
             count = self.service.store.count_changes(watch.next_revision)
             if count <= HISTORY_LIMIT:
                 return True
-            # It does not wait for lists, because the watch may need none of these changes.
+            # Do not queue behind large range responses: the watch may match none of these changes.
             size = _CHANGE_BYTES * count
             self._reservation = Reservation(self.call.account, size, self.call, is_short=True)
         return self._reservation.has_room
@@ -181,8 +182,8 @@ class Delivery:
             if not watch.is_within_revision or not has_more:
                 self._reservation = None
             if has_more:
-                # It has used the time of this step. The changes of a revision stay in memory until
-                # it has all of them, so only one watch at a time is in the middle.
+                # The watch has used up this step. A revision's changes stay in memory until it has
+                # collected them all, so only one watch at a time may be partway through one.
                 self._late[watch] = None
                 self._late.move_to_end(watch, last=not watch.is_within_revision)
                 if watch.is_within_revision:
@@ -213,7 +214,7 @@ class Delivery:
 
 
 class OneWatch:
-    """One watch: a key or a range, and the options of its events."""
+    """A single watch on a key or range, with its event options."""
 
     def __init__(
         self,
@@ -224,7 +225,7 @@ class OneWatch:
         request: WatchCreateRequest,
     ) -> None:
         self.wants_progress = request.progress_notify
-        # Whether it had no events since the last progress notification
+        # Whether the watch has had no events since the last progress notification
         self.is_idle = True
         self._owner = owner
         self._delivery = delivery
@@ -233,7 +234,7 @@ class OneWatch:
         self.request = request
         self._guard = delivery.service.guard
         self._login = self._guard.login_of(delivery.call)
-        # The revision of users and roles at which the user had permission
+        # The auth revision at which the user's permission was last verified
         self._auth_revision = self._guard.auth.revision_in_force
         self._events = Events(watch_id, request, delivery.service.config.max_request_bytes)
         self._start_revision = request.start_revision
@@ -247,13 +248,13 @@ class OneWatch:
             self._is_ready,
             owner.crash,
         )
-        # Whether it sends a large response, after which it catches up again
+        # Whether a large response is being sent, after which the watch must catch up again
         self.is_sending = False
         self._is_stopped = False
 
     @property
     def is_behind(self) -> bool:
-        """Whether it has to receive events up to the current revision, or begins after that."""
+        """Whether the watch has undelivered events or starts at a future revision."""
         return self._store.is_behind(self._watcher) or (
             self._start_revision > self._store.revision and not self._is_stopped
         )
@@ -265,38 +266,38 @@ class OneWatch:
 
     @property
     def next_revision(self) -> int:
-        """The first revision of which it has not received all events."""
+        """The first revision whose events have not all been delivered."""
         return self._watcher.next_revision
 
     def start(self) -> None:
-        """Send past events, if there are any, and then each new one."""
+        """Send any past events, and then each new event as it happens."""
         if self._watcher.next_revision > self._store.revision:
             self._store.watch(self._watcher, HISTORY_LIMIT)
         else:
             self.continue_later()
 
     def stop(self) -> None:
-        """Send no more events."""
+        """Stop sending events."""
         self._is_stopped = True
         self._store.unwatch(self._watcher)
-        # Otherwise, a cycle of references would keep both in memory.
+        # Break the reference cycle between the watch and its watcher.
         self._watcher.forget_callbacks()
 
     def continue_later(self) -> None:
-        """Send the events since `next_revision`."""
+        """Suspend live delivery, and schedule a catch-up from `next_revision`."""
         if not self._is_stopped:
             self._store.suspend(self._watcher)
             self._delivery.continue_later(self)
 
     def catch_up(self) -> bool:
-        """Send some past events; return whether there are more.
+        """Send a batch of past events, and return whether more remain.
 
-        If there are none, the store notifies the watch of each change from now on.
+        Once none remain, the store notifies the watch of each change directly.
         """
         if self._is_stopped:
             return False
         if not self._is_permitted():
-            # Look again when this member knows the newest users and roles.
+            # Check again once this member's users and roles are up to date.
             self._delivery.service.server.read_index(self._on_caught_up)
             return False
         try:
@@ -307,12 +308,12 @@ class OneWatch:
         return not is_complete and not self.is_sending
 
     def _is_ready(self) -> bool:
-        """Tell whether it can send more events now."""
+        """Return whether the watch can send more events now."""
         is_current = self._auth_revision == self._guard.auth.revision_in_force
         return self._delivery.has_room and (is_current or self._is_permitted())
 
     def _is_permitted(self) -> bool:
-        """Tell whether the user may receive more events, as far as this member knows."""
+        """Return whether the user may receive more events, as far as this member knows."""
         revision = self._guard.auth.revision_in_force
         if self._auth_revision != revision:
             if self._check_permission() is not None:
@@ -338,7 +339,7 @@ class OneWatch:
             self._owner.end_revoked(self._id, refusal)
 
     def _on_changes(self, revision: int, changes: list[KeyChange]) -> None:
-        """Send some changes."""
+        """Filter a batch of changes and send them as events."""
         events = self._events
         if events.are_filtered:
             changes = events.select(changes)

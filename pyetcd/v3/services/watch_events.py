@@ -16,7 +16,7 @@ from pyetcd.v3.services.service import Service
 from pyetcd.v3.store import KeyChange
 from pyetcd.v3.store.keys import PAGE_KEYS
 
-# With `fragment`, larger responses are split; as in etcd, this exceeds the largest request.
+# As in etcd, `fragment` splits responses that exceed the maximum request size by this much.
 _FRAGMENT_OVERHEAD_BYTES: Final = 512 * 1024
 
 
@@ -25,7 +25,7 @@ class SharedResponses:
 
     def __init__(self, service: Service) -> None:
         self._service = service
-        # The newest changes, and the responses with them
+        # The most recent batch of changes, and the cached responses for it
         self._changes: list[KeyChange] = []
         self._revision = 0
         self._responses: dict[int, Encoded] = {}
@@ -42,10 +42,10 @@ class SharedResponses:
     def get(
         self, watch_id: int, revision: int, changes: list[KeyChange], *, with_prev_kv: bool
     ) -> Encoded:
-        """Return the response that tells a watch of its changes up to `revision`."""
+        """Return the encoded response for a watch's changes up to `revision`."""
         if changes is not self._changes or revision != self._revision:
             self._changes, self._revision, self._responses = changes, revision, {}
-        # A number, because thousands of watches look for the same response.
+        # An int is cheaper than a tuple, and thousands of watches may look up the same response.
         key = 2 * watch_id + with_prev_kv
         response = self._responses.get(key)
         if response is None:
@@ -57,7 +57,7 @@ class SharedResponses:
 
 
 class Events:
-    """The options of one watch that concern its events."""
+    """Filters and encodes events according to the options of one watch."""
 
     def __init__(self, watch_id: int, request: WatchCreateRequest, max_request_bytes: int) -> None:
         self._id = watch_id
@@ -65,7 +65,7 @@ class Events:
         self._have_puts = FilterType.NOPUT not in request.filters
         self._have_deletions = FilterType.NODELETE not in request.filters
         self.are_filtered = not (self._have_puts and self._have_deletions)
-        # The size at which a response is split; 0 for never
+        # The size at which a response is split into fragments, or 0 if it never is
         self._fragment_bytes = 0
         if request.fragment:
             self._fragment_bytes = max_request_bytes + _FRAGMENT_OVERHEAD_BYTES
@@ -79,7 +79,7 @@ class Events:
         return self._have_deletions if change.is_deletion else self._have_puts
 
     def are_large(self, changes: list[KeyChange], limit: int) -> bool:
-        """Return whether there are many changes, or their events exceed `limit` bytes."""
+        """Return whether the changes exceed one page of keys or `limit` bytes."""
         if len(changes) > PAGE_KEYS:
             return True
         size = 0
@@ -100,7 +100,7 @@ class Events:
         return listing("events", first, changes, self._size_of, self._part_with)
 
     def _part_with(self, changes: list[KeyChange]) -> Message:
-        # Not `KeyChange.encode`, which would keep a copy of each value until the response is sent.
+        # Avoid `KeyChange.encode`, which would cache a copy of each value until it is sent.
         return WatchResponse(events=[it.event(with_prev_kv=self.with_prev_kv) for it in changes])
 
     def _size_of(self, change: KeyChange) -> int:
@@ -109,9 +109,9 @@ class Events:
     def _fragments(
         self, header: ResponseHeader, changes: list[KeyChange]
     ) -> Iterator[Parts | None]:
-        """Yield several responses with the changes; the last one is without `fragment`.
+        """Yield the changes as several responses, with `fragment` set on all but the last.
 
-        Yields None after each page of changes without a response.
+        Also yields None after each page of changes, to end the step.
         """
         start = size = 0
         for at, change in enumerate(changes):

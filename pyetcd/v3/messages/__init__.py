@@ -1,7 +1,7 @@
 """The messages and methods of etcd's v3 API.
 
-    kv.py                one key, and one event of a watch
-    rpc.py               requests and responses of the services KV and Watch
+    kv.py                key-value pairs and watch events
+    rpc.py               requests and responses of the KV and Watch services
     lease.py cluster.py maintenance.py auth_service.py health.py lock.py election.py
                          requests and responses of the other services
     auth.py              users, roles and permissions
@@ -9,11 +9,11 @@
     services.py          `SERVICES`: the messages and paths of etcd's methods, by gRPC path
 
     message.py           the base class of all messages, and their JSON form
-    rare.py              the binary form of messages that need no code of their own
+    rare.py              table-driven encoding for infrequent messages
     parts.py             large messages, which are encoded in steps
-    wire.py              the parts of the binary form that all messages share
+    wire.py              the protobuf wire format primitives
     method.py            the class of the rows in `SERVICES`
-    browse.py            requests and responses that only the web page uses
+    browse.py            requests and responses that only the web UI uses
     candidates.py history.py slow_requests.py
                          requests and responses that only have a JSON form
 

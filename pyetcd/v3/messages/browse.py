@@ -1,6 +1,6 @@
-"""The requests and responses that only the web page uses, in their JSON form.
+"""The JSON requests and responses that only the web UI uses.
 
-Keys are shown as a tree: the part of a key up to a slash is a folder.
+Keys are shown as a tree, in which each part of a key up to a slash is a folder.
 """
 
 from pyetcd.v3.messages.kv import KeyValue
@@ -18,32 +18,32 @@ class ChildrenRequest(RareMessage):
 
 
 class Child(RareMessage):
-    """A key, or a folder inside another one."""
+    """A key or a subfolder."""
 
     key: bytes = field(1, bytes)
-    count: int = field(2, INT64)  # of the keys in a folder; 0 for a key
-    mod_revision: int = field(3, INT64)  # of a key
-    size: int = field(4, INT64)  # as the quota counts it; only in `UsageResponse`
+    count: int = field(2, INT64)  # the number of keys in a folder; 0 for a key
+    mod_revision: int = field(3, INT64)  # 0 for a folder
+    size: int = field(4, INT64)  # bytes counted towards the quota; only in `UsageResponse`
 
 
 class ChildrenResponse(RareMessage):
-    """The first children, in order."""
+    """One page of children, in key order."""
 
     children: list[Child] = field(1, [Child])
-    next: bytes = field(2, bytes)  # the `start` of the following children; empty if there are none
+    next: bytes = field(2, bytes)  # the `start` of the next page; empty on the last page
 
 
 class OutlineResponse(RareMessage):
-    """The places of all children, so that a scroll bar can lead to any of them."""
+    """An index of a folder's pages, so that the scroll bar can jump to any child."""
 
-    # The first child of each page. All pages except the last one are as long as a full
+    # The first child of each page. Every page but the last is the size of a full
     # `ChildrenResponse`.
     starts: list[bytes] = field(1, [bytes])
-    count: int = field(2, INT64)  # of all children
+    count: int = field(2, INT64)  # the total number of children
 
 
 class UsageRequest(RareMessage):
-    """Asks what takes the space in a folder."""
+    """Asks for the space used by a folder."""
 
     folder: bytes = field(1, bytes)  # any prefix; empty for all keys
 
@@ -51,21 +51,21 @@ class UsageRequest(RareMessage):
 class UsageResponse(RareMessage):
     """The sizes of a folder and of its largest children."""
 
-    count: int = field(1, INT64)  # of the keys
+    count: int = field(1, INT64)  # the number of keys
     size: int = field(2, INT64)
     largest: list[Child] = field(3, [Child])
 
 
 class Writing(RareMessage):
-    """When a revision was written, and by whom; empty if that is unknown."""
+    """When a revision was written, and by whom. Unknown values are empty."""
 
     revision: int = field(1, INT64)
-    time: int = field(2, INT64)  # in seconds since 1970
+    time: int = field(2, INT64)  # Unix time in seconds
     user: str = field(3, str)
 
 
 class SearchResponse(RareMessage):
-    """The keys that were found, and the revisions that have deleted them."""
+    """The matching keys and, for deleted keys, the revisions that deleted them."""
 
     header: ResponseHeader | None = field(1, ResponseHeader)
     kvs: list[KeyValue] = field(2, [KeyValue])
@@ -73,8 +73,8 @@ class SearchResponse(RareMessage):
 
 
 class SearchRequest(RareMessage):
-    """Asks for the keys that contain a text, in upper or lower case."""
+    """Asks for the keys that contain `text`, ignoring case."""
 
     text: bytes = field(1, bytes)
-    deleted: bool = field(2, bool)  # search in deleted keys instead
-    values: bool = field(3, bool)  # search in values, too
+    deleted: bool = field(2, bool)  # search deleted keys instead of existing ones
+    values: bool = field(3, bool)  # also search values

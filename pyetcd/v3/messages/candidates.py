@@ -1,4 +1,4 @@
-"""Who owns and who waits for locks and elections. The messages have a JSON form only."""
+"""JSON-only messages that list the holders and waiters of locks and elections."""
 
 from pyetcd.v3.messages.message import INT64
 from pyetcd.v3.messages.rare import RareMessage, field
@@ -9,23 +9,23 @@ class CandidatesRequest(RareMessage):
 
 
 class Candidate(RareMessage):
-    """A program that owns a lock, leads, or waits for it; or another key that others wait for.
+    """A holder or waiter of a lock or election, or any other key that blocks one.
 
-    The key of a program is NAME/LEASE.
+    The keys of holders and waiters have the form NAME/LEASE.
     """
 
-    name: bytes = field(1, bytes)  # of the lock or election
+    name: bytes = field(1, bytes)  # the name of the lock or election
     key: bytes = field(2, bytes)
-    value: bytes = field(3, bytes)  # its beginning
-    create_revision: int = field(4, INT64)  # The lowest one owns the lock.
-    lease: int = field(5, INT64)  # Without one, the key never ends by itself.
-    # The `host:port` of the program that renews the lease through this member
+    value: bytes = field(3, bytes)  # truncated if it is long
+    create_revision: int = field(4, INT64)  # The lowest one holds the lock.
+    lease: int = field(5, INT64)  # 0 if the key has no lease and so never expires
+    # The `host:port` of the client that renews the lease through this member
     client: str = field(6, str)
-    # Since the creation of the key; None if it is older than this member's notes
+    # The age of the key, or None if it predates this member's timestamps
     seconds: int | None = field(7, INT64, is_optional=True)
 
 
 class CandidatesResponse(RareMessage):
-    """The candidates in the order in which they own the lock."""
+    """The candidates, in the order in which they acquire the lock."""
 
     candidates: list[Candidate] = field(1, [Candidate])

@@ -1,7 +1,7 @@
-"""Requests for the past: who changed what, when, and back. They have a JSON form only.
+"""JSON-only messages for querying the history of keys and reverting changes.
 
-etcd has no such messages. `range_end` and `serializable` are as in `RangeRequest`, and times are
-seconds since 1970.
+etcd has no such messages. `range_end` and `serializable` have the same meaning as in
+`RangeRequest`, and times are Unix times in seconds.
 """
 
 from enum import IntEnum
@@ -17,7 +17,7 @@ MAX_UNDONE_REVISIONS: Final = 50_000
 
 
 class MomentRequest(RareMessage):
-    """Asks for the newest revision at a time, or so many seconds ago by the leader's clock."""
+    """Asks for the revision that was current at `time`, or `seconds_ago` by the leader's clock."""
 
     time: int = field(1, INT64)
     seconds_ago: int = field(2, INT64)
@@ -25,50 +25,50 @@ class MomentRequest(RareMessage):
 
 
 class MomentResponse(RareMessage):
-    """The revision, which is 0 if the time is before the first known one."""
+    """The revision, which is 0 if the time precedes the first known timestamp."""
 
     header: ResponseHeader | None = field(1, ResponseHeader)
     revision: int = field(2, INT64)
-    # The first known revision, and since when it was the newest; 0 if no time is known
+    # The earliest revision that can be found, and its timestamp, which is 0 if none is known
     first_revision: int = field(3, INT64)
     first_time: int = field(4, INT64)
     now: int = field(5, INT64)
 
 
 class ChangesRequest(RareMessage):
-    """Asks for the newest changes of a key or a range."""
+    """Asks for the most recent changes to a key or range."""
 
     key: bytes = field(1, bytes)
     range_end: bytes = field(2, bytes)
-    # Changes of these revisions and those between them; 0 for no limit
+    # An inclusive range of revisions, where 0 means no limit
     min_revision: int = field(3, INT64)
     max_revision: int = field(4, INT64)
-    skip: int = field(5, INT64)  # so many changes of `max_revision`, which an earlier answer had
+    skip: int = field(5, INT64)  # how many changes at `max_revision` were already returned
     limit: int = field(6, INT64)
     keys_only: bool = field(7, bool)
     serializable: bool = field(8, bool)
 
 
 class HistoryEvent(RareMessage):
-    """One change: an event as in a watch, with its time and its user."""
+    """A watch event together with its timestamp and author."""
 
     type: int = field(1, EventType)
     kv: KeyValue = field(2, KeyValue)
     time: int = field(3, INT64)  # 0 if unknown
-    user: str = field(4, str)  # Without authentication, nobody knows it.
-    lease_ended: bool = field(5, bool)  # The key ended with its lease.
+    user: str = field(4, str)  # empty if authentication was disabled
+    lease_ended: bool = field(5, bool)  # The key was deleted because its lease expired.
 
 
 class ChangesResponse(RareMessage):
-    """The changes, the newest first."""
+    """The changes, newest first."""
 
     header: ResponseHeader | None = field(1, ResponseHeader)
     events: list[HistoryEvent] = field(2, [HistoryEvent])
-    more: bool = field(3, bool)  # whether there are older ones that the cluster has kept
+    more: bool = field(3, bool)  # whether older changes are available
 
 
 class CompareRequest(RareMessage):
-    """Asks for the keys of a range that differ between two revisions; 0 is the newest one."""
+    """Asks for the keys in a range that differ between two revisions; 0 means the latest."""
 
     key: bytes = field(1, bytes)
     range_end: bytes = field(2, bytes)
@@ -87,7 +87,7 @@ class Difference(RareMessage):
 
 
 class CompareResponse(RareMessage):
-    """The first differences in the order of the keys, and the number of all."""
+    """The first differences in key order, and the total number of differences."""
 
     header: ResponseHeader | None = field(1, ResponseHeader)
     differences: list[Difference] = field(2, [Difference])
@@ -99,8 +99,8 @@ class Outcome(IntEnum):
 
     PUT = 0
     DELETE = 1
-    LEASE_ENDED = 2  # The key stays deleted, because its lease has ended.
-    IN_USE = 3  # The key stays, because a running program has put it with a lease.
+    LEASE_ENDED = 2  # The key stays deleted, because its lease no longer exists.
+    IN_USE = 3  # The key is kept, because a running program has put it with a lease.
     LOCK = 4  # The key stays deleted, because it would block a lock or an election.
     NOT_PERMITTED = 5  # The key stays as it is, because the user may not change its lease.
     CHANGED_SINCE = (
@@ -109,33 +109,33 @@ class Outcome(IntEnum):
 
 
 class Reverted(RareMessage):
-    """A key that a revert changes, or leaves out."""
+    """A key that a revert changes or skips."""
 
     key: bytes = field(1, bytes)
     outcome: int = field(2, Outcome)
-    # If set, the key stays because it has the value of this old name, which is not restored.
+    # If set, the key is kept because it holds the value of this old name, which is not restored.
     renamed_from: bytes = field(3, bytes)
 
 
 class RevertRequest(RareMessage):
-    """Asks to give a key or a range the content of a revision, in one new revision."""
+    """Asks to restore a key or range to an earlier revision, as a single new revision."""
 
     key: bytes = field(1, bytes)
     range_end: bytes = field(2, bytes)
     revision: int = field(3, INT64)
-    dry_run: bool = field(4, bool)  # Only tell what would change.
-    # Also restore keys whose lease has ended; they stay for good.
+    dry_run: bool = field(4, bool)  # Only report what would change.
+    # Also restore keys whose lease no longer exists. They become permanent.
     without_lease: bool = field(5, bool)
-    # Instead of `revision`: reverse only what these revisions changed
+    # An alternative to `revision`: undo only the changes made by these revisions.
     only: list[int] = field(6, [INT64])
 
 
 class RevertResponse(RareMessage):
-    """The numbers of keys that were put, deleted and left out, and the first of them."""
+    """How many keys were put, deleted and skipped, with a possibly truncated list of them."""
 
     header: ResponseHeader | None = field(1, ResponseHeader)
     put: int = field(2, INT64)
     deleted: int = field(3, INT64)
     left_out: int = field(4, INT64)
-    # Those that are left out come first.
+    # Skipped keys come first.
     keys: list[Reverted] = field(5, [Reverted])

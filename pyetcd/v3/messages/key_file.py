@@ -14,8 +14,8 @@ class ParseFileRequest(RareMessage):
 
 
 class ParseFileResponse(RareMessage):
-    """The keys, in the order of the file."""
+    """The keys, in the order in which they appear in the file."""
 
     kvs: list[KeyValue] = field(1, [KeyValue])
-    # What the file may have meant differently
+    # Warnings about content that may not have been parsed as its author intended
     warnings: list[str] = field(2, [str])

@@ -1,11 +1,11 @@
-"""The base class of all messages, and their JSON form.
+"""The base class of all messages, and their JSON encoding.
 
-`parts.py` divides large messages.
+`parts.py` splits large messages.
 
-The JSON form follows the gateway of etcd 3.6: integers of 64 bits are strings, bytes are base64,
-enums are names, and fields with their default value are omitted. The reader also accepts camel
+The JSON encoding follows the gateway of etcd 3.6: 64-bit integers are strings, bytes are base64,
+enums are names, and fields with their default value are omitted. The decoder also accepts camel
 case names, numbers for integers and enums, URL-safe base64, and base64 without padding or with line
-ends. It ignores unknown fields and unknown names of enums.
+breaks. It ignores unknown fields and unknown enum names.
 """
 
 import binascii
@@ -20,12 +20,12 @@ from mypy_extensions import mypyc_attr
 from pyetcd.step_size import StepSize
 from pyetcd.v3.messages.wire import MAX_DEPTH, MAX_PACKED, SHORT, SHORT_LIMIT, DecodeError, varint
 
-# The numbers that a field can hold
+# The value ranges of the integer field types
 INT64: Final = range(-(2**63), 2**63)
 UINT64: Final = range(2**64)
 UINT32: Final = range(2**32)
 
-# In gRPC, each message has a prefix: 0, because it is not compressed, and its size.
+# gRPC prefixes each message with a compression flag (always 0 here) and a four-byte length.
 PREFIX_BYTES: Final = 5
 
 # What a field holds: a class (bytes, str, bool, an enum or a message) or a range of integers
@@ -33,21 +33,21 @@ Kind: TypeAlias = type | range
 # Fields by name. A list with one kind describes a repeated field.
 Fields: TypeAlias = dict[str, Kind | list[Kind]]
 
-# The first one is five times as fast, but escapes all characters beyond ASCII. Most messages have
-# none, because bytes are base64.
+# The ASCII encoder is five times faster, but escapes all non-ASCII characters. Most messages have
+# none, because bytes are encoded as base64.
 _encode_ascii: Final = json.JSONEncoder(separators=(",", ":"), check_circular=False).encode
 _encode_unicode: Final = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode
-# These encoders look at each character. So `_LONG` takes the place of longer bytes, whose base64 is
-# inserted into the text afterwards. Base64 never has this sign.
+# The JSON encoders inspect every character, so long byte strings are replaced by the placeholder
+# `_LONG`, which never occurs in base64, and their base64 is spliced in afterwards.
 _LONG_BYTES: Final[StepSize] = 16 << 10
 _LONG: Final = "*"
 _LONG_TEXT: Final = '"*"'
-# The size of the pieces that are encoded, in groups of three bytes: only the last one has padding.
+# The size of each encoded piece in three-byte groups, so that only the last piece needs padding
 _PIECE_GROUPS: Final[StepSize] = 4 << 10
-# JSON can escape half a character, which has no form in UTF-8.
+# JSON can contain a lone surrogate, which cannot be encoded as UTF-8.
 _SURROGATE: Final = r"[\ud800-\udfff]"
 _NUMBER: Final = re.compile(r"-?[0-9]+(\.[0-9]+)?([eE][+-]?[0-9]+)?")
-# The longest numbers that encoders write, such as -1.2345678901234567e+300
+# The length of the longest number that encoders produce, such as -1.2345678901234567e+300
 _MAX_DIGITS: Final = 24
 
 
@@ -76,19 +76,19 @@ class Message:
 
     @staticmethod
     def decode(data: bytes) -> "Message":
-        """Read the binary form; raises `DecodeError`. Unknown fields are ignored."""
+        """Decode the binary form, ignoring unknown fields. Raises `DecodeError`."""
         raise NotImplementedError
 
     def fields(self) -> Fields:
-        """Return the fields that the JSON form has."""
+        """Return the names and kinds of the fields in the JSON form."""
         raise NotImplementedError
 
     def oneof(self) -> tuple[str, ...]:
-        """Return the names of the fields of which at most one is set."""
+        """Return the names of the mutually exclusive fields."""
         return ()
 
     def to_json(self) -> str:
-        """Return the JSON form, as text."""
+        """Return the JSON form as a string."""
         return _to_text(_to_json(self, None))
 
     def json_pieces(self) -> Iterator[bytes]:
@@ -96,7 +96,7 @@ class Message:
         long: list[bytes] = []
         text = _to_text(_to_json(self, long))
         if long and text.count(_LONG_TEXT) != len(long):
-            # A text in the message looks like long bytes.
+            # A string in the message collides with the placeholder, so take the slow path.
             long.clear()
             text = self.to_json()
         at = 0
@@ -111,9 +111,9 @@ class Message:
 
     @classmethod
     def from_json(cls, value: object, depth: int = 0) -> Self:
-        """Read the JSON form, parsed by `json.loads`; raises `DecodeError`.
+        """Build a message from the result of `json.loads`. Raises `DecodeError`.
 
-        Numbers can also be bytes, as they are written.
+        Numbers may also be given as the bytes of their literal text.
         """
         if not isinstance(value, dict):
             raise DecodeError(f"{cls.__name__} must be an object")
@@ -121,7 +121,7 @@ class Message:
             raise DecodeError(f"more than {MAX_DEPTH} messages are nested")
         message = cls()
         form = _form_of(message)
-        # The keys of a text, but not those of an object with many unknown fields
+        # Iterate over the smaller collection, in case the object has many unknown fields.
         keys = value if len(value) < len(form.names) else [it for it in form.names if it in value]
         for key in keys:
             name, item = form.names.get(key), value[key]
@@ -141,16 +141,15 @@ class Message:
 
 
 class Encoded(Message):
-    """A message in its binary form, for bytes that many responses share.
+    """A pre-encoded message, for bytes that many responses share.
 
-    Two encoded messages of one type, written one behind the other, are one message with the fields
-    of both.
+    Concatenating two encoded messages of the same type yields one message with the fields of both.
     """
 
     def __init__(self, data: bytes) -> None:
-        # As gRPC sends it, so that streams need not copy it
+        # Stored with the gRPC prefix, so that streams can send it without copying
         self.prefixed = prefixed(data)
-        # As the JSON gateway sends it; empty until it is needed
+        # The JSON gateway's encoding, which is filled in on first use
         self.json = b""
 
     def encode(self) -> bytes:
@@ -160,7 +159,7 @@ class Encoded(Message):
 def add_message(parts: list[bytes], tag: bytes, message: Message) -> int:
     """Append a field that holds a message to another message, and return its size."""
     parts.append(tag)
-    # The size comes first, but is known at the end.
+    # Reserve a slot for the length, which is only known after writing the message.
     at = len(parts)
     parts.append(b"")
     size = message.write(parts)
@@ -169,19 +168,19 @@ def add_message(parts: list[bytes], tag: bytes, message: Message) -> int:
 
 
 def prefixed(data: bytes) -> bytes:
-    """Return an encoded message behind its prefix."""
+    """Return an encoded message with the gRPC prefix prepended."""
     return len(data).to_bytes(PREFIX_BYTES, "big") + data
 
 
 class _JsonForm:
-    """The JSON form of one class of messages."""
+    """The cached field metadata that a message class needs for JSON."""
 
     def __init__(self, default: Message) -> None:
         self.fields = default.fields()
         # The fields with their default values
         self.items = [(name, kind, getattr(default, name)) for name, kind in self.fields.items()]
         self.oneof = default.oneof()
-        # The fields by their names in snake case and in camel case
+        # Maps both the snake case and the camel case name of each field to its attribute
         self.names = {name: name for name in self.fields}
         for name in self.fields:
             first, *words = name.split("_")
@@ -192,7 +191,7 @@ _FORMS: Final[dict[type[Message], _JsonForm]] = {}
 
 
 def _form_of(message: Message) -> _JsonForm:
-    """Return the form of a message, which is made once for each class."""
+    """Return the JSON metadata for a message's class, building it on first use."""
     form = _FORMS.get(type(message))
     if form is None:
         form = _FORMS[type(message)] = _JsonForm(type(message)())
@@ -201,12 +200,12 @@ def _form_of(message: Message) -> _JsonForm:
 
 def _to_text(content: dict[str, object]) -> str:
     text = _encode_ascii(content)
-    # Perhaps it has escaped a character that need not be.
+    # Encode again if the fast encoder may have escaped non-ASCII characters.
     return _encode_unicode(content) if "\\u" in text else text
 
 
 def _to_json(message: Message, long: list[bytes] | None) -> dict[str, object]:
-    """Return the fields for a JSON encoder. Long bytes are added to the list instead."""
+    """Return the fields for a JSON encoder, moving long byte strings to `long`."""
     form = _form_of(message)
     result: dict[str, object] = {}
     for name, kind, default in form.items:
@@ -234,7 +233,7 @@ def _value_to_json(kind: Kind, value: object, long: list[bytes] | None) -> objec
         try:
             return kind(cast(int, value)).name
         except ValueError:
-            return value  # of a newer version
+            return value  # an enum value from a newer version
     return value
 
 
@@ -261,7 +260,7 @@ def _value_from_json(kind: Kind, name: str, value: object, depth: int) -> object
             return int(kind.__members__.get(value, 0))
         return _integer(range(-(2**31), 2**31), name, value)
     wrong = kind is bytes or not isinstance(value, kind)
-    # The first question takes a hundredth of the time of the search.
+    # Check `isascii` first, because it is a hundred times faster than the search.
     if wrong or (isinstance(value, str) and not value.isascii() and re.search(_SURROGATE, value)):
         raise DecodeError(f"{name} must be a {'string' if kind is not bool else 'boolean'}")
     return value
@@ -287,10 +286,10 @@ def _decode_base64(name: str, value: str) -> bytes:
 
 
 def _decode_other_base64(name: str, value: str) -> bytes:
-    """Decode base64 that is URL-safe, has lines, or lacks the padding."""
+    """Decode base64 that is URL-safe, line-wrapped or unpadded."""
     text = value.replace("-", "+").replace("_", "/")
     if "\n" in text or "\r" in text:
-        # Many encoders write lines.
+        # Many encoders wrap their output.
         text = text.replace("\n", "").replace("\r", "")
     text = text.rstrip("=")
     try:

@@ -7,7 +7,7 @@ from pyetcd.v3.messages.message import Message
 
 
 class Method(NamedTuple):
-    """The interface of one method; `SERVICES` has those of etcd."""
+    """The signature of one method. `SERVICES` lists those of etcd."""
 
     request: type[Message]
     response: type[Message]
@@ -25,7 +25,7 @@ def method(
     client_streams: bool = False,
     server_streams: bool = False,
 ) -> Method:
-    """Return a method. Unless it is given, the response to a PutRequest is the PutResponse."""
+    """Return a method. The response type defaults to XResponse for a request type XRequest."""
     if response is None:
         name = request.__name__.removesuffix("Request") + "Response"
         response = getattr(sys.modules[request.__module__], name)

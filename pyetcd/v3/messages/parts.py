@@ -1,4 +1,4 @@
-"""Large messages, which are encoded piece by piece as their client reads them.
+"""Large messages, which are encoded piece by piece as the client reads them.
 
 The encoders yield an empty piece wherever other clients should be served.
 """
@@ -10,45 +10,45 @@ from pyetcd.step_size import StepSize
 from pyetcd.v3.messages.message import Message
 from pyetcd.v3.messages.wire import varint
 
-# The approximate size of a part, and of an encoded piece: one frame of HTTP/2. This is all that a
-# stalled client costs while memory is short.
+# The approximate size of a part and of an encoded piece, which is one HTTP/2 frame. When memory is
+# short, a stalled client costs no more than this.
 PIECE_BYTES: Final[StepSize] = 16 << 10
 
-# The wire type of fields that have a length, such as messages
+# The wire type of length-delimited fields, such as messages
 _BYTES: Final = 2
 
 
 class Parts(Message):
-    """A large message, divided into several of its type.
+    """A large message, split into several smaller messages of the same type.
 
-    The first one has all fields except one list, of which each of the others has some items. Parts
-    refer to stored values instead of copying them.
+    The first part holds every field except one repeated field, whose items are spread over the
+    remaining parts. Parts refer to stored values instead of copying them.
     """
 
     def __init__(
         self, name: str, draw: "Callable[[], Iterable[Message | None]]", collected_bytes: int = 0
     ) -> None:
-        """`name` is that of the list; without one, each part is a message of its own.
+        """`name` is the repeated field. If it is empty, each part is a separate message.
 
-        `draw` must return the same parts each time, because the first pass only finds their size.
-        None stands for a step without a part. `collected_bytes` is the memory that drawing needs,
+        `draw` must return the same parts each time, because the first pass only measures them. It
+        yields None to end a step. `collected_bytes` is the memory that producing the parts needs,
         for example to sort keys.
         """
         self.name = name
         self.draw = draw
         self.collected_bytes = collected_bytes
-        # Whether it is known to have only a few megabytes, such as one value or event
+        # Whether the message is known to be at most a few megabytes, such as one value or event
         self.is_short = False
         # Whether the caller has already reserved memory for sending it
         self.is_reserved = False
-        # Where its keys and values come from: a list or a `LargeRange` for each operation. None if
-        # it can refer to anything in the store.
+        # Where the keys and values come from: a list or a `LargeRange` for each operation, or None
+        # if the message can refer to anything in the store
         self.sources: list[Any] | None = None
-        # Whatever has to stay alive for as long as the message does
+        # Objects to keep alive for as long as the message exists
         self.kept: object = None
 
     def draw_last(self) -> "Iterable[Message | None]":
-        """Like `draw`, for the pass that sends the message. No other one may follow."""
+        """Like `draw`, but for the final pass, which sends the message."""
         for source in self.sources or []:
             if not isinstance(source, list):
                 source.expect_last_pass()
@@ -58,17 +58,17 @@ class Parts(Message):
         return b"".join([part.encode() for part in self.draw() if part is not None])
 
     def whole(self) -> Message:
-        """Return the undivided message."""
+        """Return the parts merged into a single message."""
         first = next(part for part in self.draw() if part is not None)
-        # The binary form of a message is that of its parts, one after another.
+        # The binary form of a message is the concatenation of its parts.
         return type(first).decode(self.encode())
 
 
 class Outer(Message):
-    """A message with only one field, which leads to a large message, perhaps some levels deeper."""
+    """A wrapper message whose only field contains a large message, possibly nested deeper."""
 
     def __init__(self, path: tuple[tuple[str, int], ...], content: Parts) -> None:
-        """`path` has the names and the numbers of the fields, the outermost first."""
+        """`path` lists the name and number of each enclosing field, outermost first."""
         self.path = path
         self.content = content
         # Set by `measure`
@@ -87,14 +87,14 @@ class Outer(Message):
 
 
 def messages_in(response: Message) -> Iterable[Message | None]:
-    """Return the messages that a stream sends for a response. None stands for a step."""
+    """Return the messages that a stream sends for a response. None marks the end of a step."""
     if isinstance(response, Parts) and not response.name:
         return response.draw_last()
     return [response]
 
 
 def measure(message: Message) -> Generator[None, None, int]:
-    """Return the size of the binary form, and yield between the steps."""
+    """Return the size of the binary form, yielding between steps."""
     if not isinstance(message, Parts):
         return message.encoded_size()
     size = 0
@@ -179,4 +179,4 @@ def _json_items(part: Message, separator: bytes) -> Iterator[bytes]:
     for following in pieces:
         yield piece
         piece = following
-    yield piece[:-2]  # without the end of the list
+    yield piece[:-2]  # Strip the closing "]}".

@@ -1,6 +1,6 @@
-"""The class of all rare messages: it reads and writes their binary form from a table of fields.
+"""The base class of infrequent messages, which are encoded and decoded from a field table.
 
-`scripts/v3_messages.py` gives the messages of most requests a faster form of their own.
+For frequent messages, `scripts/v3_messages.py` generates faster, specialized code instead.
 """
 
 from typing import Any, ClassVar, Final, NamedTuple, Self, dataclass_transform
@@ -8,7 +8,7 @@ from typing import Any, ClassVar, Final, NamedTuple, Self, dataclass_transform
 from pyetcd.v3.messages.message import Fields, Kind, Message, add_message
 from pyetcd.v3.messages.wire import add_bytes, add_number, read_field, read_text, varint
 
-# The wire type of fields that have a length, such as strings
+# The wire type of length-delimited fields, such as strings
 _BYTES: Final = 2
 
 
@@ -25,10 +25,10 @@ class _Row(NamedTuple):
 
 
 def field(number: int, kind: Kind | list[Kind], *, is_optional: bool = False) -> Any:
-    """Describe a field: its number in the definition, and what it holds.
+    """Declare a field with its protobuf number and its kind.
 
-    An optional one is None if it is missing, and is also sent if it is 0. A `float` has a JSON form
-    only.
+    An optional field is None when absent, and is sent even if it is 0. `float` fields are supported
+    only in JSON.
     """
     return _Field(number, kind, is_optional)
 

@@ -1,4 +1,4 @@
-"""The recent slow requests of a member, which have a JSON form only. etcd has no such messages."""
+"""JSON-only messages that list a member's recent slow requests. etcd has no such messages."""
 
 from pyetcd.v3.messages.message import INT64, UINT64
 from pyetcd.v3.messages.rare import RareMessage, field
@@ -21,18 +21,18 @@ class SlowRequest(RareMessage):
 
 
 class LeaderChange(RareMessage):
-    """The beginning of a leadership; see `pyetcd.server.leader_changes`."""
+    """The start of a leader's term; see `pyetcd.server.leader_changes`."""
 
     at: str = field(1, str)
     term: int = field(2, UINT64)
     leader: int = field(3, UINT64)
-    name: str = field(4, str)  # of the leader
+    name: str = field(4, str)  # the leader's name
     seconds_without: float = field(5, float)
     reason: str = field(6, str)
 
 
 class SlowRequestsResponse(RareMessage):
-    """The newest requests and leaders first, and the number of all since the member's start."""
+    """Slow requests and leader changes, newest first, and the request count since startup."""
 
     requests: list[SlowRequest] = field(1, [SlowRequest])
     count: int = field(2, INT64)

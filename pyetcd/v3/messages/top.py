@@ -17,11 +17,11 @@ class TopRequest(RareMessage):
 
 
 class TopRow(RareMessage):
-    """The traffic of the last minute, and the current watches and leases, of a client or prefix."""
+    """The load from one client or prefix: last-minute traffic, and current watches and leases."""
 
     user: str = field(1, str)
     host: str = field(2, str)
-    # For a client, the one that it requests most
+    # In a client row, the prefix that the client requests most often
     prefix: bytes = field(3, bytes)
     requests: int = field(4, INT64)
     received_bytes: int = field(5, INT64)
@@ -31,10 +31,10 @@ class TopRow(RareMessage):
 
 
 class TopResponse(RareMessage):
-    """The rows that lead in at least one figure, those with the most requests first."""
+    """The rows that rank highest in at least one figure, sorted by request count."""
 
     clients: list[TopRow] = field(1, [TopRow])
     prefixes: list[TopRow] = field(2, [TopRow])
     member_id: int = field(3, UINT64)
-    # The size of the cluster, because each member only knows its own clients
+    # The cluster size, included because each member sees only its own clients
     members: int = field(4, INT64)

@@ -1,15 +1,15 @@
-"""The binary form of protocol buffers, as far as all messages share it.
+"""The protobuf wire format primitives that all messages share.
 
-A message is a sequence of fields. Each field begins with a tag, which holds the number of the field
-and its wire type. All fields of etcd's messages have one of two wire types: a varint, or a length
-and as many bytes. Strings, messages and packed lists are such bytes.
+A message is a sequence of fields. Each field begins with a tag, which holds the field number and
+the wire type. etcd's messages use only two wire types: varint and length-delimited. Strings,
+messages and packed lists are length-delimited.
 """
 
 from typing import Final
 
 from mypy_extensions import i64
 
-# Messages inside of messages. Google's decoders have the same limit.
+# The maximum nesting depth of messages, which matches that of Google's decoders
 MAX_DEPTH: Final = 100
 UINT64_MASK: Final = 2**64 - 1
 UINT32_MASK: Final = 2**32 - 1
@@ -21,24 +21,24 @@ _BYTES: Final = 2
 _FIXED_SIZES: Final = {1: 8, 5: 4}
 _WIRE_TYPES: Final = {_VARINT, _BYTES, *_FIXED_SIZES}
 _ONE_BYTE: Final = [bytes([number]) for number in range(256)]
-# The encoded numbers below `SHORT_LIMIT`, and the two bytes that begin larger ones. These tables
-# take 2 MB, and halve the time that an uncompiled member needs for a list of keys.
+# Lookup tables with the varints below `SHORT_LIMIT` and the first two bytes of larger ones. They
+# take 2 MB, and halve the time that an uncompiled member needs to encode a list of keys.
 SHORT_LIMIT: Final = 1 << 14
 SHORT: Final = _ONE_BYTE[:128] + [a + b for b in _ONE_BYTE[1:128] for a in _ONE_BYTE[128:]]
 _LOW_BITS: Final = [a + b for b in _ONE_BYTE[128:] for a in _ONE_BYTE[128:]]
-# Whether a byte is a complete tag of one of these two wire types
+# Whether a byte is a complete tag of a varint or length-delimited field
 _IS_USUAL: Final = [7 < tag < 128 and tag & 7 in (_VARINT, _BYTES) for tag in range(256)]
-# Encoded numbers that are large or negative. Most are IDs, which repeat in every response.
+# A cache of large or negative varints. Most are IDs, which repeat in every response.
 _LONG: Final[dict[int, bytes]] = {}
 _MAX_LONG: Final = 1024
 
 
 class DecodeError(ValueError):
-    """The input is not a valid message; the text says why."""
+    """The input is not a valid message."""
 
 
 def varint(number: int) -> bytes:
-    """Encode an integer. Seven bits go into each byte, and the lowest bits come first."""
+    """Encode an integer as a varint: seven bits per byte, least significant first."""
     if number >= 0:
         if number < SHORT_LIMIT:
             return SHORT[number]
@@ -86,16 +86,16 @@ def _long_varint(number: int) -> bytes:
 
 
 def read_field(data: bytes, at: int) -> tuple[int, int, int]:
-    """Read the field at `at`: its tag, its number or length, and the position behind the field.
+    """Read the field at `at`, and return its tag, its value or length, and its end offset.
 
-    Numbers are signed 64-bit integers. A length is that of the bytes before the position.
+    Values are signed 64-bit integers. A length-delimited payload ends at the returned offset.
     """
     end = len(data)
     behind = at + 2
     if behind <= end and _IS_USUAL[tag := data[at]]:
         number = data[at + 1]
         if number > 127:
-            if behind < end and data[behind] < 128:  # such as the length of most values
+            if behind < end and data[behind] < 128:  # two bytes, as in most value lengths
                 number += (data[behind] << 7) - 128
                 behind += 1
             else:
@@ -120,7 +120,7 @@ def read_field(data: bytes, at: int) -> tuple[int, int, int]:
 
 
 def read_varint(data: bytes, at: int) -> tuple[int, int]:
-    """Read a signed 64-bit integer at `at`; return it and the position behind it."""
+    """Read a signed 64-bit varint at `at`, and return it with its end offset."""
     position: i64 = at
     end: i64 = len(data)
     number: i64 = 0
@@ -162,9 +162,9 @@ def read_packed(data: bytes) -> list[int]:
 
 
 def read_text(data: bytes) -> str:
-    """Read a string."""
+    """Decode a string field, falling back to Latin-1 if it is not valid UTF-8."""
     try:
         return data.decode()
     except UnicodeDecodeError:
-        # etcd accepts any bytes, such as the name of a user from a terminal in Latin-1.
+        # etcd accepts arbitrary bytes, such as a user name typed in a Latin-1 terminal.
         return data.decode("latin-1")

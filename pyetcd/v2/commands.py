@@ -1,6 +1,6 @@
-"""The commands of the v2 API: writes of keys, and changes of users and roles.
+"""The commands of the v2 API, which change keys, users and roles.
 
-The table in `state.py` declares them. A ttl counts from the cluster time of the command's entry.
+The table in `state.py` declares them. A TTL counts from the cluster time of the command's entry.
 """
 
 from typing import Final, NamedTuple, TypeAlias
@@ -9,18 +9,18 @@ _NANOSECONDS: Final = 1_000_000_000
 _INT64_MAX: Final = (1 << 63) - 1
 _UINT64: Final = 1 << 64
 
-# In the order of the client's JSON. None stands for null, which etcd distinguishes from [].
+# Names in the order that the client sent them. None is JSON null, which etcd distinguishes from [].
 Names: TypeAlias = tuple[str, ...] | None
-# Patterns of the keys that may be read, and of those that may be written.
+# The patterns of readable keys and of writable keys
 Permissions: TypeAlias = tuple[Names, Names]
 
 
 class Ttl(NamedTuple):
     """The time to live of a key."""
 
-    seconds: int  # as the client gave it, 0 to 2**64 - 1
-    # The wall clock of the member that took the request, in nanoseconds since the epoch. Clients
-    # are shown this plus the ttl as the expiration. It decides nothing.
+    seconds: int  # as sent by the client, from 0 to 2**64 - 1
+    # The wall clock of the member that received the request, as Unix time in nanoseconds. It is
+    # used only to show clients an expiration time, and does not affect when the key expires.
     wall_time: int
 
 
@@ -35,7 +35,7 @@ class Set(NamedTuple):
 
 
 class Create(NamedTuple):
-    """Create a key that must not exist."""
+    """Create a key, failing if it already exists."""
 
     path: str
     value: str
@@ -44,7 +44,7 @@ class Create(NamedTuple):
 
 
 class CreateInOrder(NamedTuple):
-    """Create a key below a directory, named by its index."""
+    """Create a key in a directory, using the store index as its name."""
 
     path: str
     value: str
@@ -53,7 +53,7 @@ class CreateInOrder(NamedTuple):
 
 
 class Update(NamedTuple):
-    """Change a key that must exist."""
+    """Update an existing key."""
 
     path: str
     value: str
@@ -62,7 +62,7 @@ class Update(NamedTuple):
 
 
 class CompareAndSwap(NamedTuple):
-    """Change a key if its value and index match; "" and 0 match any."""
+    """Update a key if its value and index match. "" and 0 match anything."""
 
     path: str
     value: str
@@ -81,7 +81,7 @@ class Delete(NamedTuple):
 
 
 class CompareAndDelete(NamedTuple):
-    """Remove a key if its value and index match; "" and 0 match any."""
+    """Remove a key if its value and index match. "" and 0 match anything."""
 
     path: str
     prev_value: str
@@ -92,7 +92,7 @@ class CreateUser(NamedTuple):
     """Create a user, or set the password of an existing one if `may_exist`."""
 
     name: str
-    # "" keeps the password of an existing user, and is refused for a new one.
+    # "" keeps the password of an existing user, and is rejected for a new one.
     password_hash: str
     roles: Names
     may_exist: bool
@@ -141,7 +141,7 @@ class DeleteRole(NamedTuple):
 
 
 class EnableAuth(NamedTuple):
-    """Check the permissions of all requests from now on."""
+    """Start enforcing permissions on all requests."""
 
 
 class DisableAuth(NamedTuple):
@@ -149,10 +149,10 @@ class DisableAuth(NamedTuple):
 
 
 def ttl_expiration(ttl_seconds: int, now: int) -> int:
-    """Return the time at which a key expires that gets this ttl (0 to 2**64 - 1) now.
+    """Return the expiration time for a TTL (0 to 2**64 - 1 seconds) that starts at `now`.
 
-    The result wraps around in 64 bits with a sign, as in etcd: 10**10 seconds lead to a date long
-    past, which most commands take for "never", and 2**64 - 1 to one second ago.
+    As in etcd, the result wraps around as a signed 64-bit integer: 10**10 seconds yields a date in
+    the distant past, which most commands treat as "never", and 2**64 - 1 yields one second ago.
     """
     expiration = (now + ttl_seconds * _NANOSECONDS) % _UINT64
     return expiration if expiration <= _INT64_MAX else expiration - _UINT64

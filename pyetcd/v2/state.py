@@ -1,6 +1,6 @@
-"""The replicated state of the v2 API: keys and users, changed by the commands of the log.
+"""The replicated state of the v2 API (keys and users), and the commands that change it.
 
-Every member executes the same commands at the same cluster times, and comes to the same state.
+Every member executes the same commands at the same cluster times, and so reaches the same state.
 """
 
 from collections.abc import Callable, Iterator
@@ -22,7 +22,7 @@ from pyetcd.v2.users import AuthError, BadAuth, V2Auth, size_of
 
 
 class V2State:
-    """`pyetcd.server.apply.ApiState` of the v2 API."""
+    """The v2 implementation of `pyetcd.server.apply.ApiState`."""
 
     def __init__(self) -> None:
         self.store = Store()
@@ -31,7 +31,7 @@ class V2State:
 
     @property
     def auth_revision(self) -> int:
-        """The revision of users and roles; 0 while auth is disabled."""
+        """The revision of users and roles, or 0 while auth is disabled."""
         return self.auth.revision_in_force
 
     @property
@@ -41,26 +41,26 @@ class V2State:
 
     @property
     def copied_size(self) -> int:
-        """The bytes that a snapshot copies in one piece: those of users and roles."""
+        """The size of the users and roles, which a snapshot copies in a single step."""
         return self.auth.size
 
     @property
     def history_size(self) -> int:
-        """The bytes of the recent events."""
+        """The size of the event history in bytes."""
         return self.store.events.size
 
     def execute(self, command: Any, now: int, user: str = "") -> Any:
         try:
             return _COMMANDS[type(command)].apply(self, command, now, user)
         except (EtcdError, AuthError) as error:
-            # A traceback would lead to the callers, which keep the result: a reference cycle.
+            # The traceback would create a reference cycle with the callers that hold the result.
             return error.with_traceback(None)
 
     def outcome(self, result: object) -> tuple[int, str]:
-        """Return what the consistency check digests for this result.
+        """Return the values that the consistency check digests for this result.
 
-        Equal states of two members give equal values. After a change here, raise DIGEST_VERSION.
-        The values cover the store's index, and the replaced value or the error code.
+        They cover the store's index and the replaced value or error code, and are equal on members
+        with equal state. Increment DIGEST_VERSION if you change them.
         """
         index = self.store.index
         if type(result) is Event:
@@ -80,7 +80,7 @@ class V2State:
     # ------------------------------------------------------------------------------- expiration
 
     def next_expiration(self) -> int | None:
-        """Return the cluster time at which the first key expires; None if no key does."""
+        """Return the cluster time of the next key expiration, or None if no key has a TTL."""
         return self.store.next_expiration()
 
     def expire(self, now: int, limit: int) -> None:
@@ -109,7 +109,7 @@ class V2State:
 
         def install() -> None:
             self.auth.install(auth)
-            # Last, because watchers receive the events that they have missed.
+            # Install the store last, because that sends watchers the events they missed.
             self.store.install(store)
 
         return install

@@ -17,33 +17,33 @@ from raft.transport import PeerStats
 
 @dataclass(slots=True)
 class KeyRequests:
-    """Counters of the requests on keys, for `/metrics`."""
+    """Counters of key requests, for `/metrics`."""
 
-    # Valid and permitted requests. HEAD counts as GET, a watch does not.
+    # Only valid, authorized requests are counted. `gets` includes HEAD requests but not watches.
     gets: int = 0
     quorum_gets: int = 0
     watches: int = 0
-    # By method.
+    # Writes by HTTP method
     writes: Counter[bytes] = field(default_factory=Counter)
-    # Requests that were answered with an error, by method and status.
+    # Error responses by HTTP method and status
     refused: dict[tuple[str, int], int] = field(default_factory=dict)
 
     def count_refused(self, method: bytes, status: int) -> None:
-        """Count a request that was answered with this error status."""
+        """Count a request that failed with the given status."""
         # The router accepts known methods only, so clients cannot fill this dictionary.
         key = method.decode(), status
         self.refused[key] = self.refused.get(key, 0) + 1
 
 
 class Standing(NamedTuple):
-    """A member and its leader. Times are nanoseconds since the epoch."""
+    """A member's identity and its view of the leader. Times are nanoseconds since the epoch."""
 
     name: str
     member_id: int
     started_at: int
-    # 0 if none is known.
+    # The leader's ID, or 0 if it is unknown
     leader: int
-    # `started_at` if there was no leader yet.
+    # Equal to `started_at` until there has been a leader
     leader_since: int
     now: int
 

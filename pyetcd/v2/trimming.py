@@ -19,17 +19,17 @@ log = logging.getLogger(__name__)
 
 
 class EventTrimming:
-    """Drops the oldest events while this member leads."""
+    """Drops the oldest events while this member is the leader."""
 
     def __init__(self, server: MemberServer, store: Store) -> None:
         self._server = server
         self._store = store
         self._log = ThrottledLog(log, server.budget.clock)
-        # The number of proposals that have no result yet
+        # The number of proposals in flight
         self._pending = 0
 
     def start(self) -> None:
-        """Check the history whenever entries were applied."""
+        """Check the history each time entries are applied."""
         self._server.budget.listeners += [self._check, self._limit_readers]
 
     def _limit_readers(self) -> None:

@@ -1,11 +1,11 @@
 """Users, roles and permissions, with the rules and messages of etcd 2.3.8.
 
-The commands of the log call the methods that change them, with password hashes. Only the API
-hashes and verifies passwords.
+Replicated commands call the mutating methods and pass only password hashes. Hashing and verifying
+passwords is left to the API.
 
-etcd 2 stores users and roles in hidden keys, and clients can see that. So each change advances the
-store's index (`on_key`), the first one by four more, and no listing includes names that begin with
-"_".
+etcd 2 stores users and roles in hidden keys, which has effects that clients can observe. To match
+it, each change advances the store's index (`on_key`), the first change advances it by four more,
+and listings omit names that begin with "_".
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -24,12 +24,12 @@ GUEST: Final = "guest"
 _EVERYTHING: Final[Permissions] = (("/*",), ("/*",))
 # etcd first creates three directories, and the key that stores whether auth is enabled.
 _KEYS_AT_FIRST: Final = 4
-# The memory that a name or a pattern needs besides its characters
+# The memory overhead of a name or pattern, excluding its characters
 _STRING_BYTES: Final = 150
 
 
 class AuthError(Exception):
-    """A refused change or request, with etcd's HTTP status and message."""
+    """A rejected change or request, with etcd's HTTP status and message."""
 
     def __init__(self, status: int, text: str) -> None:
         super().__init__(f"auth: {text}")
@@ -37,7 +37,7 @@ class AuthError(Exception):
 
 
 class BadAuth(ValueError):
-    """The bytes do not describe users and roles."""
+    """The data is not a valid encoding of users and roles."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,18 +45,18 @@ class User:
     """A user with a password."""
 
     name: str
-    # In bcrypt's format, with salt and cost.
+    # A bcrypt hash, which includes the salt and cost
     password_hash: str = field(repr=False)
     # Names of roles, which need not exist. Clients see None and () as null and [].
     roles: Names
 
     def document(self) -> dict[str, object]:
-        """Return the JSON object that answers a change of the user."""
+        """Return the JSON object sent in response to a change to the user."""
         return {"user": self.name, "roles": self.roles}
 
 
 class Role(NamedTuple):
-    """Permissions for keys, and for prefixes of keys that end with `*`."""
+    """A named set of permissions on keys, or on key prefixes if the pattern ends with `*`."""
 
     name: str
     permissions: Permissions
@@ -100,10 +100,10 @@ class Access(NamedTuple):
     write: _Rules
 
     def allows(self, key: bytes, *, write: bool, recursive: bool) -> bool:
-        """Tell whether this key may be read or written.
+        """Return whether the key may be read or, with `write`, written.
 
-        The key must be as in the request, with or without a slash at its end, because "/*" permits
-        "/", but not the empty key. Recursive requests need a permission that ends with `*`.
+        Pass the key exactly as it was requested, including any trailing slash, because "/*" permits
+        "/" but not the empty key. Recursive requests need a permission that ends with `*`.
         """
         if self.is_root:
             return True
@@ -112,7 +112,7 @@ class Access(NamedTuple):
 
 
 class V2Auth:
-    """The users and roles after a certain log entry.
+    """The users and roles as of the last applied log entry.
 
     Invariants:
       1. `revision` increases with every change, so equal revisions mean equal states.
@@ -133,17 +133,17 @@ class V2Auth:
         self._is_prepared = False
         self._on_key = on_key
 
-    # ------------------------------------------------------------------------------ questions
+    # -------------------------------------------------------------------------------- queries
 
     def user(self, name: str) -> User:
-        """Return a user. Root always has the role root. Raises AuthError."""
+        """Look up a user, or raise AuthError. The root user always has the root role."""
         user = self.users.get(name)
         if user is None:
             raise AuthError(404, f"User {name} does not exist.")
         return _with_root_role(user)
 
     def role(self, name: str) -> Role:
-        """Return a role. Raises AuthError."""
+        """Look up a role, or raise AuthError."""
         if name == ROOT:
             return Role(ROOT, _EVERYTHING)
         role = self.roles.get(name)
@@ -165,7 +165,7 @@ class V2Auth:
         return [self.role(name) for name in names if name in self.roles or name == ROOT]
 
     def password_hash(self, user: str) -> str | None:
-        """Return the hash of a user's password; None if the user does not exist."""
+        """Return a user's password hash, or None if the user does not exist."""
         found = self.users.get(user)
         return None if found is None else found.password_hash
 
@@ -175,7 +175,7 @@ class V2Auth:
 
     @property
     def admits_guests(self) -> bool:
-        """Whether clients without a user may read and write all keys."""
+        """Whether unauthenticated clients may read and write all keys."""
         return self.roles.get(GUEST) == Role(GUEST, _EVERYTHING)
 
     def guest_access(self) -> Access:
@@ -284,7 +284,7 @@ class V2Auth:
         return sum(map(size_of, (*self.users.values(), *self.roles.values())))
 
     def _prepare(self) -> None:
-        """Before the first change, even a refused one, count the keys that etcd creates."""
+        """Account for the keys that etcd creates before the first change, even a rejected one."""
         if not self._is_prepared:
             self._is_prepared = True
             for _ in range(_KEYS_AT_FIRST):
@@ -298,11 +298,11 @@ class V2Auth:
     # ------------------------------------------------------------------------------ snapshots
 
     def encode(self) -> list[object]:
-        """Return the state as values for msgpack. Equal states give equal values."""
+        """Return the state as msgpack-compatible values. Equal states encode identically."""
         return expand(self._record())
 
     def capture(self) -> Iterator[bytes]:
-        """Capture the same values now, and pack them while the chunks are drawn."""
+        """Capture the same values as `encode`, and pack them lazily into chunks."""
         return pack_in_steps(self._record())
 
     def _record(self) -> list[object]:
@@ -312,7 +312,7 @@ class V2Auth:
 
     @staticmethod
     def decode(value: object) -> "V2Auth":
-        """Return the state that `encode` has encoded. Raises BadAuth."""
+        """Rebuild the state from the output of `encode`. Raises BadAuth."""
         match value:
             case [int() as revision, bool() as enabled, bool() as prepared, [*users], [*roles]]:
                 auth = V2Auth()
@@ -365,7 +365,7 @@ def _permissions_document(permissions: Permissions) -> dict[str, object]:
 
 
 def _with_root_role(user: User) -> User:
-    """Return the user, with the role root if it is root."""
+    """Return the user, adding the root role if it is the root user."""
     roles = user.roles or ()
     if user.name != ROOT or ROOT in roles:
         return user
@@ -378,7 +378,7 @@ def _refuse_root(role: str) -> None:
 
 
 def _granted(kind: str, old: Names, grant: Iterable[str]) -> set[str]:
-    """Return the old and new permissions. Raises AuthError if one is granted already."""
+    """Return the union of the old and new permissions. Raises AuthError on a duplicate."""
     permissions = set(old or ())
     for pattern in grant:
         if pattern in permissions:
@@ -402,7 +402,7 @@ def _compile(roles: list[Role]) -> Access:
 
 
 def _rules(patterns: set[bytes]) -> _Rules:
-    # An empty pattern matches nothing. In etcd, it breaks every request that is checked.
+    # An empty pattern matches nothing here, whereas in etcd it breaks every permission check.
     keys = frozenset(pattern for pattern in patterns if pattern and not pattern.endswith(b"*"))
     prefixes = sorted(pattern[:-1] for pattern in patterns if pattern.endswith(b"*"))
     return _Rules(keys, tuple(prefixes))
@@ -413,7 +413,7 @@ def _decode_user(value: object) -> User:
         case [str() as name, str() as password_hash, roles]:
             return User(name, password_hash, _decode_names(roles))
         case _:
-            raise BadAuth("not a user")  # without the value, which may contain a password hash
+            raise BadAuth("not a user")  # Omit the value, which may contain a password hash.
 
 
 def _decode_role(value: object) -> Role:

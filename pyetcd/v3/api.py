@@ -28,14 +28,14 @@ MAX_DOUBLED_BYTES: Final = 32 << 20
 
 
 def _make_room(server: MemberServer, state: V3State) -> None:
-    """Free the old keys before a restore if they are large, or if no client can read them yet."""
+    """Free the old keys before a restore if they are large or the member is not yet serving."""
     store = state.store
     if not server.ready.is_set() or store.size + store.history_size > MAX_DOUBLED_BYTES:
         store.drop_keys()
 
 
 class V3Api:
-    """The parts of the API, connected."""
+    """Wires together the services, transports and background tasks of the v3 API."""
 
     def __init__(
         self,
@@ -46,10 +46,10 @@ class V3Api:
         v2_access: Callable[[], str] = str,
         wrap_methods: Callable[[Methods], Methods] = lambda methods: methods,
     ) -> None:
-        """Raises OSError if the key of `-auth-token` cannot be read.
+        """Set up the API. Raises OSError if the `--auth-token` key cannot be read.
 
-        `v2_access` returns what to log if everybody can access the v2 API, or "". `wrap_methods`
-        lets tests disturb calls.
+        `v2_access` returns a warning to log if the v2 API is open to everyone, or "" otherwise.
+        `wrap_methods` lets tests inject faults into calls.
         """
         self._quota = Quota(server, state, config)
         state.compaction_times = CompactionTimes(perf_counter, server.wall_clock)
@@ -57,13 +57,13 @@ class V3Api:
         self._call_later = server.call_later
         served = methods(server, state, config, passwords, v2_access, load)
         served = wrap_methods(served)
-        # As in etcd, so that a write that is slightly too large gets the error for that
+        # As in etcd, add headroom so that a slightly oversized write gets "request is too large".
         max_message_bytes = config.max_request_bytes + (512 << 10)
         fields = max_fields(config.max_txn_operations)
         grpc = GrpcServer(
             served, server.scheduler, max_message_bytes=max_message_bytes, max_fields=fields
         )
-        # Receives the requests of HTTP/2
+        # The entry point for HTTP/2 requests
         self.open_stream = grpc.open
         gateway = Gateway(
             served,
@@ -85,12 +85,12 @@ class V3Api:
         server.applier.before_restore = partial(_make_room, server, state)
 
     def activity(self) -> Activity:
-        """Return how much this API is used."""
+        """Return the usage counters of this API."""
         store = self._store
         return Activity(store.revision, self._range_counts.started, store.watcher_count)
 
     def start(self) -> None:
-        """Begin to date and to compact the history, to check for free space, and to sample load."""
+        """Start the background tasks: timestamping, compaction, quota checks and load sampling."""
         self.clock.start()
         self._compaction.start()
         self._quota.start()

@@ -28,18 +28,18 @@ from pyetcd.v3.machine.state import V3State
 log = logging.getLogger(__name__)
 
 CHECK_SECONDS: Final = 5.0
-# For how long deleted keys are protected
+# How long deleted keys are protected from compaction
 PROTECTED_SECONDS: Final = 3600
-# The compactions while the history is replaced once. Each one writes to the log.
+# The number of compactions per retention period. Each one adds a log entry.
 _STEPS: Final = 100
-# A compaction drops at least so many revisions if the history has a number of them.
+# With revision-based retention, a compaction drops at least this many revisions.
 _MIN_REVISIONS: Final = 100
-# The changes that are examined at a time: about a millisecond of work
+# The number of changes examined per step (about 1 ms of work)
 _EXAMINED_CHANGES: Final[StepSize] = 2000
 
 
 class AutoCompaction:
-    """Compacts while this member leads, and frees compacted versions while it is idle."""
+    """Proposes compactions while this member is leader, and frees compacted versions when idle."""
 
     def __init__(self, server: MemberServer, state: V3State, config: Config) -> None:
         self._server = server
@@ -72,7 +72,7 @@ class AutoCompaction:
             self._begin_compaction()
 
     def _first_retained(self) -> int:
-        """Return the first revision that the retention needs; 0 if nothing can be dropped."""
+        """Return the oldest revision that the retention policy keeps, or 0 to keep everything."""
         config = self._config
         if config.history_revisions:
             step = max(config.history_revisions // _STEPS, _MIN_REVISIONS)
@@ -80,7 +80,7 @@ class AutoCompaction:
         return self._revision_before(config.history_seconds) if config.history_seconds else 0
 
     def _revision_before(self, seconds: float) -> int:
-        """Return a revision that is at least this old; 0 if none is known."""
+        """Return a revision that is at least `seconds` old, or 0 if none is known."""
         age = round(seconds * 1e9)
         end = self._server.cluster_time() - age
         return self._state.revision_times.revision_at(_rounded_down(end, age // _STEPS + 1))
@@ -108,7 +108,7 @@ class AutoCompaction:
         is_held_up = is_held_up or self._pins_exceed_budget()
         if is_held_up and not self._is_interrupting and self._budget.pressure_seconds() >= 0:
             self._is_interrupting = True
-            # Not now, because the applier may be in the middle of a batch.
+            # Defer this, because the applier may be in the middle of a batch.
             self._server.call_later(0.0, self._interrupt_readers)
 
     def _interrupt_readers(self) -> None:
@@ -119,9 +119,9 @@ class AutoCompaction:
             self._store.interrupt_pins(self._room_for_pins(), seconds)
 
     def _room_for_pins(self) -> int:
-        """Return how much responses may keep if all other history of the keys is compacted.
+        """Return how many bytes responses may pin once all other key history is compacted.
 
-        The budget has to be up to date.
+        The budget must be up to date.
         """
         budget = self._budget
         return budget.history_allowance - (budget.history_size - self._state.history_size)
@@ -163,16 +163,16 @@ class AutoCompaction:
             server.scheduler.add(self._compact())
 
     def _compact(self) -> Work:
-        """Drop the oldest revisions, until each exceeded limit is a quarter free."""
+        """Drop the oldest revisions until usage falls to 75% of each exceeded limit."""
         store, budget, limit = self._store, self._budget, self._limit()
         if store.is_dropped:
             self._is_compacting = False
             return
-        # No compaction frees what is pinned, so only the rest has to become a quarter free.
+        # Compaction cannot free pinned versions, so the target applies only to the rest.
         pinned = store.pinned_size
         over_budget = _excess(budget.history_size - pinned, budget.history_allowance - pinned)
         if over_budget > 0:
-            # Stalled clients must not keep more than the history that all others can still read.
+            # Stalled clients must not pin more memory than the history that is still readable.
             store.interrupt_pins(store.history_size, 0.0)
         overwritten = _excess(store.history_size - store.deleted_size, limit)
         unprotected = _excess(store.history_size, limit)
@@ -223,7 +223,7 @@ class AutoCompaction:
         if result is None:
             self._allow_compaction()
         else:
-            # Not at once, because an alarm can refuse every attempt.
+            # Wait before retrying, because an alarm may reject every attempt.
             self._server.call_later(1.0, self._allow_compaction)
 
     def _allow_compaction(self) -> None:
@@ -239,7 +239,7 @@ class AutoCompaction:
 
 
 def _excess(size: int, limit: int) -> int:
-    """Return how much to free: nothing within the limit, otherwise a quarter of it more."""
+    """Return how much to free to reach three quarters of the limit, or 0 if within the limit."""
     return size - limit * 3 // 4 if size > limit else 0
 
 

@@ -1,6 +1,6 @@
 """The errors of etcd's v3 API.
 
-Each one has a gRPC status code and the text of etcd 3.6. Clients compare these texts.
+Each is a gRPC status code with the exact message of etcd 3.6, because clients compare messages.
 """
 
 from typing import Final
@@ -65,12 +65,12 @@ USER_WITHOUT_PASSWORD: Final = (
     UNKNOWN,
     "auth: authentication failed, password was given for no password user",
 )
-# This member cannot log users in, but others can.
+# This member has no signing key, so clients must log in through another member.
 ONLY_PUBLIC_KEY: Final = (UNKNOWN, "auth: token signing attempted with verify-only key")
 INVALID_TOKEN: Final = (UNAUTHENTICATED, "etcdserver: invalid auth token")
 OLD_AUTH_REVISION: Final = (INVALID_ARGUMENT, "etcdserver: revision of auth store is old")
 PERMISSION_REFUSED: Final = (PERMISSION_DENIED, "etcdserver: permission denied")
-# Also the answer to requests without a token
+# Also returned for requests without a token
 USER_NAME_EMPTY: Final = (INVALID_ARGUMENT, "etcdserver: user name is empty")
 USER_EXISTS: Final = (FAILED_PRECONDITION, "etcdserver: user name already exists")
 USER_NOT_FOUND: Final = (FAILED_PRECONDITION, "etcdserver: user name not found")
@@ -104,15 +104,15 @@ TRANSFER_TIMED_OUT: Final = (
 NO_LEADER: Final = (UNAVAILABLE, "etcdserver: no leader")
 RESTORING: Final = (UNAVAILABLE, "etcdserver: the member is restoring a snapshot from the leader")
 TIMED_OUT: Final = (UNAVAILABLE, "etcdserver: request timed out")
-# Only for writes that can never be applied, because etcd's Go client retries a write after this
-# text, and after any error with the code DEADLINE_EXCEEDED or CANCELED.
+# Use this only for writes that can never be applied, because etcd's Go client retries a write on
+# this message, as well as on any error with the code DEADLINE_EXCEEDED or CANCELED.
 NOT_SENT: Final = (UNAVAILABLE, "there is no connection available")
 PROPOSAL_TIMED_OUT: Final = (DEADLINE_EXCEEDED, "context deadline exceeded")
 UNKNOWN_SERVICE: Final = (NOT_FOUND, "unknown service")
 
 
 class V3Error(Exception):
-    """The refusal of a request; for example `V3Error(*COMPACTED)`."""
+    """An error to return to the client, for example `V3Error(*COMPACTED)`."""
 
     def __init__(self, code: int, message: str) -> None:
         super().__init__(code, message)
@@ -126,6 +126,6 @@ def unavailable(error: EtcdError) -> V3Error:
 
 
 def has_timed_out(error: EtcdError) -> bool:
-    """Tell whether a request did not take effect in time."""
-    # The cause can continue with a reason.
+    """Return whether an error is a request timeout."""
+    # The message may be followed by a reason.
     return error.cause.startswith(TIMED_OUT[1])

@@ -1,4 +1,4 @@
-"""Tells all members what the clock of the leader shows, so that they can date the revisions."""
+"""Replicates the leader's wall clock, so that all members can timestamp revisions."""
 
 from typing import Final
 
@@ -9,30 +9,30 @@ from pyetcd.v3.machine.commands import SetClock
 from pyetcd.v3.machine.state import V3State
 
 CHECK_SECONDS: Final = 0.25
-# A clock that was set, or a computer that was suspended
+# A drift this large means that the clock was adjusted or the machine was suspended.
 _JUMP_NANOSECONDS: Final = SECOND
 _COMMAND_VERSION: Final = version_of(SetClock(0, 0))
 
 
 class LeaderClock:
-    """Proposes `SetClock` at the beginning of a term, and when the clock has jumped."""
+    """Proposes `SetClock` at the start of each term and whenever the wall clock jumps."""
 
     def __init__(self, server: MemberServer, state: V3State) -> None:
         self._server = server
         self._state = state
-        # The last term in which this member led and knew all earlier entries
+        # The last term in which this member was leader and had caught up on all earlier entries
         self._term = 0
-        # The newest revision that the previous clock dates
+        # The last revision that the previous clock applies to
         self._since = 0
         self._is_set = False
         self._is_waiting = False
         state.on_members = self.check
         server.on_leading = self._begin
-        # So that a jump is placed after every write that was acknowledged before it
+        # Check before applying, so that a jump is ordered after all writes acknowledged before it.
         server.applier.before_apply = self.check
 
     def start(self) -> None:
-        """Compare the clock with cluster time regularly."""
+        """Periodically compare the wall clock with cluster time."""
         self._server.call_later(CHECK_SECONDS, self.start)
         self.check()
 
@@ -44,9 +44,9 @@ class LeaderClock:
         self.check()
 
     def check(self) -> None:
-        """Set the clock if necessary, and if all members understand that."""
+        """Propose `SetClock` if it is needed and all members support it."""
         server = self._server
-        # Before `_begin`, a new leader would change the dates of earlier revisions.
+        # Until `_begin` has run, a new leader would change the timestamps of earlier revisions.
         if self._is_waiting or not server.is_leader or server.term != self._term:
             return
         if server.cluster.command_version < _COMMAND_VERSION:

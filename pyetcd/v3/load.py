@@ -18,7 +18,7 @@ MAX_NAME_LENGTH: Final = 128
 
 
 class Source(NamedTuple):
-    """Who caused some load, and where."""
+    """The client and key that traffic is attributed to."""
 
     user: str
     # `host:port`; "" for a unix socket
@@ -32,13 +32,13 @@ class Load:
 
     def __init__(self) -> None:
         self.sampler = Sampler(self._record)
-        # It is called while commands are applied, so it must have no side effects.
+        # Called while commands are being applied, so it must have no side effects.
         self.user_of: Callable[[Call], str] = lambda call: ""
         # For each second, newest last: the estimated requests, received bytes and sent bytes
         self.seconds: deque[dict[Source, tuple[float, float, float]]] = deque(maxlen=WINDOW_SECONDS)
 
     def start(self, call_later: CallLater) -> None:
-        """Begin a new second, now and from now on."""
+        """Start a new bucket now and once every second."""
         self.seconds.append({})
         self.sampler.next_second()
         call_later(1, lambda: self.start(call_later))

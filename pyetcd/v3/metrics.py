@@ -1,6 +1,6 @@
-"""The metrics of a member, under the names of etcd 3.6 and 3.7 that dashboards and alerts use.
+"""A member's metrics, under the etcd 3.6 and 3.7 names that dashboards and alerts expect.
 
-`pyetcd.monitoring.metrics` has those that etcd 2.3 and 3.6 have in common.
+The metrics that etcd 2.3 and 3.6 have in common are in `pyetcd.monitoring.metrics`.
 """
 
 from collections import Counter
@@ -29,7 +29,7 @@ from pyetcd.v3.store import Store
 from pyetcd.v3.transport.counts import CallCounts
 from pyetcd.version import ETCD_VERSION, UNDECIDED_CLUSTER_VERSION, major_minor
 
-# gRPC's names of the status codes, beginning with 0
+# The names of the gRPC status codes, in numeric order from 0
 _CODES: Final = (
     "OK Canceled Unknown InvalidArgument DeadlineExceeded NotFound AlreadyExists PermissionDenied"
     " ResourceExhausted FailedPrecondition Aborted OutOfRange Unimplemented Internal Unavailable"
@@ -37,8 +37,8 @@ _CODES: Final = (
 )
 
 
-# The features of etcd 3.6 that users can switch on, with their maturity, and whether pyetcd always
-# works as if they were on
+# The feature gates of etcd 3.6 with their stage, and whether pyetcd always behaves as if they were
+# enabled
 _FEATURES: Final = {
     ("AllAlpha", "ALPHA"): 0,
     ("AllBeta", "BETA"): 0,
@@ -54,7 +54,7 @@ _FEATURES: Final = {
 
 _GRPC_PATHS: Final = {method.name: path.decode() for path, method in SERVICES.items()}
 
-# The requests that etcd 3.7 measures, by its names
+# The request types that etcd 3.7 measures, mapped to our method names
 _REQUESTS: Final = {
     "Range": "KV.Range",
     "Put": "KV.Put",
@@ -65,7 +65,7 @@ _REQUESTS: Final = {
     "LeaseRevoke": "Lease.LeaseRevoke",
 }
 
-# The names of commands in etcd, where they differ
+# etcd's names for commands, where they differ from ours
 _OPERATIONS: Final[dict[type[Command], str]] = {
     commands.Compact: "Compaction",
     commands.GrantLease: "LeaseGrant",
@@ -92,7 +92,7 @@ _OPERATIONS: Final[dict[type[Command], str]] = {
 def v3_metrics(
     server: MemberServer, state: V3State, config: Config, counts: Mapping[str, CallCounts]
 ) -> Iterator[Metric | Histogram]:
-    """Yield the metrics of a member and of its v3 API. `counts` is by method name."""
+    """Yield the metrics of a member and its v3 API. `counts` is keyed by method name."""
     yield from _server_metrics(server, config)
     yield from _store_metrics(state.store, server.budget.size)
     yield from _compaction_metrics(state.compaction_times)
@@ -169,7 +169,7 @@ def _server_metrics(server: MemberServer, config: Config) -> Iterator[Metric | H
 def _store_metrics(store: Store, counted: int) -> Iterator[Metric | Histogram]:
     size = store.size
     for name, text, value in (
-        # Alerts compare it with the quota, which does not count the history.
+        # Excludes the history, because alerts compare this with the quota, which excludes it too.
         (
             "etcd_mvcc_db_total_size_in_bytes",
             "Size of the data that counts towards the quota.",
@@ -251,7 +251,7 @@ def _compaction_metrics(times: CompactionTimes) -> Iterator[Metric | Histogram]:
         "Unix time at which the last compaction finished, or 0.",
         times.last_at,
     )
-    # Each step frees versions and their places in the index.
+    # Each step frees both versions and their index entries, so it counts for both pause metrics.
     for name, text, durations in (
         ("index_compaction_pause", "Duration of compaction steps.", times.index_steps),
         ("db_compaction_pause", "Duration of compaction steps.", times.steps),
@@ -262,7 +262,7 @@ def _compaction_metrics(times: CompactionTimes) -> Iterator[Metric | Histogram]:
 
 
 def _grpc_metrics(by_name: Mapping[str, CallCounts]) -> Iterator[Metric | Histogram]:
-    """Yield the calls that this member has received, those of the JSON gateway included."""
+    """Yield metrics on the calls that this member has received, including JSON gateway calls."""
     ranges, transactions = by_name["KV.Range"], by_name["KV.Txn"]
     yield counter("etcd_mvcc_range_total", "Range requests received.", ranges.started)
     yield counter("etcd_mvcc_txn_total", "Transactions received.", transactions.started)
@@ -348,7 +348,7 @@ def _grpc_metrics(by_name: Mapping[str, CallCounts]) -> Iterator[Metric | Histog
         "RPCs completed, by method and status code.",
         (*labels, "grpc_code"),
         (
-            # Zeros too, because `rate` misses the first failures of a series that starts above 0.
+            # Export zeros too, or `rate` would miss the first failures of a series.
             ((*names, code_name), counts.ended.get(code, 0))
             for names, counts in rows.items()
             for code, code_name in enumerate(codes)
@@ -363,13 +363,13 @@ def _grpc_metrics(by_name: Mapping[str, CallCounts]) -> Iterator[Metric | Histog
 
 
 def _operation(kind: type[Command]) -> tuple[str, str]:
-    """Return the API and the name of a command in metrics."""
+    """Return the API version and operation labels of a command."""
     version = "v2" if kind.__module__.startswith("pyetcd.v2.") else "v3"
     return version, _OPERATIONS.get(kind, kind.__name__.removesuffix("Request"))
 
 
 def _labels_of(name: str) -> tuple[str, ...]:
-    """Return the type, service and name of a method. Those that etcd lacks are in `pyetcd`."""
+    """Return a method's type, service and name labels. Extensions use the `pyetcd` package."""
     path = _GRPC_PATHS.get(name) or f"/pyetcd.{name.replace('.', '/')}"
     return _type_of(METHODS[name].method), *path[1:].split("/")
 

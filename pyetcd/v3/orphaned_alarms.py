@@ -1,4 +1,4 @@
-"""Deactivates the alarm CORRUPT of a member that was removed or replaced.
+"""Clears the CORRUPT alarm of a member that was removed or replaced.
 
 The alarm says that one member's data is suspect, which no longer matters once that member is gone.
 """
@@ -14,7 +14,7 @@ CHECK_SECONDS: Final = 1.0
 
 
 def clear_orphaned_alarms(server: MemberServer, state: V3State) -> None:
-    """Let the leader look for such alarms now, and every second from now on."""
+    """Clear orphaned alarms if this member is the leader, and repeat every second."""
     server.call_later(CHECK_SECONDS, lambda: clear_orphaned_alarms(server, state))
     if not server.is_leader:
         return

@@ -18,9 +18,9 @@ class Proto(Enum):
 
 
 class Json(NamedTuple):
-    """The messages and path of a method that etcd lacks, and only the JSON gateway serves.
+    """The messages and path of an extension method, which only the JSON gateway serves.
 
-    Paths below /ui/ exist only while the web UI is enabled.
+    Paths under /ui/ exist only while the web UI is enabled.
     """
 
     request: type[Message]
@@ -29,13 +29,13 @@ class Json(NamedTuple):
 
 
 class JsonOrGet(Json):
-    """The same, for a method without arguments that also accepts GET requests."""
+    """Like `Json`, for a method that takes no arguments and also accepts GET requests."""
 
 
 class Unchecked(Enum):
     """Why a method has no permission rule."""
 
-    # Anybody may call it, even without logging in.
+    # Anyone may call it, even without logging in.
     PUBLIC = 1
     # It only calls other methods on the client's behalf, and their rules apply.
     DELEGATED = 2
@@ -48,15 +48,15 @@ class Touches(Enum):
     etcd does, so that leases do not expire while their holder logs in again.
     """
 
-    # Values or names of keys
+    # Key names or values
     KEYS = 1
-    # What only root may see or change, such as users, members and alarms
+    # State that only root may see or change, such as users, members and alarms
     ADMIN = 2
     NEITHER = 3
 
 
 class Effect(Enum):
-    """Whether a method changes anything. A client may send a read twice."""
+    """Whether a method changes anything. Clients can safely retry reads."""
 
     READS = 1
     WRITES = 2
@@ -66,7 +66,7 @@ class Served(Enum):
     """Which members serve a method. Requests to a starting member wait until it has caught up."""
 
     VOTERS = 1
-    # Voters respond even while they start.
+    # Voters, even while they are still starting
     STARTING = 2
     # Voters and learners
     LEARNERS = 3
@@ -78,7 +78,7 @@ class Lifetime(Enum):
     """Whether a call completes on its own."""
 
     FINITE = 1
-    # It can wait for events indefinitely, so it is cancelled when the client or the member leaves.
+    # The call can wait indefinitely, so it is cancelled on client disconnect or member shutdown.
     ENDLESS = 2
 
 
@@ -123,7 +123,7 @@ def by_name(*rows: Row) -> dict[str, Row]:
 
 
 def by_request(rows: Iterable[Row]) -> dict[type[Message], Row]:
-    """Return the first row of each request class, by which permissions are looked up.
+    """Map each request class to its first row, for permission lookups.
 
     Raises ValueError if methods that share a request class are guarded differently.
     """

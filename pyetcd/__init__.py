@@ -1,10 +1,9 @@
-"""A server with the APIs of etcd 2 and 3, on top of the package `raft`.
+"""A server for the etcd v2 and v3 APIs, built on the `raft` package.
 
-`cli.py` is the `pyetcd` command, and `member.py` puts the parts of a member together; begin there.
-Below them, `v2` and `v3` have the APIs and their stores, `server` proposes and applies commands,
-`bootstrap` decides how a member starts, and `config` has the flags. `client` is the Python client,
-and `ctl` has the `pyetcdctl` command. Both are independent of the server. `testing` has servers for
-tests.
+Start with `cli.py`, the `pyetcd` command, and `member.py`, which assembles a member. Below them,
+`v2` and `v3` contain the APIs and their stores, `server` proposes and applies commands, `bootstrap`
+decides how a member starts, and `config` defines the flags. `client` is the Python client and `ctl`
+is the `pyetcdctl` command; neither depends on the server. `testing` provides servers for tests.
 """
 
 import sys
@@ -13,7 +12,7 @@ from importlib.machinery import ModuleSpec
 from types import ModuleType
 from typing import Final
 
-# Modules that earlier releases had in this package, and where their contents are now.
+# Maps the module paths of earlier releases to the modules that now hold their contents.
 MOVED: Final = {
     "certificate_checks": "certificates.checks",
     "certificate_expiry": "certificates.expiry",
@@ -67,13 +66,13 @@ MOVED: Final = {
 
 
 class _MovedModules:
-    """Imports the modules in `MOVED`. Python asks it last."""
+    """An import hook for the modules in `MOVED`, which Python tries after all other finders."""
 
     def find_spec(self, name: str, *rest: object) -> ModuleSpec | None:
         package, _, module = name.partition(".")
         if package != __name__ or module not in MOVED:
             return None
-        # Its methods are enough, and `importlib.abc` would make each start slower.
+        # Rely on duck typing, because importing `importlib.abc` would slow down startup.
         return ModuleSpec(name, self)  # type: ignore[arg-type]
 
     def create_module(self, spec: ModuleSpec) -> None:

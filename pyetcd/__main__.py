@@ -8,7 +8,7 @@ from pyetcd.system.process import end_on_signals
 
 def main() -> None:
     """Run pyetcd with this process's arguments and environment."""
-    # Imports run faster without it. `pyetcd.cli.run` enables it afterwards.
+    # Imports are faster without garbage collection. `pyetcd.cli.run` re-enables it.
     gc.disable()
     # Otherwise Ctrl-C during an import would show a traceback.
     end_on_signals()

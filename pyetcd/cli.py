@@ -1,13 +1,13 @@
 """The `pyetcd` command: runs a member, a proxy or a discovery service until a signal stops it.
 
-`pyetcd run` runs another command with a server for tests; see `pyetcd/testing/command.py`.
-`pyetcd gateway` and `pyetcd grpc-proxy` are in `pyetcd/proxy/commands.py`.
+`pyetcd run` runs another command against a test server; see `pyetcd/testing/command.py`. `pyetcd
+gateway` and `pyetcd grpc-proxy` are in `pyetcd/proxy/commands.py`.
 
-After SIGTERM or SIGINT, a member transfers its leadership, answers the requests in flight and
-closes its files. A second signal ends the process at once, which loses no acknowledged write.
+On SIGTERM or SIGINT, a member transfers its leadership, completes the requests in flight and closes
+its files. A second signal exits immediately, which loses no acknowledged write.
 
-A failing disk, or a bug in consensus or in the store, ends the process by `die`: the log says why,
-and the files are as after a crash. Any other bug costs the connection that met it.
+A disk failure, or a bug in consensus or the store, terminates the process through `die`, which logs
+the reason and leaves the files as a crash would. Any other bug only closes the affected connection.
 """
 
 import asyncio
@@ -45,23 +45,23 @@ from pyetcd.version import ETCD_VERSION, IS_COMPILED, VERSION
 from raft import CorruptRecord, RaftError
 
 if TYPE_CHECKING:
-    # Imported only where it runs, so that a member starts faster.
+    # Imported lazily at run time to keep member startup fast.
     from pyetcd.discovery.options import Options
 
 log = logging.getLogger(__name__)
 
 _Config = TypeVar("_Config")
 
-# How long the disk thread waits until it interrupts the event loop. The wait begins anew with each
-# system call of the loop, so it must be shorter than the work between two of them. Otherwise,
-# writes would wait until a large request is answered.
+# How long the disk thread waits for the GIL before it preempts the event loop. Every system call in
+# the loop restarts the wait, so it must be shorter than the work between two calls. Otherwise
+# writes would stall until a large request completes.
 SWITCH_SECONDS: Final = 0.00001
 _WAKE_SECONDS: Final = 1.0
 
-# A start that takes longer collects garbage.
+# Garbage collection is re-enabled if startup takes longer than this.
 LONG_START_SECONDS: Final = 10.0
 
-# Errors of a start that the user can correct. Each is logged as one line.
+# Startup errors that the user can fix, which are logged as one line without a traceback
 STARTUP_ERRORS: Final = (
     BootstrapError,
     ListenError,
@@ -69,9 +69,9 @@ STARTUP_ERRORS: Final = (
     RaftError,
     OSError,
 )
-# What to do after a failed write.
+# The advice given after a failed disk write
 _DISK_FAILED: Final = "check the disk and how it is mounted, then start the member again"
-# Text in such an error, or the error number behind it -> what to do
+# Advice for startup errors, keyed by a substring of the message or by the underlying errno
 _ADVICE: Final[dict[str | int, str]] = {
     errno.EADDRINUSE: "stop the process that uses it (see ss -ltnp), or use another port",
     errno.EADDRNOTAVAIL: "listen on an address of this machine (see ip address)",
@@ -89,7 +89,7 @@ def main() -> None:
     if sys.argv[1:2] in (["discovery"], ["gateway"], ["grpc-proxy"]):
         sys.exit(_main_of_command(sys.argv[1], sys.argv[2:]))
     if sys.argv[1:2] == ["run"]:
-        # Imported here, so that a member starts faster.
+        # Import lazily to keep member startup fast.
         from pyetcd.testing import command
 
         gc.enable()
@@ -120,11 +120,11 @@ def main() -> None:
 
 
 def _read_flags(parse_all: Callable[[], _Config]) -> _Config:
-    """Return the configuration; or print the help or what is wrong, and exit."""
+    """Return the parsed configuration, or print the help or an error and exit."""
     try:
         return parse_all()
     except ShowAndExit as shown:
-        # Otherwise `pyetcd -help | head` would end with a traceback.
+        # Otherwise `pyetcd --help | head` would print a traceback.
         if sys.platform != "win32":
             signal.signal(signal.SIGPIPE, signal.SIG_DFL)
         print(shown.text, end="")  # noqa: T201  (asked for by the user)
@@ -141,7 +141,7 @@ def _log_notes(notes: Iterable[Note]) -> None:
 
 def _main_of_command(command: str, argv: list[str]) -> int:
     """Run `pyetcd discovery`, `pyetcd gateway start` or `pyetcd grpc-proxy start`."""
-    # Imported here, so that a member starts faster.
+    # Import lazily to keep member startup fast.
     from pyetcd.config.proxies import parse_gateway, parse_grpc_proxy
     from pyetcd.discovery.options import read_options
     from pyetcd.proxy.commands import TcpGateway, start_grpc_proxy
@@ -165,15 +165,15 @@ def _run_loop(program: Coroutine[None, None, int]) -> int:
     """Run a program on uvloop, or on asyncio's slower loop where uvloop does not work."""
     loop: asyncio.AbstractEventLoop
     asyncio_log = logging.getLogger("asyncio")
-    # If uvloop fails, it also logs an error about its unfinished loop.
+    # Suppress the error that a failing uvloop logs about its half-initialized loop.
     asyncio_log.disabled = True
     try:
         import uvloop
 
         loop = uvloop.new_event_loop()
     except (ImportError, OSError):
-        # It is not installed, or a sandbox lacks a system call that it needs, such as eventfd.
-        # The default of Windows cannot wait for sockets.
+        # uvloop is missing, or a sandbox lacks a system call that it needs, such as eventfd. Avoid
+        # the default loop of Windows, which cannot wait for socket readiness.
         loop = asyncio.SelectorEventLoop()
     finally:
         asyncio_log.disabled = False
@@ -185,13 +185,13 @@ class Running(Protocol):
     """A member, a proxy or a discovery service."""
 
     async def stop(self) -> None:
-        """Answer the requests in flight, and close everything."""
+        """Complete the requests in flight and release all resources."""
 
 
 async def start(config: Config, on_end: Callable[[], None]) -> Running:
-    """Start a member or a proxy, as the data directory was used before, or else as the flags say.
+    """Start a member or a proxy, according to the data directory's previous use or else the flags.
 
-    A member calls `on_end` after its removal, to end the process. Raises one of STARTUP_ERRORS.
+    A member calls `on_end` once it is removed from the cluster. Raises one of STARTUP_ERRORS.
     """
     use = used_as(config.data_dir)
     if use is not Use.NONE:
@@ -214,7 +214,7 @@ async def start(config: Config, on_end: Callable[[], None]) -> Running:
 
 
 async def _start_member(config: Config, on_end: Callable[[], None]) -> RepairingMember:
-    """Start a member. While it waits for the rest of a new cluster, systemd sees it as started."""
+    """Start a member. If it has to wait for a new cluster's peers, report readiness to systemd."""
     watched: asyncio.Task[None] | None = None
 
     def on_first_start() -> None:
@@ -236,7 +236,7 @@ async def _start_member(config: Config, on_end: Callable[[], None]) -> Repairing
 
 
 async def start_discovery(options: "Options", on_end: Callable[[], None]) -> Running:
-    """Start a discovery service, and its store if none is named. Raises as `start` does."""
+    """Start a discovery service and, unless one is given, its store. Raises like `start`."""
     from tempfile import TemporaryDirectory
 
     from pyetcd.discovery.options import store_config
@@ -245,7 +245,7 @@ async def start_discovery(options: "Options", on_end: Callable[[], None]) -> Run
     if options.etcd:
         return await DiscoveryService.start(options, options.etcd)
     async with AsyncExitStack() as started:
-        # Other users of the machine cannot enter this directory, so they cannot reach the store.
+        # The directory is private, so other local users cannot reach the store's socket.
         directory = started.enter_context(TemporaryDirectory(prefix="pyetcd-discovery-"))
         path = f"{directory}/store"
         store = await RunningMember.start(
@@ -258,12 +258,12 @@ async def start_discovery(options: "Options", on_end: Callable[[], None]) -> Run
 
 
 async def run(start_one: Callable[[Callable[[], None]], Awaitable[Running]]) -> int:
-    """Run a service until a signal or the service itself ends it; return the exit status."""
+    """Run a service until it stops or a signal arrives, and return the exit status."""
     loop = asyncio.get_running_loop()
     loop.set_exception_handler(_on_loop_exception)
     ended = asyncio.Event()
     starting = asyncio.ensure_future(start_one(ended.set))
-    # It is disabled during a start, but a member can wait for others for days.
+    # Garbage collection is off during startup, but a member can wait for its peers for days.
     loop.call_later(LONG_START_SECONDS, gc.enable)
 
     def stop(signum: int) -> None:
@@ -273,7 +273,7 @@ async def run(start_one: Callable[[Callable[[], None]], Awaitable[Running]]) -> 
         ended.set()
 
     for signum in (signal.SIGTERM, signal.SIGINT):
-        # Not `loop.add_signal_handler`, which Windows lacks.
+        # `loop.add_signal_handler` is not available on Windows.
         signal.signal(signum, lambda signum, _: loop.call_soon_threadsafe(stop, signum))
     try:
         running = await starting
@@ -283,9 +283,8 @@ async def run(start_one: Callable[[Callable[[], None]], Awaitable[Running]]) -> 
         log.critical("%s", _with_advice(error))
         return 1
     finally:
-        # Modules are never freed, so the garbage collector can skip them. It was disabled during
-        # the imports. A collection would free next to nothing, and delay the first election, or the
-        # end of the process.
+        # Modules are never freed, so exempt them from garbage collection, which was off during the
+        # imports. A collection would free almost nothing and delay the first election or the exit.
         gc.freeze()
     gc.enable()
     if isinstance(running, RepairingMember):
@@ -299,7 +298,7 @@ async def run(start_one: Callable[[Callable[[], None]], Awaitable[Running]]) -> 
         duties = [send_signs_of_life(os.environ, None)]
     tasks = [asyncio.create_task(it) for it in duties]
     while not ended.is_set():
-        # On Windows, signals do not wake the event loop, so it has to wake up by itself.
+        # On Windows, signals do not wake the event loop, so wake it periodically.
         with suppress(TimeoutError):
             await asyncio.wait_for(ended.wait(), _WAKE_SECONDS)
     for task in tasks:
@@ -317,10 +316,10 @@ async def _announce(member: RepairingMember) -> None:
 
 
 def _with_advice(error: Exception) -> str:
-    """Return the log line for an error of a start."""
+    """Return the log line for a startup error, with advice on how to fix it."""
     if isinstance(error, OSError) and error.filename is not None:
         reason = error.strerror or ""
-        if ";" in reason:  # It is ours, and has advice.
+        if ";" in reason:  # We raised this error, and it already includes advice.
             return f"cannot use {error.filename}: {reason}"
         reason = reason.lower()
         is_full = error.errno in (errno.ENOSPC, errno.EDQUOT)
@@ -338,7 +337,7 @@ def _with_advice(error: Exception) -> str:
 
 
 def die(error: BaseException) -> NoReturn:
-    """End the process at once, because its state may be wrong. The last line is the reason."""
+    """Exit immediately because the state may be corrupt, logging the reason as the last line."""
     reason = str(error) or repr(error)
     if isinstance(error, OSError):
         where = f"cannot use {error.filename}: " if error.filename is not None else ""
@@ -350,7 +349,7 @@ def die(error: BaseException) -> NoReturn:
 
 
 def _on_loop_exception(_: asyncio.AbstractEventLoop, context: dict[str, object]) -> None:
-    """Log an exception that ended only one connection or call."""
+    """Log an exception that affected only one connection or call."""
     error = context.get("exception")
     if isinstance(error, BaseException) and not isinstance(error, OSError):
         log.error("%s: %r; this is a bug", context.get("message"), error, exc_info=error)

@@ -1,10 +1,10 @@
-"""A member inside an asyncio program, which starts and stops with the program.
+"""Runs a member inside an asyncio program, starting and stopping with it.
 
     async with Server("--name=a", "--data-dir=a.etcd") as etcd:
         await etcd.wait_closed()
 
-If the event loop is blocked for the election timeout, the cluster elects another leader. The log of
-the member goes to the loggers "pyetcd" and "raft".
+If the event loop is blocked for the election timeout, the cluster elects another leader. The member
+logs to the "pyetcd" and "raft" loggers.
 """
 
 import asyncio
@@ -22,7 +22,7 @@ log = logging.getLogger(__name__)
 
 
 def _with_absolute_paths(config: Config) -> Config:
-    """Return the configuration of a member whose program may change its working directory."""
+    """Make all paths absolute, because the host program may change its working directory."""
     if config.is_in_memory:
         data_dir = config.data_dir
     else:
@@ -41,14 +41,14 @@ def _with_absolute_paths(config: Config) -> Config:
 
 
 class MemberRemoved(Exception):
-    """The cluster has removed the member for good."""
+    """The member was permanently removed from the cluster."""
 
 
 class Server:
-    """A member that runs during its `async with` block."""
+    """A member that runs for the duration of an `async with` block."""
 
     def __init__(self, *flags: str) -> None:
-        """`flags` are those of the command `pyetcd`. Raises ConfigError for invalid ones."""
+        """Accept the same flags as the `pyetcd` command. Raises ConfigError if they are invalid."""
         self._config = config = parse(flags, {})
         if config.proxy.enabled:
             raise ConfigError("Server does not support --proxy; run the pyetcd command instead")
@@ -58,7 +58,7 @@ class Server:
             log.warning("--%s has no effect, because this program configures its loggers", name)
 
     async def __aenter__(self) -> Self:
-        """Start the member. Raises an error of `RunningMember.start`."""
+        """Start the member. Raises the same errors as `RunningMember.start`."""
         self._loop = asyncio.get_running_loop()
         self._config = _with_absolute_paths(self._config)
         self._closed: asyncio.Future[None] = self._loop.create_future()
@@ -70,28 +70,28 @@ class Server:
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        """Answer the requests in flight, transfer the leadership, and close the files."""
+        """Transfer leadership, complete the requests in flight, and close the files."""
         await self._member.stop()
         self._close(None)
 
     async def wait_ready(self) -> None:
-        """Return when the member serves clients, which takes a majority of its cluster.
+        """Wait until the member serves clients, which requires a quorum.
 
-        Raises as `wait_closed` does, if the member ends before.
+        If the member stops first, raises the same errors as `wait_closed`.
         """
         await self._member.wait_ready(self._closed)
         if self._closed.done():
             await self.wait_closed()
 
     async def wait_closed(self) -> None:
-        """Return after the end of the `async with` block.
+        """Wait until the `async with` block has exited.
 
-        Raises MemberRemoved or the error that ended the member before, such as that of a disk.
+        If the member stops earlier, raises MemberRemoved or the cause, such as a disk error.
         """
         await asyncio.shield(self._closed)
 
     def _fail(self, error: BaseException) -> None:
-        """Called from any thread."""
+        """Report a fatal error. Safe to call from any thread."""
         self._loop.call_soon_threadsafe(self._close, error)
 
     def _close(self, error: BaseException | None) -> None:
@@ -101,5 +101,5 @@ class Server:
             self._closed.set_result(None)
         else:
             self._closed.set_exception(error)
-            # Without this call, asyncio logs an error if nobody calls `wait_closed`.
+            # Mark the exception as retrieved, or asyncio logs it if `wait_closed` is never called.
             self._closed.exception()

@@ -1,6 +1,6 @@
-"""The errors of the v2 API: one class for each code, and the JSON that a client gets.
+"""The errors of the v2 API: one class per error code, and the JSON that clients receive.
 
-The store raises them, apply returns them as results, and the client raises them again.
+The store raises them, the applier returns them as results, and the client raises them again.
 """
 
 import json
@@ -10,26 +10,26 @@ from typing import ClassVar, Final
 
 from pyetcd.step_size import StepSize
 
-# Maps each byte that Go escapes to another byte.
+# A translation table that changes exactly those bytes that Go may escape
 _ESCAPED: Final = bytes(
     byte if 0x20 <= byte < 0x80 and byte not in b'"\\<>&' else 0xFF for byte in range(256)
 )
-# An answer whose strings are longer than this together is rendered in pieces, because some of the
-# characters take 30 ns each.
+# Responses with more characters than this are rendered in pieces, because escaping can take 30 ns
+# per character.
 SMALL_CHARACTERS: Final[StepSize] = 256 << 10
 _PIECE_CHARACTERS: Final[StepSize] = 64 << 10
 
 
 def go_json(value: object) -> str:
-    """Return a value as JSON, as Go's encoder writes it."""
+    """Encode a value as JSON exactly as Go's encoder would."""
     return go_escapes(json.dumps(value, ensure_ascii=False, separators=(",", ":")))
 
 
 def go_escapes(text: str) -> str:
-    """Convert JSON from Python's encoder to the escapes of Go's encoder.
+    """Convert the output of Python's JSON encoder to use the escapes of Go's encoder.
 
-    For large texts, `replace` takes milliseconds and regular expressions take seconds. JSON has
-    no NUL, so a NUL temporarily replaces each character that must stay.
+    On large strings, `replace` takes milliseconds where regular expressions take seconds. JSON
+    never contains NUL, so NUL serves as a placeholder for characters that must be preserved.
     """
     if text.isascii():
         data = text.encode()
@@ -49,20 +49,20 @@ def go_escapes(text: str) -> str:
 
 
 def escape(text: str) -> str:
-    """Return the text as it appears between the quotes of a JSON string, as Go's encoder writes it.
+    """Escape a string for JSON as Go's encoder does, without adding quotes.
 
-    This is `text` itself, not a copy, if there is nothing to escape. Every response of the v2 API
-    needs this, so it has no loop over characters.
+    Returns `text` itself if there is nothing to escape. Every v2 response passes through here, so
+    this avoids looping over characters.
 
-    Keys and values are decoded from UTF-8 with `surrogateescape`. Bytes that are not UTF-8 stay
-    different in comparisons, and are shown as U+FFFD.
+    Keys and values are decoded from UTF-8 with `surrogateescape`, so invalid bytes remain distinct
+    in comparisons. They are rendered as U+FFFD.
     """
     if text.isascii():
         # Four times faster than `encode_basestring`.
         plain = text.encode()
         if plain.translate(_ESCAPED) == plain:
             return text
-    # The ASCII encoder is several times as fast. Of ASCII, only DEL differs.
+    # The ASCII encoder is several times faster, and for ASCII input differs only on DEL.
     is_plain = text.isascii() and "\x7f" not in text
     quoted = encode_basestring_ascii(text) if is_plain else encode_basestring(text)
     is_longer = len(quoted) != len(text) + 2
@@ -75,7 +75,7 @@ def escape(text: str) -> str:
 
 
 def _has_rare(text: str) -> bool:
-    """Tell whether a text has invalid UTF-8, or a character beyond ASCII that Go escapes."""
+    """Return whether a string has invalid UTF-8 or a non-ASCII character that Go escapes."""
     try:
         text.encode()
     except UnicodeEncodeError:
@@ -84,15 +84,15 @@ def _has_rare(text: str) -> bool:
 
 
 def escape_in_pieces(text: str) -> Iterator[str]:
-    """Yield what `escape` returns for a text, in pieces that take up to 2 ms each."""
+    """Yield the result of `escape` in pieces that take at most 2 ms each."""
     for start in range(0, len(text), _PIECE_CHARACTERS):
         yield escape(text[start : start + _PIECE_CHARACTERS])
 
 
 class EtcdError(Exception):
-    """An error with a code of etcd 2.
+    """An error with an etcd 2 error code.
 
-    `index` is the index of the store, or 0 if the request itself was wrong.
+    `index` is the store's index, or 0 if the request itself was malformed.
     """
 
     code: ClassVar[int] = 0
@@ -103,7 +103,7 @@ class EtcdError(Exception):
         super().__init__(cause, index)
         self.cause = cause
         self.index = index
-        # Whether it can be rendered at once. A failed comparison shows both values.
+        # Whether the error can be rendered in one step. A failed comparison includes both values.
         self.is_small = len(cause) <= SMALL_CHARACTERS
 
     def __str__(self) -> str:
@@ -117,7 +117,7 @@ class EtcdError(Exception):
         yield f'","index":{self.index}}}\n'.encode()
 
     def body(self) -> bytes:
-        """Return the JSON that etcd sends, with a newline at its end."""
+        """Return the JSON that etcd sends, including the trailing newline."""
         cause = f',"cause":"{escape(self.cause)}"' if self.cause else ""
         text = (
             f'{{"errorCode":{self.code},"message":"{escape(self.message)}"{cause},'
@@ -158,7 +158,7 @@ class NotDirectory(EtcdError):
 
 
 class KeyExists(EtcdError):
-    """The key to create exists."""
+    """The key to be created already exists."""
 
     code = 105
     message = "Key already exists"
@@ -181,7 +181,7 @@ class DirectoryNotEmpty(EtcdError):
 
 
 class Unauthorized(EtcdError):
-    """The user does not have the permission."""
+    """The user does not have the required permission."""
 
     code = 110
     message = "The request requires user authentication"
@@ -224,14 +224,14 @@ class InvalidForm(EtcdError):
 
 
 class RefreshValue(EtcdError):
-    """A refresh has a value, although it keeps the old one."""
+    """A refresh request includes a value, which is not allowed."""
 
     code = 211
     message = "Value provided on refresh"
 
 
 class RefreshTTLRequired(EtcdError):
-    """A refresh has no TTL."""
+    """A refresh request lacks a TTL."""
 
     code = 212
     message = "A TTL must be provided on refresh"
@@ -246,7 +246,7 @@ class RaftInternal(EtcdError):
 
 
 class NotSent(RaftInternal):
-    """This member cannot serve the request, which has had no effect. Another member may do it."""
+    """This member cannot serve the request. It had no effect, so it is safe to retry elsewhere."""
 
 
 class LeaderElect(EtcdError):
@@ -258,7 +258,7 @@ class LeaderElect(EtcdError):
 
 
 class WatcherCleared(EtcdError):
-    """A snapshot has replaced the store, so this watch has ended."""
+    """The watch was cancelled because a snapshot replaced the store."""
 
     code = 400
     message = "watcher is cleared due to etcd recovery"

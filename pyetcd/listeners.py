@@ -41,22 +41,22 @@ log = logging.getLogger(__name__)
 
 # File descriptors that clients cannot occupy, because the disk and the other members need them.
 RESERVED_DESCRIPTORS: Final = 150
-# HTTP connections to the peer ports, and to the ports for metrics.
+# The connection limit for HTTP on the peer ports and on the metrics ports
 MAX_PAGE_CONNECTIONS: Final = 32
 _PAGE_BUDGET_BYTES: Final = 16 << 20
 
 
 class BoundPorts(NamedTuple):
-    """The sockets for clients and for metrics. They are bound before anything is written."""
+    """The client and metrics sockets, which are bound before anything is written to disk."""
 
     clients: list[Port]
     metrics: list[Port]
 
     @staticmethod
     def bind(config: Config, sockets: Iterable[socket], closing: ExitStack) -> "BoundPorts":
-        """Bind all ports, and add `sockets`, which have no TLS. `closing` closes all of them.
+        """Bind all ports, add `sockets` as plaintext client ports, and register all with `closing`.
 
-        Also raises ListenError if another process uses a peer port.
+        Raises ListenError if a port is in use, including a peer port.
         """
         clients = [
             Port(closing.enter_context(bound), accepts_tls=False, accepts_plain=True)
@@ -82,7 +82,7 @@ class Listeners:
         wrap_methods: Callable[[Methods], Methods],
         get_from_peer: Get,
     ) -> None:
-        """Raises OSError if the key of `-auth-token` cannot be read."""
+        """Set up the APIs and routes. Raises OSError if the `--auth-token` key cannot be read."""
         self._config = config
         self._server = server
         self._announcing: asyncio.Task[None] | None = None
@@ -145,12 +145,12 @@ class Listeners:
         """Listen on the peer ports, then on the others. Raises OSError."""
         config = self._config
         urls = config.listen_peer_urls
-        # Has no sockets of its own, because the transport passes HTTP connections on to it.
+        # This listener has no sockets of its own; the transport hands it HTTP connections.
         await self._peers.start()
         await transport.start(
             [address(url) for url in urls],
             plain=[address(url) for url in urls if not is_secure(url)],
-            # A cast, because compiled classes cannot derive from those of asyncio.
+            # The cast is needed because compiled classes cannot inherit from asyncio's.
             other_protocol=cast(Callable[[], asyncio.Protocol], self._peers.connect),
         )
         for url in urls:
@@ -169,7 +169,7 @@ class Listeners:
         self._announcing = asyncio.create_task(self._announce())
 
     async def _announce(self) -> None:
-        """Log etcd's lines about client ports, for which scripts wait, when they are true."""
+        """Once the member is ready, log etcd's "serving" lines, which scripts wait for."""
         await self._server.ready.wait()
         for url in self._config.listen_client_urls:
             text = "securely" if is_secure(url) else "insecurely; this is strongly discouraged!"
@@ -177,11 +177,11 @@ class Listeners:
             log.info("serving client traffic %s", text, extra={"fields": fields})
 
     def disconnect(self) -> None:
-        """End the connections of clients, which can connect again."""
+        """Close all client connections, but keep accepting new ones."""
         self._clients.disconnect()
 
     async def finish(self, grace_seconds: float) -> None:
-        """Stop to accept clients, and wait for the answers to their requests."""
+        """Stop accepting clients, and wait for their requests to complete."""
         await self._clients.close(grace_seconds=grace_seconds)
 
     async def close(self) -> None:

@@ -1,7 +1,7 @@
-"""One member: creates its parts, starts and stops them.
+"""Assembles, starts and stops the components of one member.
 
 `RunningMember.start` reads from top to bottom: it checks the configuration, binds the ports, opens
-the data directory and starts the parts. It writes nothing before the flags have proved to be right.
+the data directory and starts the components. Nothing is written until the flags are validated.
 """
 
 import asyncio
@@ -56,17 +56,17 @@ __all__ = ["FIRST_TIME", "PRODUCTION", "Environment", "Member", "RunningMember",
 
 log = logging.getLogger(__name__)
 
-# More ticks per heartbeat give election timeouts more different values, so that votes split less.
+# Finer ticks spread the randomized election timeouts over more values, which reduces split votes.
 TICKS_PER_HEARTBEAT: Final = 4
 # How long a stopping member waits for the results of requests in flight.
 GRACE_SECONDS: Final = 1.0
 # How often to check whether a killed process has released the data directory.
 LOCK_SECONDS: Final = 0.05
-# From this number or size on, a start logs how much it applies, because that can take seconds.
+# Replaying this many entries or bytes can take seconds, so startup announces it in the log.
 MANY_ENTRIES: Final = 5_000
 MANY_BYTES: Final = 4 * 1024**2
-# A member can fall back to an old snapshot only with the log since then, which by default is gone
-# if the snapshots are large.
+# Falling back to an old snapshot requires the log since then. By default that log is gone if the
+# snapshots are large, so large old snapshots are not worth keeping.
 MAX_OLD_SNAPSHOT_BYTES: Final = 128 * 1024**2
 
 Die = Callable[[BaseException], None]
@@ -87,30 +87,30 @@ def _states(v2: V2State, v3: V3State) -> list[ApiState]:
 
 
 class Environment(NamedTuple):
-    """The parts of a member that depend on how it is run, such as by `pyetcd.testing`."""
+    """The dependencies of a member that callers such as `pyetcd.testing` can replace."""
 
-    # The files of a member in memory; None creates them.
+    # The files of an in-memory member, or None to start with empty ones
     files: raft.MemoryFiles | None = None
-    # Nanoseconds; cluster time follows this clock.
+    # A monotonic clock in nanoseconds, which drives cluster time
     clock: Callable[[], int] = time.monotonic_ns
     # Wraps the connections to the other members.
     wrap_transport: Callable[[raft.Transport], raft.Transport] = _unchanged
     # Wraps the methods that clients of the v3 API call.
     wrap_methods: Callable[[Methods], Methods] = _unchanged
-    # Returns these states, and others that execute the commands of tests.
+    # Returns the state machines, to which tests can add their own.
     states: Callable[[V2State, V3State], list[ApiState]] = _states
-    # The memory of the container, or what reads it, if the member has the process to itself.
+    # The container's memory limit, or a function that reads it, if the member owns the process
     memory_limit: int | Callable[[], int | None] | None = None
-    # The connections between members, and the requests of a start; None uses real sockets.
+    # The networks for peer traffic and for bootstrap requests, or None to use real sockets
     peer_network: Network | None = None
     bootstrap_network: bootstrap.Network | None = None
-    # Adjusts the storage, and the arguments of `raft.Node` that concern the machine.
+    # Hooks to adjust the storage configuration and the machine-dependent arguments of `raft.Node`
     wrap_storage: Callable[[raft.StorageConfig], raft.StorageConfig] = _unchanged
     create_node: Callable[..., raft.Node] = raft.Node
     rng: random.Random = random.SystemRandom()
-    # Nanoseconds since 1970; None uses the clock of the machine.
+    # Returns Unix time in nanoseconds. None uses the system clock.
     wall_clock: Callable[[], int] | None = None
-    # Called while a member with `auto` waits for the other members of a new cluster to start.
+    # Called when a member in `auto` mode is waiting for the rest of a new cluster to start.
     on_first_start: Callable[[], None] = lambda: None
 
 
@@ -132,12 +132,12 @@ class RunningMember:
         environment: Environment,
         network: bootstrap.Network | None = None,
     ) -> None:
-        """Use `RunningMember.start` instead. This only creates the parts."""
+        """Create the components without starting them. Use `RunningMember.start` instead."""
         own = identity.member_as_of(config)
         self._certificates = certificates
         self._die = die
         self._loop = asyncio.get_running_loop()
-        # Ends with the first error of the disk or of the replicated state.
+        # Fails with the first error from the disk or the replicated state.
         self._failure: asyncio.Future[None] = self._loop.create_future()
 
         def connect(server: MemberServer) -> tuple[Peers, RaftNode]:
@@ -228,27 +228,27 @@ class RunningMember:
     ) -> "RunningMember":
         """Start the member that the configuration describes.
 
-        It also serves clients on `sockets`, which must be bound, without TLS. The only member of a
-        cluster is ready for them when this returns. Any other one may still have to wait for a
-        majority, see `MemberServer.wait_ready`.
+        The member also serves clients without TLS on `sockets`, which must already be bound. In a
+        single-member cluster, it is ready when this returns. Otherwise it may still be waiting for
+        a quorum; see `MemberServer.wait_ready`.
 
-        `die` is called, from any thread, with an error of the disk or of the replicated state. The
-        member answers all requests with this error then: exit, or call `stop`. `on_removed` is
-        called when the member was removed from the cluster.
+        `die` is called, from any thread, if the disk or the replicated state fails. The member then
+        fails all requests with that error, so exit or call `stop`. `on_removed` is called when the
+        member is removed from the cluster.
 
         Raises BootstrapError, TlsError, ListenError, RaftError or OSError with a message for the
-        user, or the error that `die` has received. Then all files and ports are closed again.
+        user, or the error that was passed to `die`. All files and ports are closed in that case.
         """
         storage = environment.wrap_storage(storage_of(config))
         files = None
         if config.is_in_memory:
             files = environment.files or raft.MemoryFiles()
-            # Old files would only fill the memory.
+            # Old files would only waste memory.
             storage.max_wals = storage.max_snapshots = 1
         else:
             await _wait_for_last_write(storage)
             if needs_conversion(storage):
-                # Imported here, so that a member starts faster.
+                # Import lazily to keep startup fast.
                 from pyetcd.maintenance.upgrade import convert_old_files
 
                 convert_old_files(storage)
@@ -298,9 +298,9 @@ class RunningMember:
                 environment,
                 network,
             )
-            del recovered  # Its entries would stay in memory while they are replayed.
+            del recovered  # Otherwise its entries would stay in memory throughout the replay.
             await member._run(ports)
-            opened.pop_all()  # `stop` closes everything
+            opened.pop_all()  # From here on, `stop` closes everything.
             return member
 
     async def _run(self, ports: BoundPorts) -> None:
@@ -314,7 +314,7 @@ class RunningMember:
                 await self.wait_ready(self._failure)
             await self._check()
         except BaseException:
-            # The disk is closed next, so the node must not use it any more.
+            # The disk is about to be closed, so stop the node from using it.
             await self._close()
             self.server.stop()
             raise
@@ -341,7 +341,7 @@ class RunningMember:
 
     @property
     def is_superseded(self) -> bool:
-        """Whether this member was removed in favour of another one at its URLs."""
+        """Whether this member was removed and replaced by another one at the same URLs."""
         return self._succession is not None and self._succession.is_superseded
 
     def _leave(self, on_removed: Callable[[], None]) -> None:
@@ -355,7 +355,7 @@ class RunningMember:
             self._succession.on_other_cluster(hello)
 
     def _metrics(self) -> Iterator[Metric]:
-        """Yield the metrics of the parts that no API has."""
+        """Yield the metrics that belong to neither API."""
         yield from certificate_metrics(self._certificates.clients, self._certificates.peers)
         refusals = Counter(self.server.budget.refused_writes)
         refusals.update(self._listeners.budget.refusals)
@@ -375,13 +375,13 @@ class RunningMember:
             )
 
     async def _check(self) -> None:
-        """Raise the error that has ended this member, if there is one."""
+        """Raise the member's fatal error, if it has had one."""
         await asyncio.sleep(0)  # `_end` runs in the next event-loop iteration.
         if self._failure.done():
             await self._failure
 
     async def wait_ready(self, end: asyncio.Future[None]) -> None:
-        """Wait until clients are served, or the member has ended."""
+        """Wait until the member serves clients or `end` completes."""
         ready = self._loop.create_task(self.server.ready.wait())
         ended: set[asyncio.Future[Any]] = {ready, end}
         try:
@@ -390,32 +390,32 @@ class RunningMember:
             ready.cancel()
 
     def _fail(self, error: BaseException) -> None:
-        """Called from any thread."""
+        """Report a fatal error. Safe to call from any thread."""
         self._die(error)
         try:
             self._loop.call_soon_threadsafe(self._end, error)
         except RuntimeError:
-            pass  # The loop is closed, so nobody waits.
+            pass  # The loop is closed, so there is no one left to notify.
 
     def _end(self, error: BaseException) -> None:
-        """Let all requests end with the error."""
+        """Fail all requests with the error."""
         if not self._failure.done():
             self._failure.set_exception(error)
-            # Without this call, asyncio logs an error if the member had started before.
+            # Mark the exception as retrieved, or asyncio would log it once startup is over.
             self._failure.exception()
             self._node.leadership = raft.Leadership(self._node.core.term, leader=0, role="follower")
             self.server.fail(error)
-            # Watches would wait for ever.
+            # Disconnect clients, or their watches would wait forever.
             self._listeners.disconnect()
 
     async def wait_for_disk(self) -> None:
-        """Return when the disk of the log has answered, which a hanging one never does."""
+        """Wait until the log's disk responds. Never returns if the disk hangs."""
         answer = self._loop.create_future()
         self._node.wait_for_log(lambda: None if answer.done() else answer.set_result(None))
         await answer
 
     async def stop(self) -> None:
-        """Transfer the leadership, answer the requests in flight, and close everything."""
+        """Transfer leadership, complete the requests in flight, and release all resources."""
         self._certificates.clients.stop()
         self._certificates.peers.stop()
         await self.server.transfer_leadership()
@@ -430,14 +430,14 @@ class RunningMember:
         await self._close()
         self.server.close()
         if self.server.was_removed:
-            # Again, because users look for the reason in the last line.
+            # Repeat the message, because users look for the reason in the last log line.
             log.error(
                 "the member has shut down, because it has been permanently removed from the cluster"
                 "; delete its data directory"
             )
 
     async def abort(self) -> None:
-        """Drop all connections and close the files, as the end of the process would."""
+        """Drop all connections and close the files, as if the process had exited."""
         self._certificates.clients.stop()
         self._certificates.peers.stop()
         await self._close()
@@ -458,7 +458,7 @@ Member: Final = RunningMember
 
 
 def storage_of(config: Config) -> raft.StorageConfig:
-    """Return the directories of a member, and how many old files it keeps."""
+    """Return a member's storage configuration: its directories and file retention limits."""
     is_number_given = "max-snapshots" in config.explicit or "max-wals" in config.explicit
     return raft.StorageConfig(
         directory=config.data_dir,
@@ -470,7 +470,7 @@ def storage_of(config: Config) -> raft.StorageConfig:
 
 
 def _has_client_data(v2: V2State, v3: V3State) -> bool:
-    """Tell whether clients have written anything that a member would lose with its state."""
+    """Return whether clients have written anything that discarding the state would lose."""
     has_keys = v3.store.revision > 1 or any(node.path != "/" for node in v2.store.nodes())
     has_users = v3.auth.users or v3.auth.roles or v2.auth.users or v2.auth.roles
     return bool(has_keys or has_users or len(v3.store.leases))
@@ -479,7 +479,7 @@ def _has_client_data(v2: V2State, v3: V3State) -> bool:
 def _auto_restore(config: Config) -> bootstrap.Backups | None:
     if config.backups is None:
         return None
-    # Imported here, so that other members start faster.
+    # Import lazily, so that members without backups start faster.
     from pyetcd.maintenance.auto_restore import AutoRestore
 
     return AutoRestore(config, config.backups)
@@ -490,14 +490,14 @@ def _scheduled_backups(
 ) -> "ScheduledBackups | None":
     if config.backups is None:
         return None
-    # Imported here, so that other members start faster.
+    # Import lazily, so that members without backups start faster.
     from pyetcd.maintenance.archive.schedule import ScheduledBackups
 
     return ScheduledBackups(config.backups, server, v3)
 
 
 def _warnings(peer_urls: Urls) -> list[str]:
-    """Return a warning for each peer port that accepts other machines without TLS."""
+    """Return a warning for each peer URL that accepts remote connections without TLS."""
     return [
         f"{url} has no TLS: anyone who can connect to it can read and change everything; use https"
         " in --listen-peer-urls and --peer-client-cert-auth, or block the port in your firewall"
@@ -507,7 +507,7 @@ def _warnings(peer_urls: Urls) -> list[str]:
 
 
 async def _wait_for_last_write(storage: raft.StorageConfig) -> None:
-    """Wait for a killed process whose last write has not ended yet. It still holds the ports."""
+    """Wait for a killed process to finish its last write, since it still holds the ports."""
     is_waiting = False
     while raft.is_locked_by_killed_process(storage):
         if not is_waiting:

@@ -1,7 +1,7 @@
-"""The table of the HTTP paths that belong to neither API: health, metrics, debugging, the web UI.
+"""The table of HTTP paths outside the two APIs: health, metrics, debugging and the web UI.
 
 Every page is public, even while authentication is enabled, so none may reveal keys, users or
-passwords. Whatever does must be a method in `pyetcd/v3/methods.py`, which has a permission rule.
+passwords. Anything that does must be a method in `pyetcd/v3/methods.py`, with a permission rule.
 """
 
 from enum import Flag
@@ -20,13 +20,13 @@ class Ports(Flag):
 
 
 class Page(NamedTuple):
-    """Everything about one page. No column has a default."""
+    """One row of the page table. No column has a default."""
 
-    # One that ends with a slash matches every path below it.
+    # A path that ends with a slash matches everything below it.
     path: str
-    # The HTTP method; None for all of them
+    # The HTTP method, or None to accept any
     verb: str | None
-    # An argument of `routes`, and its method
+    # "object.method", where the object is a keyword argument of `routes`
     handler: str
     ports: Ports
 

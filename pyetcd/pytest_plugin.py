@@ -1,8 +1,8 @@
-"""pytest fixtures with etcd servers. docs/testing.md shows how to use them.
+"""pytest fixtures that provide etcd servers. docs/testing.md shows how to use them.
 
-Nothing else of pyetcd is imported unless a test uses a fixture, so other suites start as fast as
-without this plugin. Fixtures are annotated with `Generator`, because editors understand no other
-type. pytest 6 can load this module, because it is also installed where no test needs etcd.
+The rest of pyetcd is imported only if a test uses a fixture, so other suites are not slowed down.
+Fixtures are annotated with `Generator`, because editors understand no other type. The module must
+load under pytest 6, because it is also installed in projects whose tests do not need etcd.
 """
 
 from __future__ import annotations
@@ -32,17 +32,17 @@ if TYPE_CHECKING:
 _FIXTURES: Final = {"etcd_server", "etcd_factory", "etcd_cluster_factory"}
 _INSTALLED_IN: Final = str(Path(__file__).parents[1])
 
-# The servers of each test, whose logs are in its report.
+# The servers that each test uses, so that their logs can be added to its report
 _servers: Final[WeakKeyDictionary[pytest.Item, list[Server]]] = WeakKeyDictionary()
-# The last test that used the fixture `etcd`, by its server.
+# For each server, the last test that used it through the `etcd` fixture
 _last_tests: Final[WeakKeyDictionary[Server, str]] = WeakKeyDictionary()
 _leak_checks: Final[dict[Server, LeakCheck]] = {}
-# The sessions in which a fixture that outlives a test has used `etcd_server`.
+# The sessions in which a fixture with a scope wider than one test has used `etcd_server`
 _with_programs: Final[WeakSet[pytest.Session]] = WeakSet()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    """Add the options that choose another server."""
+    """Add the options that select a different server."""
     group = parser.getgroup("etcd")
     group.addoption(
         "--etcd-url", metavar="URL", help="use this running server, and delete all of its keys"
@@ -56,10 +56,10 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 class _OwnModules:
-    """Finds the modules of this distribution before pytest does.
+    """An import hook that finds this distribution's modules before pytest's hook does.
 
-    pytest would rewrite the assertions of all of them, which takes seconds, because it expects
-    a distribution with a plugin to consist of helpers for tests.
+    pytest assumes that a distribution with a plugin consists of test helpers, and would spend
+    seconds rewriting the assertions in all of its modules.
     """
 
     @staticmethod
@@ -69,19 +69,19 @@ class _OwnModules:
         if name.partition(".")[0] not in ("pyetcd", "raft"):
             return None
         spec = PathFinder.find_spec(name, path, target)
-        # Projects can have tests in a folder with such a name.
+        # Ignore a project's own test folder that happens to have one of these names.
         return spec if spec and (spec.origin or "").startswith(_INSTALLED_IN) else None
 
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
-    """Import pyetcd as it is, also in the first conftest.py."""
+    """Disable assertion rewriting for pyetcd before the first conftest.py imports it."""
     sys.meta_path.insert(0, _OwnModules)
     early_config.add_cleanup(partial(sys.meta_path.remove, _OwnModules))
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Describe the mark."""
+    """Register the `etcd_faults` marker."""
     config.addinivalue_line(
         "markers", "etcd_faults(seed): delay or drop etcd's responses, and change leaders"
     )
@@ -97,7 +97,7 @@ def pytest_collection_finish(session: pytest.Session) -> None:
 def pytest_fixture_setup(
     fixturedef: pytest.FixtureDef[object], request: pytest.FixtureRequest
 ) -> None:
-    """Let fixtures reach etcd, and note those that run a program for several tests."""
+    """Let fixtures reach etcd, and record those that may run a program across several tests."""
     _allow_loopback(request.config, [fixturedef.argname, *request.fixturenames])
     if fixturedef.scope != "function" and "etcd_server" in fixturedef.argnames:
         _with_programs.add(request.session)
@@ -133,7 +133,7 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Result[pytes
 
 @contextmanager
 def _logged() -> Iterator[None]:
-    """Let pytest capture the log of servers in this process, and show it if the test fails."""
+    """Let pytest capture the logs of in-process servers, to show them if the test fails."""
     loggers = [logging.getLogger(name) for name in ("pyetcd", "raft")]
     levels = [logger.level for logger in loggers]
     for logger in loggers:
@@ -252,7 +252,7 @@ def _faults(request: pytest.FixtureRequest, etcd: Server | Cluster) -> Iterator[
 
 
 def _announce(config: pytest.Config) -> None:
-    """Show at once why a test with a real server sleeps, although pytest captures its output."""
+    """Bypass output capture to explain immediately why a test with a real server is sleeping."""
     from pyetcd.testing.other_process import OtherProcess
 
     capture = config.pluginmanager.getplugin("capturemanager")

@@ -1,7 +1,7 @@
-"""Restarts a member with `auto` within its process when its data turns out to be outdated.
+"""Restarts an `auto` member in-process when its data turns out to be outdated.
 
-The running member only marks its directory. The next start finds the mark, and lets the leader
-replace the member, exactly as it would after a restart by a supervisor.
+The running member only marks its data directory. The next start finds the mark and asks the leader
+to replace the member, exactly as it would after a restart by a supervisor.
 """
 
 import asyncio
@@ -31,8 +31,8 @@ class RepairingMember:
         on_removed: Callable[[], None],
         environment: Environment = PRODUCTION,
     ) -> None:
-        """The arguments are those of `RunningMember.start`."""
-        # None during a start.
+        """Accept the same arguments as `RunningMember.start`."""
+        # None while the member is starting
         self.member: RunningMember | None = None
         self._config = config
         self._die = die
@@ -44,24 +44,24 @@ class RepairingMember:
         self._aborting: asyncio.Task[None] | None = None
 
     async def start(self) -> None:
-        """Start the member. Raises what `RunningMember.start` raises."""
+        """Start the member. Raises the same errors as `RunningMember.start`."""
         await self._start()
         self._supervisor = asyncio.create_task(self._supervise())
 
     def applied_index(self) -> int:
-        """Return the index of the last applied entry; 0 during a start."""
+        """Return the index of the last applied entry, or 0 while the member is starting."""
         return 0 if self.member is None else self.member.server.raft_index
 
     async def wait_in_service(self) -> None:
-        """Return when another member can be stopped, as `RunningMember.is_in_service` defines."""
+        """Wait until another member may be stopped; see `RunningMember.is_in_service`."""
         while self.member is None or not self.member.is_in_service:  # noqa: ASYNC110
             await asyncio.sleep(_POLL_SECONDS)
 
     async def wait_for_disk(self) -> None:
-        """Return when the disk has answered, or while no member is using it."""
+        """Wait until the disk responds. Return early if no member is using it."""
         if self.member is None:
             return
-        # The log of a failed member never answers.
+        # The log of a failed member never responds, so also wait for a restart.
         waits = [
             asyncio.ensure_future(self.member.wait_for_disk()),
             asyncio.ensure_future(self._is_outdated.wait()),
@@ -78,12 +78,12 @@ class RepairingMember:
             await member.stop()
 
     async def abort(self) -> None:
-        """Stop at once, as `RunningMember.abort` does."""
+        """Stop immediately, as `RunningMember.abort` does."""
         if (member := await self._detach()) is not None:
             await member.abort()
 
     async def _detach(self) -> RunningMember | None:
-        """End the repairs, and return the member that is left to stop."""
+        """Stop supervising, and return the running member, if any, for the caller to stop."""
         if self._supervisor is not None:
             self._supervisor.cancel()
             await asyncio.wait([self._supervisor])
@@ -95,7 +95,7 @@ class RepairingMember:
     async def _start(self) -> None:
         while self.member is None:
             if self._is_outdated.is_set():
-                # Again, because the member only logs a failure to do so, and must not vote.
+                # Mark it again: the member only logs a failure to do so, and it must not vote.
                 raft.DiskStorage.mark_outdated(storage_of(self._config))
                 self._is_outdated.clear()
             try:
@@ -117,14 +117,14 @@ class RepairingMember:
                 self._aborting = asyncio.create_task(self.member.abort())
                 self.member = None
                 await asyncio.shield(self._aborting)
-                # The command freezes everything that a start has created, including the old keys.
+                # `cli.run` froze every object created during startup, including the old keys.
                 gc.unfreeze()
                 await self._start()
         except Exception as error:
             self._die(error)
 
     def _on_failure(self, error: BaseException) -> None:
-        """Called from any thread, but in the event loop for outdated data."""
+        """Handle a fatal error from any thread. Outdated data is always reported on the loop."""
         if self._repairs and isinstance(error, _OUTDATED):
             log.error("restarting to replace this member: %s", error)
             self._is_outdated.set()

@@ -1,15 +1,15 @@
-"""Shares out the time of a member, so that no client waits for the large requests of another one.
+"""Time-slices a member's work, so that one client's large requests do not stall the others.
 
-Long work is an iterator. It does a part of its work for each item, in about a millisecond:
+Long work is written as an iterator that does about a millisecond of work per item:
 
     def answer(pieces: Iterator[bytes], reader: Reader) -> Work:
         for piece in pieces:
             reader.send(piece)
-            yield reader  # continue when the client has taken enough of its answers
+            yield reader  # resume once the client has read enough
 
-An item is None, or the client that has to read before the work continues. The scheduler decides how
-long the time slice of each event-loop iteration is, and in which order clients get it. It tells
-clients apart by their addresses. When to give up on a client is decided in `http/outbox.py`.
+Each item is either None or a client that must read before the work continues. The scheduler sets
+the length of each event-loop iteration's time slice and the order in which clients get it. Clients
+are identified by address. `http/outbox.py` decides when to give up on a stalled client.
 
 Connections do not signal free buffer space, because one missed signal would strand work forever.
 """
@@ -23,18 +23,18 @@ from pyetcd.step_size import StepSize
 
 T = TypeVar("T")
 
-# Calls a function after some seconds
+# Schedules a function to be called after a delay in seconds
 CallLater: TypeAlias = Callable[[float, Callable[[], object]], object]
 
-# The time slice of one event-loop iteration. It is short, because a write needs several of those.
+# The time slice per event-loop iteration. It is short because each write needs several iterations.
 SLICE_SECONDS: Final = 0.002
-# One step counts as at most this long. If the process is paused meanwhile, for example with its
-# virtual machine, the rest would wait for thousands of time slices.
+# The most time that one step is charged. Otherwise, pausing the process or its virtual machine
+# mid-step would make all other work wait for thousands of time slices.
 LONGEST_SECONDS: Final = 0.1
 
-# How often the scheduler polls blocked work: the seconds between polls, and after how many of them
-# it goes on to the next row. A fast client empties its buffer within milliseconds, whereas a
-# stalled watcher can stay for days.
+# The backoff schedule for polling blocked work. Each row gives the interval in seconds and the
+# number of polls before moving to the next row. A fast client drains its buffer within
+# milliseconds, whereas a stalled watcher can stay for days.
 POLLS: Final = [(0.0, 2), (0.001, 8), (0.01, 100), (0.2, 0)]
 _POLLED_AT_ONCE: Final[StepSize] = 1000
 # A cancelled `Timer` stays in the event loop for at most this long.
@@ -46,46 +46,46 @@ class Client(Protocol):
 
     @property
     def has_left(self) -> bool:
-        """Whether the client no longer waits for the answer."""
+        """Whether the client has stopped waiting for the response."""
 
     @property
     def remote_address(self) -> str:
-        """The client's `host:port`; empty for a unix socket."""
+        """The client's `host:port`, or an empty string for a unix socket."""
 
     def crash(self, error: Exception) -> None:
-        """Report a bug that prevents the answer, and end the request."""
+        """Report an internal error, and fail the request."""
 
     def hold(self, size: int) -> bool:
         """Charge the client for memory; return False if that exceeds its budget."""
 
     def release(self, size: int) -> None:
-        """Give back what `hold` has charged."""
+        """Refund memory that was charged with `hold`."""
 
 
 class PacedClient(Protocol):
-    """The client that receives an answer in pieces."""
+    """A client that receives a response in pieces, subject to back pressure."""
 
     @property
     def has_room(self) -> bool:
-        """Whether the client has taken most of what it was sent, or has left."""
+        """Whether the client has read most of what it was sent, or has disconnected."""
 
 
 class Recipient(PacedClient, Protocol):
-    """A reader whose response can end early."""
+    """A paced client whose response can be cut short."""
 
     @property
     def is_closed(self) -> bool:
-        """Whether the response is complete, or cannot reach the client any more."""
+        """Whether the response is complete or can no longer reach the client."""
 
 
 Work: TypeAlias = Iterator[PacedClient | None]
 
-# Work with a result, for modules without a scheduler. Each `yield` ends a step of a millisecond.
+# Work that returns a result, for modules without a scheduler. It yields about once a millisecond.
 Steps: TypeAlias = Generator[None, None, T]
 
 
 class Scheduler:
-    """The work of one member that outlasts the call of a handler, served round-robin by client.
+    """Runs work that outlasts a handler call, round-robin across clients.
 
     Invariants:
       1. Work waits only while `_run_slice` is scheduled.
@@ -108,24 +108,24 @@ class Scheduler:
         """`clock` returns seconds, such as `time.perf_counter`."""
         self.call_later = call_later
         self.clock = clock
-        # Both by the address of their client
+        # Both queues are keyed by client address.
         self._calls: dict[str, deque[tuple[Callable[[Any], object], Any, Client | None]]] = {}
         self._tasks: dict[str, deque[_Task]] = {}
-        # Those whose clients have to read first, by their row in POLLS
+        # The tasks that are waiting for their clients to read, grouped by their row in POLLS
         self._blocked: list[deque[_Task]] = [deque() for _ in POLLS]
-        # The time that the work has taken, minus the time slices that have passed since
+        # The time spent on work, minus one time slice for each iteration since
         self._seconds = 0.0
         self._is_scheduled = False
         # Whether `_do` is running
         self._is_working = False
-        # Whether calls were the last to work. Then a step precedes the next calls, and otherwise
-        # they precede it, so that neither can take the time of all slices.
+        # Whether calls ran last, in which case a task step runs before the next calls. Alternating
+        # like this keeps calls and tasks from starving each other.
         self._is_step_due = False
 
     def call(self, function: Callable[[T], object], argument: T, client: Client | None) -> None:
-        """Call a function now, or in a later time slice if others have just taken long.
+        """Call a function now, or in a later time slice if the current one is used up.
 
-        This is for short work of which much can come at the same time. It precedes long work.
+        Use this for short work that can arrive in bursts. It takes priority over long work.
         """
         if self._is_working or self._calls or self._seconds >= SLICE_SECONDS:
             waiting = self._calls.setdefault(_address_of(client), deque())
@@ -137,7 +137,7 @@ class Scheduler:
                 self._schedule()
 
     def add(self, work: Work, client: Client | None = None) -> None:
-        """Do long work in later time slices; `client` is None for the member's own."""
+        """Queue long work for later time slices. `client` is None for background work."""
         self._continue(_Task(work, client))
 
     def begin(self, work: Work, client: Client | None = None) -> None:
@@ -165,7 +165,7 @@ class Scheduler:
             while self._tasks and self._seconds < SLICE_SECONDS:
                 self._do_step()
         finally:
-            # Work that fails must not keep the rest from continuing.
+            # An exception in one piece of work must not strand the rest.
             self._is_scheduled = False
             if self._calls or self._tasks or self._seconds >= SLICE_SECONDS:
                 self._schedule()
@@ -178,7 +178,7 @@ class Scheduler:
         except Exception as bug:
             if client is None:
                 raise
-            # Otherwise, the client would wait for ever.
+            # Fail the request, or the client would wait forever.
             client.crash(bug)
         finally:
             self._is_working = False
@@ -202,10 +202,10 @@ class Scheduler:
     # ----------------------------------------------------------------------------- slow clients
 
     def _wait(self, task: "_Task", row: int) -> None:
-        """Let a task continue when its client has read enough.
+        """Park a task until its client has read enough.
 
-        The scheduler polls, because clients are connected in several ways, and none of them has to
-        tell. So a change of a connection cannot leave work behind for ever.
+        Polling means that none of the transports has to signal free buffer space, so no change in a
+        connection's state can strand work forever.
         """
         task.polls = 0
         if not self._blocked[row]:
@@ -229,16 +229,16 @@ class Scheduler:
                 else:
                     queue.append(task)
         finally:
-            # A reader with a bug must not keep the others from continuing.
+            # An exception from one reader must not strand the other tasks.
             if queue:
                 self._poll_later(row)
 
 
 class Timer:
-    """A callback that is due later and can be cancelled.
+    """A cancellable delayed callback.
 
-    Clients choose delays of hours. The timer waits in short stretches, so that cancelled ones do
-    not pile up in the event loop.
+    Clients can choose delays of hours, so the timer waits in short intervals to keep cancelled
+    timers from piling up in the event loop.
     """
 
     __slots__ = ("_callback", "_scheduler", "_seconds")
@@ -250,7 +250,7 @@ class Timer:
         self._wait()
 
     def cancel(self) -> None:
-        """Forget the callback."""
+        """Cancel the timer and release its callback."""
         self._callback = None
 
     def _wait(self) -> None:
@@ -264,7 +264,7 @@ class Timer:
         if self._seconds > 0:
             self._wait()
         else:
-            # Thousands can be due at the same time.
+            # Go through the scheduler, because thousands of timers can be due at once.
             self._scheduler.call(_fire, self, None)
 
     def fire(self) -> None:
@@ -279,18 +279,18 @@ def _fire(timer: Timer) -> None:
 
 
 class _Task:
-    """Long work that is not complete."""
+    """Long-running work that has not finished yet."""
 
     __slots__ = ("address", "client", "polls", "reader", "work")
 
     def __init__(self, work: Work, client: Client | None) -> None:
         self.work = work
         self.client = client
-        # Kept, because a client that has left has none
+        # Saved here because a disconnected client no longer has an address
         self.address = _address_of(client)
         # The client that has to read before the next step
         self.reader: PacedClient | None = None
-        # How often the scheduler has polled it at the current interval
+        # How many times the task has been polled at the current interval
         self.polls = 0
 
 
@@ -299,7 +299,7 @@ def _address_of(client: Client | None) -> str:
 
 
 def _next_of(queues: dict[str, deque[T]]) -> T:
-    """Take the next item of the next client, whose other items then wait behind all clients."""
+    """Pop the next client's first item, and move that client to the back of the queue."""
     address = next(iter(queues))
     items = queues.pop(address)
     item = items.popleft()
@@ -314,9 +314,9 @@ def in_pieces(
     send: Callable[[T], object],
     done: Callable[[], object],
 ) -> Work:
-    """Send an answer as fast as its client reads. None stands for a step without a piece.
+    """Send a response as fast as the client reads it. A piece of None just ends a step.
 
-    Calls `done` at the end, and also if the client has left.
+    Calls `done` when finished, even if the client has disconnected.
     """
     for piece in pieces:
         if reader.is_closed:
@@ -325,12 +325,12 @@ def in_pieces(
             send(piece)
         yield reader
         if reader.is_closed:
-            break  # What the next piece needs may have been released.
+            break  # The data for the next piece may already have been released.
     done()
 
 
 def finish(steps: Steps[T]) -> T:
-    """Take all steps at once, and return the result."""
+    """Run all steps synchronously and return the result."""
     while True:
         try:
             next(steps)

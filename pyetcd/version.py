@@ -16,17 +16,17 @@ PREVIOUS_COMMAND_VERSION: Final = 3
 # "etcdserver" at `/version`.
 ETCD_VERSION: Final = "3.6.14"
 
-# "etcdcluster" at `/version`, after the leader has set the cluster version. etcd stores it without
-# the patch level.
+# "etcdcluster" at `/version` once the leader has set the cluster version. etcd always stores it
+# with a patch level of 0.
 CLUSTER_VERSION: Final = "3.6.0"
 
-# "etcdcluster" at `/version` before that.
+# "etcdcluster" at `/version` until the cluster version is set.
 UNDECIDED_CLUSTER_VERSION: Final = "not_decided"
 
-# Compiled modules lie beside their sources, where Python prefers them.
+# Compiled modules are installed next to their sources, and Python imports them in preference.
 IS_COMPILED: Final = not errors.__file__.endswith((".py", ".pyc"))
 
 
 def major_minor(version: str) -> str:
-    """Return "3.6" for "3.6.0", as log lines show it."""
+    """Shorten a version for log lines, for example "3.6.0" to "3.6"."""
     return ".".join(version.split(".")[:2])

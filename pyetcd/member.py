@@ -214,7 +214,7 @@ class RunningMember:
         count = len(recovered.entries)
         size = sum(len(entry.data) for entry in recovered.entries)
         if count >= MANY_ENTRIES or size >= MANY_BYTES:
-            log.info("applying %d entries of the log with %d MiB", count, size // 1024**2)
+            log.info("replaying %d log entries (%d MiB)", count, size // 1024**2)
 
     @classmethod
     async def start(

@@ -45,7 +45,7 @@ class EventTrimming:
         if (version := server.cluster.version) is None:
             return
         self._log.warning(
-            "dropping events of the v2 API early, because they take %d MiB and"
+            "dropping v2 events early, because they take %d MiB and"
             " --quota-backend-bytes allows %d MiB",
             events.size >> 20,
             limit >> 20,

@@ -388,11 +388,11 @@ async def test_restarted_member_logs_how_much_it_has_to_apply(
     for number in range(5):
         assert (await world.ask("PUT", f"/v2/keys/{number}", f"value={'v' * 2**20}"))[0] == 201
     await member.stop()
-    assert "applying" not in caplog.text
+    assert "replaying" not in caplog.text
     caplog.clear()
     member = await world.start()
     await member.stop()
-    before, line, after = re.split(r"(applying \d+ entries of the log with 5 MiB)", caplog.text)
+    before, line, after = re.split(r"(replaying \d+ log entries \(5 MiB\))", caplog.text)
     assert line
     assert "set the initial cluster version" not in before
     assert "set the initial cluster version" in after

@@ -82,7 +82,7 @@ _NOTICES: Final[Mapping[type[Command], str]] = {
     AddUser: "auth: added user %r",
     DeleteUser: "auth: deleted user %r",
     ChangePassword: "auth: changed the password of user %r",
-    GrantRole: "auth: granted to user %r the role %r",
+    GrantRole: "auth: granted user %r the role %r",
     RevokeRole: "auth: revoked from user %r the role %r",
     AddRole: "auth: added role %r",
     DeleteRole: "auth: deleted role %r",

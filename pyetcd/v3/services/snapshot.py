@@ -64,7 +64,7 @@ class SnapshotService(WaitingService):
         if self.guard.auth.enabled or not self.server.applier.states[0].auth_revision:
             return True
         log.warning(
-            "the snapshot for %s has no data of the v2 API, because only that API has a"
+            "the snapshot for %s omits the v2 data, because only the v2 API requires a"
             " password: save it with pyetcdctl --user root, or enable authentication in both",
             call.remote_address,
         )

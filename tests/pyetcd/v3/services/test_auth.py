@@ -675,6 +675,6 @@ def test_log_names_changes_without_passwords(caplog):
     request = AuthUserChangePasswordRequest("alice", "topsecret")
     assert world.client.ask("Auth.UserChangePassword", request, token=world.root).header
     lines = [record.message for record in caplog.records if record.message.startswith("auth: ")]
-    assert lines[:2] == ["auth: added user 'root'", "auth: granted to user 'root' the role 'root'"]
+    assert lines[:2] == ["auth: added user 'root'", "auth: granted user 'root' the role 'root'"]
     assert lines[-1] == "auth: changed the password of user 'alice'"
     assert not any("hash" in line or "topsecret" in line for line in lines)

@@ -175,7 +175,7 @@ class Replacements:
 
     def _on_changed(self, result: Result) -> None:
         if result is not None:
-            log.warning("member %x cannot replace a lost one yet: %s", self._adding, result)
+            log.warning("member %x cannot replace a lost member yet: %s", self._adding, result)
             self._problem = str(result)
             self._server.call_later(RETRY_SECONDS, self._forget_problem)
         self._adding = 0
@@ -204,5 +204,5 @@ class OwnVote:
         if isinstance(result, LearnerNotReady):
             server.call_later(VOTE_SECONDS, self.ask)
         else:
-            log.warning("member %x has no vote yet: %s", server.member_id, result)
+            log.warning("member %x cannot be promoted yet: %s", server.member_id, result)
             server.call_later(RETRY_SECONDS, self.ask)

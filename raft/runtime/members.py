@@ -203,7 +203,7 @@ class Members:
             change = Change(ADD_VOTER if is_voter else ADD_LEARNER, server_id)
             await self._change(change, {server_id: url}, None)
         except RaftError as error:
-            log.info("the URL %s of server %d is not stored yet: %s", url, server_id, error)
+            log.info("cannot record the URL %s of server %d yet: %s", url, server_id, error)
 
     async def remove(self, server_id: int, timeout: float | None) -> None:
         """See `Server.remove_server`."""

@@ -33,7 +33,7 @@ class PeerEvents:
 
     def on_rejected(self, peer_id: int, error: PeerRejected) -> None:
         own = show_id(self.node.core.server_id)
-        log.error("server %s is refused by server %s: %s", own, show_id(peer_id), error)
+        log.error("server %s was rejected by server %s: %s", own, show_id(peer_id), error)
 
     def on_snapshot_sent(self, peer_id: int, *, delivered: bool) -> None:
         self.node.report_snapshot(peer_id, delivered)

@@ -388,9 +388,7 @@ class Run:
             self._releases.remember(hello.sender, release)
         known = self.state.urls.get(hello.sender)
         if known is not None and hello.peer_urls and hello.peer_urls != (known,):
-            log.info(
-                "server %d was at %s, and is now at %s", hello.sender, known, hello.peer_urls[0]
-            )
+            log.info("server %d has moved from %s to %s", hello.sender, known, hello.peer_urls[0])
             self._moved[hello.sender] = hello.peer_urls[0]
             self._on_members()
             self._store_moved()

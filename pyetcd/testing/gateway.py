@@ -37,7 +37,7 @@ def _send(method: str, url: str, body: bytes = b"", token: str = "") -> Any:
     try:
         answer, _ = complete(transport.exchange(url, url, request, headers, None))
     except NoAnswer as error:
-        raise OSError(error.attempt.reason) from error
+        raise ConnectionError(error.attempt.reason) from error
     finally:
         transport.abort()
     if answer.status // 100 == 2:

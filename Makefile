@@ -27,6 +27,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: setup check lint fix test test-slow test-slow-cluster test-slow-docs test-slow-pyetcd test-slow-others
 .PHONY: test-pure test-wheel test-conda seaweedfs wheel release golden sim sim-pyetcd sim-ci soak faults
+.PHONY: long-run
 .PHONY: mutants mutation-test bench run start kill docs site site-serve messages ci clean
 
 # `make run COMPILED=1` runs the compiled wheel, and `make run` the sources, even if .venv holds a copy.
@@ -160,6 +161,11 @@ soak: $(TOOLS)
 faults: $(if $(SMALL_STEPS),$(TOOLS),$(WHEEL))
 	$(if $(SMALL_STEPS),$(BIN)/python,$(INSTALLED)) -m scripts.soak \
 		--seconds $(or $(SECONDS),600) $(if $(SMALL_STEPS),--small-steps)
+
+# An hour of Kubernetes-like load with a fault every minute; needs root. See tests/faults.md.
+long-run: $(WHEEL)
+	build/wheel/bin/python $(PIP) 'pyetcd-server[bench]'
+	$(INSTALLED) -m scripts.long_run --rounds $(or $(MINUTES),60)
 
 # Injects known bugs, one at a time, and fails if the simulations or `raft.lab check` miss one.
 mutants: $(TOOLS)

@@ -77,12 +77,17 @@ class GrpcChannel:
         metadata: Metadata,
         port: int = PORT,
         options: Sequence[tuple[str, int]] = OPTIONS,
+        tls: grpc.ChannelCredentials | None = None,
     ) -> None:
         """All requests have the `metadata`, which can change."""
         self._clock = clock
         self._metadata = metadata
         self._address = host, port
-        self._channel = grpc.aio.insecure_channel(f"{host}:{port}", options)
+        self._tls = tls
+        if tls is None:
+            self._channel = grpc.aio.insecure_channel(f"{host}:{port}", options)
+        else:
+            self._channel = grpc.aio.secure_channel(f"{host}:{port}", tls, options)
         self._requests: set[asyncio.Task[None]] = set()
 
     async def call(
@@ -180,7 +185,7 @@ class GrpcChannel:
     def reconnect(self) -> "GrpcChannel":
         """Return a channel to this member with a connection of its own."""
         host, port = self._address
-        return GrpcChannel(self._clock, host, self._metadata, port, [*OPTIONS, ALONE])
+        return GrpcChannel(self._clock, host, self._metadata, port, [*OPTIONS, ALONE], self._tls)
 
     async def finish(self) -> None:
         """Wait for the responses to all requests."""
@@ -207,10 +212,15 @@ class Channels:
     """Channels to all members, also to those that are down."""
 
     def __init__(
-        self, clock: Clock, hosts: list[str], rng: random.Random, port: int = PORT
+        self,
+        clock: Clock,
+        hosts: list[str],
+        rng: random.Random,
+        port: int = PORT,
+        tls: grpc.ChannelCredentials | None = None,
     ) -> None:
         self._metadata: Metadata = []
-        self.all = [GrpcChannel(clock, host, self._metadata, port) for host in hosts]
+        self.all = [GrpcChannel(clock, host, self._metadata, port, tls=tls) for host in hosts]
         self._random = rng
 
     async def log_in(self) -> None:
@@ -222,12 +232,12 @@ class Channels:
         """Return a channel to a random member."""
         return self._random.choice(self.all)
 
-    async def retry(self, name: str, request: Message) -> Any:
+    async def retry(self, name: str, request: Message, channel: GrpcChannel | None = None) -> Any:
         """Retry a request until there is a response. It may be applied twice. Raises Unhealthy."""
         deadline = time.monotonic() + RECOVERY_SECONDS
         while True:
             try:
-                return await self.choose().call(name, request)
+                return await (channel or self.choose()).call(name, request)
             except V3Error as error:
                 if time.monotonic() > deadline:
                     raise Unhealthy(f"{name} fails: {error}") from None

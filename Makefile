@@ -16,6 +16,7 @@ COMPILED_RUNTIME := build/wheel/runtime.stamp
 WHEEL := build/wheel/installed.stamp
 CONDA := build/conda/installed.stamp
 SEAWEEDFS := build/seaweedfs/installed.stamp
+KUBERNETES := build/kubernetes/installed.stamp
 # PYTHONSAFEPATH, because otherwise the packages in the current directory hide the installed ones.
 INSTALLED := PYTHONSAFEPATH=1 build/wheel/bin/python
 CRASHES := tests/cluster/test_crash.py
@@ -27,7 +28,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: setup check lint fix test test-slow test-slow-cluster test-slow-docs test-slow-pyetcd test-slow-others
 .PHONY: test-pure test-wheel test-conda seaweedfs wheel release golden sim sim-pyetcd sim-ci soak faults
-.PHONY: long-run
+.PHONY: long-run test-kubernetes
 .PHONY: mutants mutation-test bench run start kill docs site site-serve messages ci clean
 
 # `make run COMPILED=1` runs the compiled wheel, and `make run` the sources, even if .venv holds a copy.
@@ -167,6 +168,10 @@ long-run: $(WHEEL)
 	build/wheel/bin/python $(PIP) 'pyetcd-server[bench]'
 	$(INSTALLED) -m scripts.long_run --rounds $(or $(MINUTES),60)
 
+# A kubeadm control plane with simulated nodes; needs root. See tests/faults.md.
+test-kubernetes: $(TOOLS) $(KUBERNETES)
+	$(BIN)/python -m scripts.kubernetes
+
 # Injects known bugs, one at a time, and fails if the simulations or `raft.lab check` miss one.
 mutants: $(TOOLS)
 	$(BIN)/python -m tests.mutants
@@ -256,6 +261,11 @@ $(COMPILED_RUNTIME): pyproject.toml setup.py $(shell find raft pyetcd -name '*.p
 		| tee build/wheel/pip.log | grep --line-buffered -o 'compiling pyetcd: .*' || true
 	@test -x build/wheel/bin/pyetcd || { tail -n 40 build/wheel/pip.log; exit 1; }
 	@touch $@
+
+$(KUBERNETES):
+	micromamba create --quiet --yes --prefix $(CURDIR)/build/kubernetes --channel conda-forge \
+		kubernetes-server=1.34.3 kubernetes-client=1.34.3
+	touch $@
 
 # The checkout comes last on the path: `tests` and `scripts` are found there, raft and pyetcd are not.
 $(WHEEL): $(COMPILED_RUNTIME)

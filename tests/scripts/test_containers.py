@@ -11,7 +11,9 @@ from pyetcd.config import parse
 from tests.docs.page import blocks
 
 PAGE = (Path(__file__).parents[2] / "docs" / "containers.md").read_text()
-COMPOSE, KUBERNETES = (block.text for block in blocks(PAGE) if block.language == "yaml")
+COMPOSE, KUBERNETES, _KUBEADM_PATCH = (
+    block.text for block in blocks(PAGE) if block.language == "yaml"
+)
 
 
 def members_of_compose():

@@ -1,14 +1,14 @@
-"""Decides how a member starts, and with which identity: restart, new cluster, or joining one.
+"""Decides how a member starts (restart, new cluster or join) and under which identity.
 
-`open_log` is the entry point. It lets `plan` decide, which writes nothing, so a start that the
-flags do not permit has no effect.
+The entry point is `open_log`. It leaves the decision to `plan`, which writes nothing, so a start
+with invalid flags has no side effects.
 
 - `new_cluster.py` and `joining.py` check the flags of a first start against the running members.
-- `auto.py` starts a member that may have lost its data. `founding.py` decides on a new cluster for
-  it, and `set_aside.py` moves unusable files away.
-- `succession.py` finds out that another member or cluster holds the place of a running member.
-- `discovery.py` and `srv.py` find members that no flag lists.
-- `identity.py` has the IDs and names that a member stores in its log.
+- `auto.py` starts a member that may have lost its data. `founding.py` decides whether it may
+  bootstrap a new cluster, and `set_aside.py` moves unusable files out of the way.
+- `succession.py` detects that another member or cluster has superseded a running member.
+- `discovery.py` and `srv.py` discover members that are not listed in the flags.
+- `identity.py` defines the IDs and names that a member stores in its log.
 - `force_new_cluster.py` removes all other members from a log.
 
 This package relies on the flags (`pyetcd.config`) and the member list (`pyetcd.server.membership`).

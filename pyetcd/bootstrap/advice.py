@@ -1,4 +1,4 @@
-"""What to type when the flags of a first start contradict a running cluster."""
+"""Advice for the operator when the flags of a first start conflict with a running cluster."""
 
 from typing import Final
 
@@ -26,7 +26,7 @@ def already_bootstrapped(entry: Member, config: Config, remote: RemoteCluster) -
 def how_to_join(config: Config, own_urls: Urls, remote: RemoteCluster) -> str:
     """Return the flags, or the command, with which this member joins a running cluster.
 
-    `own_urls` are its peer URLs in `-initial-cluster`.
+    `own_urls` are its peer URLs in `--initial-cluster`.
     """
     members = remote.members
     for entry in members:
@@ -81,6 +81,6 @@ def _flags(config: Config, own_urls: Urls, remote: RemoteCluster) -> str:
 
 
 def _command(remote: RemoteCluster, besides: int = 0) -> str:
-    """Return the beginning of a command that changes the members, sent to another one."""
+    """Return the prefix of a `pyetcdctl member` command aimed at a member other than `besides`."""
     urls = [url for it in remote.members if it.id != besides for url in it.client_urls]
     return f"pyetcdctl --endpoints={urls[0] if urls else 'CLIENT_URL'} member"

@@ -1,15 +1,15 @@
-"""The start of a member without usable data, with `--initial-cluster-state auto`.
+"""Starts a member that has no usable data, under `--initial-cluster-state=auto`.
 
-The member looks for its cluster until it has an identity. There are three cases:
+The member polls its peers until it obtains an identity. There are three cases:
 
-- **The cluster has a member with its URLs.** That was this member, before it lost its data. The
-  leader replaces it by this one, see `pyetcd/server/replacement.py`.
-- **`pyetcdctl member add` has added it**, and it starts for the first time. Then it joins.
-- **No member of `-initial-cluster` has any data, and all of them run.** Then they bootstrap a
-  cluster, see `founding.py`.
+- **The cluster lists a member with the same URLs.** That entry was this member before it lost its
+  data. The leader replaces it; see `pyetcd/server/replacement.py`.
+- **It was added with `pyetcdctl member add`** and is starting for the first time, so it joins.
+- **All members of `--initial-cluster` are running and none has data.** They bootstrap a new
+  cluster; see `founding.py`.
 
-The member draws a random ID, which no member before it has used. So nobody takes it for its old
-self, which may have given votes and acknowledged writes that this one does not know.
+The member generates a fresh random ID. It must not be mistaken for its previous incarnation, which
+may have cast votes and acknowledged writes that are now forgotten.
 """
 
 import asyncio
@@ -42,15 +42,15 @@ from raft.transport.handshake import Hello
 
 log = logging.getLogger(__name__)
 
-# The limit on each step of a request. It doubles while requests time out and no cluster is found.
+# Timeout for each step of a request. It doubles while requests time out and no cluster is found.
 LOOK_SECONDS: Final = 1.0
 LONGEST_LOOK_SECONDS: Final = 8.0
-# The pause between two looks grows, because a member can wait for days.
+# The polling interval backs off, because a member may wait for days.
 PAUSE_SECONDS: Final = 0.1
 LAST_PAUSE_SECONDS: Final = 1.0
-# What this member waits for is logged after this time, because most reasons pass at once.
+# Delay before the reason for waiting is logged, since most reasons are transient.
 PATIENCE_SECONDS: Final = 1.0
-# How often the log repeats what this member waits for.
+# How often the reason for waiting is logged again.
 REMIND_SECONDS: Final = 30.0
 # The leader notices within this time that the connection to a lost machine has broken.
 BREAK_SECONDS: Final = 10.0
@@ -64,11 +64,12 @@ async def find_identity(
     hooks: Hooks,
     unusable: Exception | None = None,
 ) -> Identity:
-    """Wait for the cluster of a member without usable data, and return its identity there.
+    """Wait until a member without usable data finds its cluster, and return its identity.
 
-    `flags` is the cluster of `--initial-cluster`, whose IDs depend on nothing else, and `member` is
-    this member in it. `unusable` says what is wrong with the data in its directory, and is raised
-    if there is no other member. Raises BootstrapError if the flags contradict the cluster.
+    `flags` is the cluster described by `--initial-cluster`, with IDs derived from the flags alone,
+    and `member` is this member's entry in it. `unusable` describes what is wrong with the existing
+    data, and is raised if there are no other members. Raises BootstrapError if the flags conflict
+    with the running cluster.
     """
     saved = saved_id(config)
     waiting = Waiting(member._replace(id=saved or draw_id(config, hooks.random)), flags.id)
@@ -91,7 +92,7 @@ class AutoStart:
         *,
         is_id_saved: bool,
     ) -> None:
-        """See `find_identity`. `is_id_saved` tells whether an earlier process drew the ID."""
+        """See `find_identity`. `is_id_saved` is true if an earlier process generated the ID."""
         self._config = config
         self._flags = flags
         self._network = network
@@ -104,7 +105,7 @@ class AutoStart:
         self._look_seconds = probe_seconds(config, LOOK_SECONDS)
         self._loop = asyncio.get_running_loop()
         self._began = self._loop.time()
-        # Since when the leader says that the old member runs; None if it does not.
+        # When the leader first reported that the old member is still running, or None.
         self._refused_since: float | None = None
 
     @property
@@ -132,7 +133,7 @@ class AutoStart:
         return found
 
     async def _look(self) -> Identity | str:
-        """Return the identity, or what is missing."""
+        """Poll the peers once, and return the identity or the reason to keep waiting."""
         urls = {url for member in self._flags.in_order() for url in member.peer_urls}
         urls |= {url for dialer in self._waiting.dialers for url in dialer.peer_urls}
         urls -= {*self._own.peer_urls}
@@ -146,7 +147,7 @@ class AutoStart:
             if is_alone and self._unusable is not None:
                 raise self._unusable
             if all(isinstance(it, WithoutData) for it in findings):
-                self._may_have_run = False  # No member is left that could have counted on it.
+                self._may_have_run = False  # No remaining member can depend on this ID.
             return await self._founding.advance(findings)
         self._founding.withdraw()
         ids = sorted({it.cluster_id for it in clusters})
@@ -161,10 +162,10 @@ class AutoStart:
         return await self._succeed(clusters, findings)
 
     def _claim_own_entry(self, remote: RemoteCluster, findings: list[Finding]) -> Identity | str:
-        """Join with an ID that the cluster lists, unless that ID may have voted already.
+        """Join under an ID that the cluster lists, unless that ID may already have voted.
 
-        A saved ID can come from an old copy of the directory. It is safe only while the cluster has
-        not begun to work, which any single member could be the only one to know.
+        A saved ID may come from an old copy of the directory. It is only safe to use if the cluster
+        has never had a quorum, and every member must confirm that, since only one of them may know.
         """
         if self._may_have_run:
             clusters = [it for it in findings if isinstance(it, RemoteCluster)]
@@ -179,7 +180,7 @@ class AutoStart:
         return self._join(remote, self._own.id)
 
     def _draw_again(self) -> str:
-        """Give up the current ID, and return the reason to look again."""
+        """Replace the current ID with a new one, and return the reason for polling again."""
         used = self._own.id
         self._waiting.member = self._own._replace(id=draw_id(self._config, self._random))
         self._may_have_run = False
@@ -188,18 +189,19 @@ class AutoStart:
     async def _succeed(
         self, clusters: list[RemoteCluster], findings: list[Finding]
     ) -> Identity | str:
-        """Take the place of the member that the cluster lists at the URLs of this one.
+        """Replace the member that the cluster lists at this member's URLs.
 
-        Any list can be stale, and only the leader's counts, so each member is asked about its own.
+        Any member list may be stale and only the leader's is authoritative, so each member is asked
+        about the entry in its own list.
         """
         config = self._config
         entries = {it: old for it in clusters if (old := await self._find_old(it)) is not None}
         places = {it: old for it, old in entries.items() if old.name in ("", config.name)}
-        # An ID from `pyetcdctl member add`, which no list shows to have been used or replaced
+        # The ID came from `pyetcdctl member add`, and no list shows it as used or replaced.
         is_unused = len({*entries.values()}) == 1 and not any(it.name for it in entries.values())
         if is_unused and all(_is_second_voter(old, it) for it, old in places.items()):
-            # Nothing is committed without it, so it cannot have voted for anybody but the first
-            # voter, which has all entries.
+            # Nothing can be committed without this member, so it can only have voted for the first
+            # voter, which has every entry.
             remote, old = places.popitem()
             return self._join(remote, old.id)
         answers = await self._ask_for(places, {it.url for it in clusters})
@@ -210,7 +212,7 @@ class AutoStart:
                 self._refuse(answer.removeprefix(REFUSED))
                 return answer.removeprefix(REFUSED)
         self._refused_since = None
-        # The most common list explains why no leader has accepted.
+        # Use the most common member list to explain why no leader accepted the request.
         counts = Counter(it.members for it in clusters)
         remote = max(clusters, key=lambda it: counts[it.members])
         if remote not in entries:
@@ -227,18 +229,18 @@ class AutoStart:
             return f"no member of cluster {remote.cluster_id:x} is responding"
         reasons = [it.removeprefix(LATER) for it in answers if it.startswith(LATER)]
         if len(reasons) == len(answers):
-            # Followers only say that another member leads.
+            # Prefer the leader's reason; followers only report that they are not the leader.
             return max(reasons, key=len)
-        # Earlier releases do not know the question, and answer something else.
+        # Earlier releases don't understand this request and send an unrelated response.
         if is_unused:
-            return self._join(remote, old.id)  # as with -initial-cluster-state existing
+            return self._join(remote, old.id)  # as with --initial-cluster-state=existing
         return (
             f"some members run an earlier release of pyetcd, which cannot replace {old.id:x};"
             f" upgrade them, or {how_to_replace(old, config, remote)}"
         )
 
     async def _check_is_own(self, entry: Member) -> None:
-        """Raise BootstrapError if another member has the ID of this one."""
+        """Raise BootstrapError if another member has the same ID as this one."""
         if not await same_urls(entry.peer_urls, self._own.peer_urls, self._network):
             raise BootstrapError(
                 f"the member at {','.join(entry.peer_urls)} also has the ID {entry.id:x}; each"
@@ -246,14 +248,14 @@ class AutoStart:
             )
 
     async def _find_old(self, remote: RemoteCluster) -> Member | None:
-        """Return the member with the URLs of this one."""
+        """Return the listed member that has this member's peer URLs, if any."""
         for entry in remote.members:
             if await same_urls(entry.peer_urls, self._own.peer_urls, self._network):
                 return entry
         return None
 
     def _describe_stranger(self, remote: RemoteCluster) -> str:
-        """Return how a member becomes one of this cluster, which does not know its URLs."""
+        """Explain how to join a cluster that does not list this member's URLs."""
         own, urls = self._config.name, ",".join(self._own.peer_urls)
         for member in remote.members:
             if member.name == own:
@@ -266,9 +268,9 @@ class AutoStart:
         return f"cluster {remote.cluster_id:x} has no member at {urls}; {advice}"
 
     async def _ask_for(self, places: dict[RemoteCluster, Member], responded: set[str]) -> list[str]:
-        """Ask for the old member's place in each list, and return the answers.
+        """Request the replacement of the old member in each list, and return the responses.
 
-        `responded` are the URLs that have sent a list. The others are asked about every list.
+        `responded` holds the URLs that sent a member list. The others are asked about every list.
         """
         questions = dict.fromkeys(
             (remote.cluster_id, member.id, url, old.id)
@@ -281,7 +283,7 @@ class AutoStart:
         return [it for it in answers if it is not None]
 
     async def _ask(self, cluster: int, recipient: int, url: str, old_id: int) -> str | None:
-        """Return a member's answer to the request to replace `old_id`, or None."""
+        """Ask a member to replace `old_id`, and return its response, or None on failure."""
         is_reached = any(it.expected_id == old_id for it in self._waiting.dialers)
         token_hash = hash_token(self._config.initial_cluster_token)
         text = ReplaceRequest(old_id, COMMAND_VERSION, is_reached, token_hash).encode()
@@ -290,7 +292,7 @@ class AutoStart:
         try:
             return await self._network.ask(url, hello)
         except MemberRemoved:
-            if own.id == self._own.id:  # Several members can say so at once.
+            if own.id == self._own.id:  # Several members may report this concurrently.
                 self._draw_again()
             return None
         except (OSError, PeerRejected) as error:
@@ -298,9 +300,9 @@ class AutoStart:
             return None
 
     def _refuse(self, reason: str) -> None:
-        """Raise BootstrapError if the old member really runs.
+        """Raise BootstrapError if the old member really is still running.
 
-        The leader needs some seconds to notice that a machine has lost its power.
+        It takes the leader a few seconds to notice that a machine has lost power.
         """
         now = self._loop.time()
         if self._refused_since is None:
@@ -309,7 +311,7 @@ class AutoStart:
             raise BootstrapError(reason)
 
     def _describe_lost(self, old: Member, remote: RemoteCluster, findings: list[Finding]) -> str:
-        """Return what to do if a majority of the voters has lost its data; otherwise ""."""
+        """Return recovery advice if too many voters have lost their data for a quorum, or ""."""
         empty = {it.url for it in findings if isinstance(it, WithoutData)}
         voters = [it for it in remote.members if not it.is_learner]
         lost = [it for it in voters if it.id == old.id or not empty.isdisjoint(it.peer_urls)]
@@ -324,12 +326,12 @@ class AutoStart:
         )
 
     def _join(self, remote: RemoteCluster, own_id: int) -> Identity:
-        """Return the identity of a member that the cluster knows."""
+        """Return the identity for joining the cluster under an ID that it already lists."""
         members = sorted(
             it._replace(name=self._config.name) if it.id == own_id else it for it in remote.members
         )
-        # As long as nobody has published its URLs, the members are those at the beginning. Then
-        # each of them can write the first entries by itself, and needs no other for that.
+        # Until a member publishes its client URLs, the membership is still the initial one, so each
+        # member can write the first log entries without contacting the others.
         is_founder = (
             own_id == self._own.id
             and not any(it.client_urls or it.is_learner for it in members)

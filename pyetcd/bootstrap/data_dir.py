@@ -1,7 +1,7 @@
-"""Finds out how a data directory was used before.
+"""Determines how a data directory was previously used.
 
-As in etcd, a restarted process keeps its role, even if its flags now say something else. To turn a
-proxy into a member, remove the directory `proxy` from its data directory.
+As in etcd, a restarted process keeps its role even if its flags have changed. To turn a proxy into
+a member, remove the `proxy` subdirectory from its data directory.
 """
 
 import os
@@ -20,7 +20,7 @@ UNFINISHED: Final = ".unfinished"
 CONVERTED: Final = ".converted"
 # Name of the directory with the unusable files of earlier members, see `set_aside.py`
 SET_ASIDE: Final = "set-aside"
-# The first bytes of the log files of that release
+# The magic bytes at the start of a pyetcd 0.1 log file
 _OLD_LOG: Final = b"raftwal\1"
 
 
@@ -48,22 +48,22 @@ def used_as(data_dir: Path) -> Use:
 
 
 def needs_conversion(storage: StorageConfig) -> bool:
-    """Tell whether a log is from pyetcd 0.1, or a crash has interrupted its conversion."""
+    """Return whether a log is from pyetcd 0.1, or its conversion was interrupted by a crash."""
     return (storage.directory / CONVERTED).exists() or any(
         first_bytes(path) == _OLD_LOG for path in storage.wal_path.glob("*.wal")
     )
 
 
 def first_bytes(path: Path) -> bytes:
-    """Return the bytes that tell the format of a log file or snapshot."""
+    """Return the magic bytes that identify the format of a log file or snapshot."""
     with path.open("rb") as file:
         return file.read(len(_OLD_LOG))
 
 
 def flush(directory: Path) -> None:
-    """Make the names in a directory durable. Raises OSError."""
+    """Fsync a directory to make its entries durable. Raises OSError."""
     if sys.platform == "win32":
-        return  # There, programs cannot flush a directory.
+        return  # Windows cannot fsync a directory.
     descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         os.fsync(descriptor)
@@ -72,16 +72,16 @@ def flush(directory: Path) -> None:
 
 
 def find_other_log(config: Config) -> str:
-    """Return a warning if a member without a log may have run before, with other directories.
+    """Return a warning if a member without a log may have run before in another directory.
 
-    Such a member would start without its data. Raises BootstrapError if that is certain, and if a
-    restore was interrupted, unless the member restores automatically: then it starts over.
+    Such a member would start without its data. Raises BootstrapError if that is certain. An
+    interrupted restore also raises it, unless the member restores automatically and can start over.
     """
     restores = config.initial_cluster_state == AUTO and config.if_backups_exist == "restore"
     for directory in filter(None, (config.data_dir, config.dedicated_wal_dir)):
         if (directory / UNFINISHED).exists():
             if restores and config.backups is not None:
-                import shutil  # Imported here, so that a member starts faster.
+                import shutil  # Imported lazily to speed up startup.
 
                 shutil.rmtree(directory / UNFINISHED)
                 continue
@@ -91,7 +91,7 @@ def find_other_log(config: Config) -> str:
             )
     below = config.data_dir / f"{config.name}.etcd"
     if (below / "member").is_dir() and not config.member_dir.exists():
-        # Release 1.0.0 has restored members into such a subdirectory.
+        # Release 1.0.0 restored members into a subdirectory like this.
         raise BootstrapError(
             f"{config.data_dir} contains no member data, but {below} does; set --data-dir {below}"
         )

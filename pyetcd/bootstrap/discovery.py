@@ -1,11 +1,11 @@
 """Finds the other members of a new cluster through a discovery token.
 
-A token is a directory in an etcd v2 store. It contains `_config/size` and one key for each
-registered member: the ID, with the value `NAME=URL,NAME=URL`. The first `size` keys by creation are
-the members of the cluster. Later ones get ClusterFull.
+A token is a directory in an etcd v2 store. It contains `_config/size` and one key per registered
+member, named after its ID, with the value `NAME=URL,NAME=URL`. The first `size` members to register
+form the cluster; later ones get ClusterFull.
 
-A member that crashes can repeat every step, because it finds its own registration. While the
-service does not answer, the member retries with growing pauses.
+Every step is safe to repeat after a crash, because a member recognizes its own registration. While
+the service is unavailable, the member retries with exponential backoff.
 """
 
 import asyncio
@@ -36,13 +36,13 @@ log = logging.getLogger(__name__)
 
 # Time limit for all requests except watches.
 REQUEST_SECONDS: Final = 10.0
-# Each watch ends after this time, because a broken connection may never report an error.
+# Watches time out, because a broken connection may never report an error.
 WATCH_SECONDS: Final = 60.0
 FIRST_RETRY_SECONDS: Final = 1.0
 MAX_RETRY_SECONDS: Final = 30.0
-# Between two reads of the list if the watch in between returned at once.
+# Delay before listing the members again after a watch that returned immediately.
 PAUSE_SECONDS: Final = 0.5
-# The list has about a hundred bytes for each member.
+# The member list takes about a hundred bytes per member.
 MAX_BODY_BYTES: Final = 4 << 20
 
 _KEY_NOT_FOUND: Final = 100
@@ -52,10 +52,10 @@ _CONFIG: Final = "_config"
 
 @dataclass(frozen=True, slots=True)
 class Reply:
-    """An answer of the discovery service."""
+    """A response from the discovery service."""
 
     status: int
-    # The header X-Etcd-Index; 0 if it is missing.
+    # The X-Etcd-Index header, or 0 if it is missing.
     index: int
     body: bytes
 
@@ -67,7 +67,7 @@ Sleep: TypeAlias = Callable[[float], Awaitable[None]]
 
 @dataclass(frozen=True, slots=True)
 class Registration:
-    """One key below the token."""
+    """A member's key in the token's directory."""
 
     created_index: int
     # The hexadecimal ID, as in the key.
@@ -78,12 +78,12 @@ class Registration:
 
 @dataclass(frozen=True, slots=True)
 class Listing:
-    """The content of the token at one moment."""
+    """The contents of the token's directory at one point in time."""
 
     size: int
     # In the order of creation. There may be more than `size`.
     registrations: list[Registration]
-    # The index of the store at that moment. A watch continues from it.
+    # The store's index at the time of the listing, from which a watch can resume.
     index: int
 
 
@@ -93,12 +93,12 @@ class Discovery:
     def __init__(self, url: str, ask: Ask, sleep: Sleep = asyncio.sleep) -> None:
         parts = urlsplit(url)
         self._url = f"{parts.scheme}://{parts.netloc}{parts.path.rstrip('/')}"
-        # The URL in log lines and errors.
+        # The URL as shown in log messages and errors.
         self._shown = without_credentials(self._url)
         self._ask_once = ask
         self._sleep = sleep
         self._retry_seconds = FIRST_RETRY_SECONDS
-        # Members that the log has named.
+        # Members that have already been logged.
         self._logged: set[str] = set()
 
     async def join(self, name: str, peer_urls: Urls, token: str) -> UrlsMap:
@@ -126,7 +126,7 @@ class Discovery:
             await self._watch(listing)
 
     async def _list(self, own: str) -> Listing:
-        """Read the token. Raises ClusterFull if `own` is a member that comes too late."""
+        """List the registrations. Raises ClusterFull if the cluster is complete without `own`."""
         size = await self._size()
         reply = await self._ask("cluster status check", "GET", self._url)
         node = self._node(reply)
@@ -171,7 +171,7 @@ class Discovery:
         return size
 
     async def _register(self, own: str, name: str, value: str) -> None:
-        """Create the key of this member, unless it exists with the same value."""
+        """Create this member's key, unless it already exists with the same value."""
         url = f"{self._url}/{own}"
         form = {"value": value}
         reply = await self._ask("registration", "PUT", f"{url}?prevExist=false", form)
@@ -202,14 +202,14 @@ class Discovery:
             return
         self._retry_seconds = FIRST_RETRY_SECONDS
         if reply.status != 200:
-            # The store may have dropped the events since the listing. The next list has their
-            # results.
+            # The store may have discarded the events since the listing. The next listing will
+            # reflect them.
             await self._sleep(PAUSE_SECONDS)
             return
         changed = _object(reply.body).get("node")
         index = changed.get("modifiedIndex") if isinstance(changed, dict) else None
         if not isinstance(index, int) or index <= reply.index or reply.index == 0:
-            # The watch ended without a new event. A follower of the store may still be behind.
+            # The watch returned no new event; the store's follower may still be lagging.
             await self._sleep(PAUSE_SECONDS)
 
     def _log_members(self, found: list[Registration], own: str) -> None:
@@ -262,7 +262,7 @@ class Discovery:
         await self._sleep(seconds)
 
     def _error_code(self, reply: Reply) -> int:
-        """Return the error code of etcd; 0 if there is none."""
+        """Return the etcd error code of a response, or 0 if it has none."""
         if reply.status in (200, 201):
             return 0
         code = _object(reply.body).get("errorCode")
@@ -301,7 +301,7 @@ def real_discovery(url: str, http_proxy: str) -> Discovery:
 async def http_ask(
     http_proxy: str, method: str, url: str, form: Mapping[str, str] | None, seconds: float
 ) -> Reply:
-    """Send a request over HTTP, with the user and the password in the URL.
+    """Send an HTTP request, authenticating with any credentials in the URL.
 
     Raises Unreachable or TimeoutError.
     """
@@ -314,7 +314,7 @@ async def http_ask(
         ):
             body = b"".join([piece async for piece in reply.body])
     except FetchError as error:
-        # The text may contain the URL with its password.
+        # The message may contain the URL, including its password.
         raise Unreachable(without_credentials(str(error))) from error
     return Reply(reply.status, etcd_index(reply.headers), body)
 

@@ -1,10 +1,10 @@
-"""Finds the other members of a new cluster through the keys of a running etcd cluster.
+"""Finds the other members of a new cluster through keys stored in an existing etcd cluster.
 
-`-discovery-endpoints` lists its client URLs. Below `/_etcd/registry/TOKEN`, the key `_config/size`
-has the number of members, and `members/ID` has `NAME=URL,NAME=URL` of each one. The first `size`
-members by creation form the cluster. Later ones get ClusterFull.
+`--discovery-endpoints` lists that cluster's client URLs. Under `/_etcd/registry/TOKEN`, the key
+`_config/size` holds the cluster size, and `members/ID` holds each member's `NAME=URL,NAME=URL`. The
+first `size` members to register form the cluster; later ones get ClusterFull.
 
-A member that crashes can repeat every step, because it finds its own registration.
+Every step is safe to repeat after a crash, because a member recognizes its own registration.
 """
 
 import asyncio
@@ -24,7 +24,7 @@ log = logging.getLogger(__name__)
 
 FIRST_RETRY_SECONDS: Final = 1.0
 MAX_RETRY_SECONDS: Final = 30.0
-# A watch ends after this time, because a broken connection may never report an error.
+# Watches time out, because a broken connection may never report an error.
 WATCH_SECONDS: Final = 60.0
 
 
@@ -71,14 +71,14 @@ def _client(flags: DiscoveryV3) -> AsyncClient:
 
 
 class _Token:
-    """The keys of one new cluster."""
+    """The discovery keys of one new cluster."""
 
     def __init__(self, client: AsyncClient, token: str) -> None:
         self.prefix = f"/_etcd/registry/{token}"
         self._client = client
 
     async def join(self, own: str, value: str) -> UrlsMap:
-        """Do what `join` does, once. Raises ClientError."""
+        """Make a single attempt to register and wait for the others. Raises ClientError."""
         key = f"{self.prefix}/members/{own}"
         members = await self._members(key)
         if key not in [member.key for member in members.found]:
@@ -93,7 +93,7 @@ class _Token:
         return self._urls_map(members)
 
     async def _members(self, own: str) -> _Members:
-        """Read the members. Raises ClusterFull if this one comes too late."""
+        """List the members. Raises ClusterFull if the cluster is complete without `own`."""
         size_key = f"{self.prefix}/_config/size"
         stored = await self._client.get(size_key)
         size = int(stored.value) if stored is not None and stored.value.isdigit() else 0

@@ -1,8 +1,8 @@
-"""Removes all other members from a log, for `-force-new-cluster`.
+"""Removes all other members from a log, for `--force-new-cluster`.
 
-This is for clusters that have lost a majority forever. All entries of the log stay, unlike in etcd,
-which drops the entries that its log does not mark as committed. pyetcd marks the last entries only
-together with the next ones, so they may be acknowledged writes.
+This recovers a cluster that has permanently lost its quorum. Unlike etcd, which drops the entries
+that its log does not mark as committed, pyetcd keeps them all. It only persists the commit index
+along with later entries, so the unmarked ones may be acknowledged writes.
 """
 
 import logging
@@ -43,7 +43,7 @@ def stand_alone(recovered: raft.Recovered, member_id: int) -> raft.Write | None:
 
 
 def _context_of(change: raft.Change) -> bytes:
-    """Return the command that the members apply. Its request ID makes them record a branch."""
+    """Return the command for a change. Its request ID makes the members record a branch."""
     command = commands.RemoveMember if change.kind == raft.REMOVE else commands.PromoteMember
     return commands.encode(FORCED, command(change.server_id))
 
@@ -53,13 +53,13 @@ async def require_stopped(
 ) -> None:
     """Raise BootstrapError if another member of the cluster is running.
 
-    It would believe that it was removed, and stop, although it may have newer data. `snapshot` has
-    the members of the snapshot.
+    That member would conclude that it was removed and shut down, although it may have newer data.
+    `snapshot` is the membership stored in the snapshot.
     """
     urls = {member.id: member.peer_urls for member in snapshot.in_order()}
     for entry in recovered.entries:
         data = raft.decode_change(entry.data).context if entry.kind == raft.CONFIG else entry.data
-        if data:  # The no-op of a leader and the end of a replacement have no command.
+        if data:  # A leader's no-op and the last step of a replacement carry no command.
             match commands.decode(data).command:
                 case (
                     commands.AddMember() | commands.AddLearner() | commands.UpdateMember() as change

@@ -24,7 +24,7 @@ log = logging.getLogger(__name__)
 # All members must be seen without data for this long before they create a cluster. A member with
 # data that is not in --initial-cluster dials them more often than that.
 QUIET_SECONDS: Final = 3.0
-# A longer gap between two looks counts as this much, because a suspended process sees no dialers.
+# Longer gaps between polls are capped at this, because a suspended process sees no dialers.
 _LONGEST_GAP_SECONDS: Final = 1.0
 # How often the backups are listed, and a failed restore is retried.
 BACKUP_SECONDS: Final = 10.0
@@ -34,16 +34,16 @@ class Backups(Protocol):
     """The backups in `--backup-dir`. Both methods raise BootstrapError."""
 
     async def find_newest(self) -> NewestBackup:
-        """Return the newest backup, which has no path if there is none."""
+        """Return the newest backup. Its path is empty if there are no backups."""
 
     async def restore(self, identity: Identity) -> None:
         """Create the data directory of this member from the newest backup."""
 
 
 class Hooks(NamedTuple):
-    """What a start without data uses besides the network."""
+    """The dependencies of a start without data, other than the network."""
 
-    # Draws the IDs.
+    # Generates member and cluster IDs.
     random: Random = SystemRandom()
     backups: Backups | None = None
     # Called while the member waits for other members of a new cluster to start.
@@ -61,7 +61,7 @@ class Founding:
         self._hooks = hooks
         self._loop = asyncio.get_running_loop()
         self._began = self._looked_at = self._loop.time()
-        # The IDs that the members had at the last look without an obstacle, and for how long.
+        # The member IDs seen at the last unobstructed poll, and how long they have been stable.
         self._quiet_ids: tuple[int, ...] = ()
         self._quiet_seconds = 0.0
         self._backups = None if config.if_backups_exist == "ignore" else hooks.backups
@@ -106,7 +106,7 @@ class Founding:
             self.withdraw()
             return reason
         # Members can briefly disagree on who has the newest backup. Each one announces its claim
-        # before it looks for other claims, so at least one of two sees the other.
+        # before checking for others, so at least one of two competitors sees the conflict.
         self._waiting.is_creating = True
         members = tuple(sorted(it.member for it in pages))
         is_contested = any(it.is_creating and it is not creator for it in pages)
@@ -120,7 +120,7 @@ class Founding:
         return await self._restore(identity, backup) if backup else identity
 
     def _is_quiet(self, ids: tuple[int, ...]) -> bool:
-        """Tell whether exactly these members have been empty for the whole quiet period."""
+        """Return whether exactly these members have been empty for the whole quiet period."""
         now = self._loop.time()
         gap, self._looked_at = now - self._looked_at, now
         if not ids or ids != self._quiet_ids:
@@ -201,7 +201,7 @@ def describe_failed_listing(error: BootstrapError) -> str:
 
 
 def _choose_creator(pages: list[WithoutData]) -> WithoutData:
-    """Return the member whose backups reach furthest; of equals, the first one.
+    """Return the member whose backups reach furthest, or the first one in case of a tie.
 
     The newest file only selects the history, because its member may have stopped shipping changes
     long before the others.

@@ -1,7 +1,7 @@
-"""The identity of a member: its IDs and name, and the members of its cluster at the first start.
+"""A member's identity: its IDs, its name and the cluster membership at its first start.
 
-A member stores its identity in its log when it starts for the first time. Later starts use that and
-ignore flags such as `-initial-cluster`, as in etcd. `ignored_flags` returns a warning for each flag
+A member stores its identity in its log when it first starts. As in etcd, later starts use the
+stored identity and ignore flags such as `--initial-cluster`. `ignored_flags` warns about each flag
 that differs, because the user may have chosen the wrong data directory.
 """
 
@@ -12,16 +12,16 @@ import msgpack
 from pyetcd.config import Config
 from pyetcd.server.membership import BadMembers, Member, Membership
 
-# The first value of the encoding. Increase it if the layout changes.
+# The version of the encoding, stored as its first value. Increment it if the layout changes.
 FORMAT: Final = 2
 
 
 class BootstrapError(Exception):
-    """A member cannot start. The text is one line: what is wrong, and what to write instead."""
+    """A member cannot start. The one-line message says what is wrong and how to fix it."""
 
 
 class ClusterFull(BootstrapError):
-    """The cluster of the discovery token has all its members already."""
+    """The discovery token's cluster already has all of its members."""
 
 
 class BadIdentity(ValueError):
@@ -29,10 +29,9 @@ class BadIdentity(ValueError):
 
 
 class Identity(NamedTuple):
-    """The identity of a member since its first start.
+    """The identity that a member was given at its first start.
 
-    Invariants:
-      1. `members` contains this member, with `member_id` and `name`.
+    Invariant: `members` contains this member, with `member_id` and `name`.
     """
 
     member_id: int
@@ -47,7 +46,7 @@ class Identity(NamedTuple):
 
     @property
     def member(self) -> Member:
-        """This member at the first start."""
+        """This member's entry as of its first start."""
         return next(member for member in self.members if member.id == self.member_id)
 
     def member_as_of(self, config: Config) -> Member:
@@ -59,7 +58,7 @@ class Identity(NamedTuple):
         return Member(member.id, name, member.peer_urls)
 
     def cluster(self) -> Membership:
-        """Return the cluster at the first start."""
+        """Return the cluster membership as of the first start."""
         return Membership(self.cluster_id, {member.id: member for member in self.members})
 
     def encode(self) -> bytes:
@@ -75,7 +74,7 @@ class Identity(NamedTuple):
                 self.joined,
                 members,
             ],
-            # The name and the token may be invalid Unicode, and must not change.
+            # The name and token may be invalid Unicode, and must round-trip unchanged.
             unicode_errors="surrogatepass",
         )
         return packed
@@ -85,7 +84,7 @@ class Identity(NamedTuple):
         """Return the stored identity. Raises BadIdentity."""
         try:
             value = msgpack.unpackb(data, unicode_errors="surrogatepass")
-        # The exceptions of msgpack have no common base class.
+        # msgpack's exceptions have no common base class.
         except (ValueError, msgpack.UnpackException) as error:
             raise BadIdentity(f"not msgpack: {error}") from None
         match value:

@@ -1,8 +1,8 @@
 """The first start of a member that joins a running cluster.
 
-`pyetcdctl member add` has added the member to the cluster, which gave it an ID. The joining member
-gets the member list from a running one, and finds its own entry by its peer URLs. As in etcd,
-`-initial-cluster` must contain exactly the members in that list.
+By this point, `pyetcdctl member add` has added the member and the cluster has assigned it an ID.
+The member fetches the member list from a running peer and finds its own entry by its peer URLs. As
+in etcd, `--initial-cluster` must contain exactly the members in that list.
 """
 
 import logging
@@ -16,20 +16,20 @@ from pyetcd.config import Config
 from pyetcd.parsers.urls import format_urls_map
 from pyetcd.server.membership import Member, Membership
 
-# How long to wait for the first answer of a running member.
+# How long to wait for the first response from a running member.
 ASK_SECONDS: Final = 10.0
-# How long to wait for another member's list, which only delays an error unless the first is stale.
+# Timeout for further member lists. Unless the first was stale, waiting only delays the error.
 _ASK_AGAIN_SECONDS: Final = 1.0
 
 
 async def joining_identity(
     config: Config, cluster: Membership, member: Member, network: Network
 ) -> Identity:
-    """Return the identity of a member in a running cluster.
+    """Return the identity of a member that joins a running cluster.
 
-    `cluster` and `member` are those of the flags, and have other IDs than the running cluster.
-    Raises BootstrapError if no member answers, if the flags list other members, or if this member
-    has run before and has lost its log.
+    `cluster` and `member` come from the flags, so their IDs differ from the running cluster's.
+    Raises BootstrapError if no member responds, if the flags list different members, or if this
+    member has run before and lost its log.
     """
     others = [other for other in cluster.in_order() if other.name != config.name]
     urls = sorted(url for other in others for url in other.peer_urls)
@@ -44,8 +44,8 @@ async def joining_identity(
     try:
         return await _identity_in(config, cluster, member, remote, network)
     except BootstrapError:
-        # A member that is cut off has a stale list. That can be any of them, so only a list that
-        # more members share overrules the first.
+        # A partitioned member has a stale list. It could be any of them, so the first list is only
+        # overruled by one that more members agree on.
         lists = [remote]
         seconds = probe_seconds(config, _ASK_AGAIN_SECONDS)
         while other := await first_cluster(
@@ -96,9 +96,9 @@ async def _identity_in(
 async def _find_own_entry(
     config: Config, cluster: Membership, member: Member, remote: RemoteCluster, network: Network
 ) -> Member:
-    """Return the entry of this member in the running cluster.
+    """Return this member's entry in the running cluster.
 
-    Raises BootstrapError if another entry differs from `-initial-cluster`.
+    Raises BootstrapError if any other entry differs from `--initial-cluster`.
     """
     local = cluster.in_order()
     if len(local) != len(remote.members):
@@ -127,7 +127,7 @@ async def _find_own_entry(
 async def _with_urls_of(
     member: Member, candidates: list[Member], network: Network
 ) -> Member | None:
-    # Compare the texts first, because the second comparison needs DNS.
+    # Try exact string matches first, because the second pass needs DNS lookups.
     for candidate in candidates:
         if candidate.peer_urls == member.peer_urls:
             return candidate

@@ -1,8 +1,8 @@
-"""The first start of a new cluster, whose members are in `-initial-cluster`.
+"""The first start of a new cluster whose members are listed in `--initial-cluster`.
 
-Each member computes the same IDs from the flags, so the members need not communicate. This member
-only asks the others whether they run already: then it has lost its data, or they belong to another
-cluster.
+Every member derives the same IDs from the flags, so no coordination is needed. A member only checks
+whether its peers are already running, which could mean that it has lost its data or that they
+belong to another cluster.
 """
 
 import asyncio
@@ -27,7 +27,7 @@ from pyetcd.server.membership import Member, Membership
 
 log = logging.getLogger(__name__)
 
-# Short, because the other members of a new cluster may not run yet.
+# Kept short, because the other members of a new cluster may not be running yet.
 ASK_SECONDS: Final = 1.0
 
 
@@ -36,8 +36,8 @@ async def new_identity(
 ) -> Identity:
     """Return the identity of a member in a new cluster.
 
-    Raises BootstrapError if the flags contradict each other. Also raises it if the member has run
-    before: without its votes and its log entries, it could cause the loss of acknowledged writes.
+    Raises BootstrapError if the flags are inconsistent or the member has run before. Rejoining
+    without its votes and log entries could lose acknowledged writes.
     """
     await check_advertised(config, cluster, member, network)
     # Unless the flag is set, members start empty, as they do in etcd.
@@ -64,7 +64,7 @@ async def _wait_while_backups_exist(
     async with network.open_ports(waiting):
         while True:
             reason = await _describe_backups(backups)
-            # After the listing, because a cluster that has just started saves a backup at once.
+            # Check this after listing, because a newly started cluster saves a backup immediately.
             if await _is_running(config, cluster, member, network) or not reason:
                 return
             if reason != waiting.reason:
@@ -74,7 +74,7 @@ async def _wait_while_backups_exist(
 
 
 async def _describe_backups(backups: Backups) -> str:
-    """Return why the backups prevent an empty cluster, or ""."""
+    """Return why the backups prevent bootstrapping an empty cluster, or ""."""
     try:
         path = (await backups.find_newest()).path
     except BootstrapError as error:
@@ -89,10 +89,10 @@ async def _describe_backups(backups: Backups) -> str:
 async def _is_running(
     config: Config, cluster: Membership, member: Member, network: Network
 ) -> bool:
-    """Tell whether the cluster has had a quorum. Raises BootstrapError if this one cannot join."""
+    """Return whether the cluster has had a quorum. Raises BootstrapError if we cannot join it."""
     others = [other for other in cluster.in_order() if other.id != member.id]
     urls = sorted(url for other in others for url in other.peer_urls)
-    # The URLs that answered for another cluster.
+    # The URLs that responded with a different cluster ID.
     foreign: set[str] = set()
     is_running = False
     running = running_clusters(urls, network, timeout_seconds=probe_seconds(config, ASK_SECONDS))
@@ -111,7 +111,7 @@ async def _is_running(
 async def check_advertised(
     config: Config, cluster: Membership, member: Member, network: Network
 ) -> None:
-    """Raise BootstrapError if `-initial-cluster` has other URLs for this member."""
+    """Raise BootstrapError if `--initial-cluster` lists different URLs for this member."""
     advertised = config.initial_advertise_peer_urls
     if await same_urls(advertised, member.peer_urls, network):
         return
@@ -129,7 +129,7 @@ async def check_advertised(
 
 
 def _check_is_founder(config: Config, member: Member, remote: RemoteCluster) -> None:
-    """Raise BootstrapError unless the cluster waits for the first start of this founder."""
+    """Raise BootstrapError unless the cluster still expects this initial member's first start."""
     entry = next((it for it in remote.members if it.id == member.id), None)
     if entry is None:
         raise BootstrapError(
@@ -143,10 +143,10 @@ def _check_is_founder(config: Config, member: Member, remote: RemoteCluster) -> 
 def _check_is_other(
     config: Config, cluster: Membership, member: Member, remote: RemoteCluster, answered: set[str]
 ) -> None:
-    """Raise BootstrapError if another cluster expects this member, or has a majority.
+    """Raise BootstrapError if another cluster expects this member or has a quorum.
 
-    The rest of a lost cluster does not prevent a new one. Its members learn from the new ones that
-    they must join again.
+    The survivors of a lost cluster do not block a new one. They learn from the new members that
+    they must rejoin.
     """
     is_expected = any(
         it.peer_urls == member.peer_urls and not it.client_urls for it in remote.members

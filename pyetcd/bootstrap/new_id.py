@@ -1,8 +1,8 @@
-"""The ID of a member without data, which it draws and keeps until its log exists.
+"""The random ID that a member without data generates and keeps in a file until its log exists.
 
-The file survives a crash of the process, so that a new cluster which counts on this member still
-finds it. The member deletes the file before it sends its first message, but a copy of the directory
-can bring it back, so `auto.py` checks that a saved ID has never run.
+The file survives a process crash, so a new cluster that already includes this ID still finds the
+member. It is deleted before the member sends its first message, but restoring a copy of the
+directory can bring it back, so `auto.py` checks that a saved ID has never been used.
 """
 
 from random import Random
@@ -16,7 +16,7 @@ NAME: Final = "new-member-id"
 
 
 def saved_id(config: Config) -> int:
-    """Return the ID of the last attempt to start, or 0. Raises OSError."""
+    """Return the ID saved by the previous start attempt, or 0. Raises OSError."""
     if config.is_in_memory:
         return 0
     try:
@@ -36,7 +36,7 @@ def draw_id(config: Config, random: Random) -> int:
 
 
 def forget_id(config: Config) -> None:
-    """Delete the file for good. Raises OSError."""
+    """Durably delete the saved ID. Raises OSError."""
     if config.is_in_memory or not (config.data_dir / NAME).exists():
         return
     (config.data_dir / NAME).unlink()

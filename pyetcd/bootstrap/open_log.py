@@ -1,4 +1,4 @@
-"""Opens the log of a member, and writes the beginning of a new one."""
+"""Opens a member's log, or creates one with the initial entries."""
 
 import logging
 from collections.abc import Iterable
@@ -21,8 +21,8 @@ from pyetcd.server.membership import Member, Membership
 
 log = logging.getLogger(__name__)
 
-# Errors that a copy from the other members repairs. The log of etcd or of another release is not
-# among them, because it is intact.
+# Errors that can be repaired by copying the data from the other members. A log written by etcd or
+# by another release is excluded, because it is intact.
 _UNUSABLE: Final = (
     raft.CorruptRecord,
     raft.Unrecoverable,
@@ -34,7 +34,7 @@ FIRST_TIME: Final = 978_307_200_000_000_000
 
 
 class Opened(NamedTuple):
-    """The plan of a start, and the log that it begins with."""
+    """A start plan together with the opened log."""
 
     plan: Plan
     disk: raft.DiskStorage
@@ -49,7 +49,7 @@ async def open_log(
     closing: ExitStack,
     hooks: Hooks | None = None,
 ) -> Opened:
-    """Open the data directory, or create it for a new member. `closing` closes it again.
+    """Open the data directory, or create it for a new member, and register it with `closing`.
 
     Raises BootstrapError, RaftError or OSError.
     """
@@ -89,7 +89,7 @@ async def open_log(
     identity = way.identity
     is_empty = recovered.snapshot is None and not recovered.entries
     if is_empty and not identity.joined:
-        # The directory may exist, if the process was killed right here.
+        # The directory may already exist if an earlier process was killed at this point.
         recovered = _begin_log(disk, identity)
     if config.force_new_cluster and way.start is Start.RESTART:
         await _remove_others(disk, recovered, identity, network)
@@ -140,7 +140,7 @@ def first_entries(members: Iterable[Member]) -> list[raft.Entry]:
 async def _remove_others(
     disk: raft.DiskStorage, recovered: raft.Recovered, identity: Identity, network: Network
 ) -> None:
-    """Carry out `-force-new-cluster`. Raises BootstrapError if another member runs."""
+    """Apply `--force-new-cluster`. Raises BootstrapError if another member is running."""
     alone = stand_alone(recovered, identity.member_id)
     if alone is None:
         return

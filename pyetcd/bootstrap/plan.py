@@ -1,4 +1,4 @@
-"""Decides how a member starts, from its flags, its log and the members that already run."""
+"""Decides how a member starts, based on its flags, its log and the members already running."""
 
 from collections.abc import Callable
 from dataclasses import replace
@@ -20,25 +20,25 @@ from pyetcd.server.membership import Member, Membership, MembershipError
 if TYPE_CHECKING:
     from pyetcd.bootstrap.discovery import Discovery
 
-# Makes a client for a discovery URL. The second argument is the URL of an HTTP proxy, or "".
+# Creates a client for a discovery URL. The second argument is an HTTP proxy's URL, or "".
 DiscoveryMaker: TypeAlias = Callable[[str, str], "Discovery"]
 
 
 def _real_discovery(url: str, http_proxy: str) -> "Discovery":
-    # Imported here, because its HTTP client loads slowly and most starts do not need it.
+    # Imported lazily: its HTTP client is slow to load, and most starts don't need it.
     from pyetcd.bootstrap.discovery import real_discovery
 
     return real_discovery(url, http_proxy)
 
 
 class Start(Enum):
-    """The three ways to start."""
+    """The three ways in which a member can start."""
 
-    # The log has everything.
+    # All state is recovered from the existing log.
     RESTART = "restart"
     # The log begins with `identity.members`.
     NEW = "new"
-    # The other members send the log. `identity.members` are their addresses until then.
+    # The log is replicated from the other members, which are reached through `identity.members`.
     JOIN = "join"
 
 
@@ -47,7 +47,7 @@ class Plan(NamedTuple):
 
     start: Start
     identity: Identity
-    # Log lines about flags that are probably wrong.
+    # Warnings to log about flags that are probably wrong.
     warnings: tuple[str, ...] = ()
 
 
@@ -109,7 +109,7 @@ async def _with_found_members(
         found = await token.join(config.name, advertised, config.initial_cluster_token)
         return replace(config, initial_cluster=found)
     if config.discovery_v3 is not None:
-        # Imported here, because its HTTP client loads slowly and most starts do not need it.
+        # Imported lazily: its HTTP client is slow to load, and most starts don't need it.
         from pyetcd.bootstrap import discovery_v3
 
         found = await discovery_v3.join(config.discovery_v3, config.name, advertised)
@@ -130,7 +130,7 @@ def _decode(config: Config, stored_identity: bytes) -> Identity:
 
 
 def _initial_cluster(config: Config) -> tuple[Membership, Member]:
-    """Return the cluster in `-initial-cluster`, and this member in it. Raises BootstrapError."""
+    """Return the cluster in `--initial-cluster`, and this member in it. Raises BootstrapError."""
     contradiction = two_schemes(config.listen_peer_urls, config.initial_advertise_peer_urls)
     is_alone = len(config.initial_cluster) == 1
     if contradiction and not is_alone and "initial-advertise-peer-urls" in config.explicit:

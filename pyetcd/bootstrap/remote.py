@@ -1,7 +1,7 @@
-"""Asks running members for the list of members: `GET /members` on their peer URLs.
+"""Fetches the member list from running members, with `GET /members` on their peer URLs.
 
-All requests are sent at the same time, so that several machines that are down cost one timeout. The
-answers are checked, because a port may belong to another program.
+Requests are sent concurrently, so several unreachable machines cost only one timeout. Responses are
+validated, because a port may belong to another program.
 """
 
 import asyncio
@@ -28,11 +28,11 @@ from raft.transport.network import HOST_OF_SOCKETS, Tcp
 
 log = logging.getLogger(__name__)
 
-# Much more than any list of members, which has some hundred bytes per member.
+# Far larger than any member list, which takes a few hundred bytes per member.
 MAX_ANSWER_BYTES: Final = 1 << 20
-# A host name without an answer after this time counts as unknown.
+# A host name that has not resolved within this time is treated as unknown.
 RESOLVE_SECONDS: Final = 10.0
-# The limit on each step of asking a member a question.
+# Timeout for each step of a handshake request to a member.
 ASK_SECONDS: Final = 10.0
 
 _TIMED_OUT: Final = "no response in"
@@ -41,14 +41,14 @@ _CLOSE: Final = {"Connection": "close"}
 
 
 class Unreachable(Exception):
-    """There was no answer from a URL."""
+    """A URL did not respond."""
 
 
 class Answer(NamedTuple):
-    """The parts of an HTTP answer that matter here."""
+    """The parts of an HTTP response that bootstrapping uses."""
 
     status: int
-    # Header X-Etcd-Cluster-ID; "" if there is none.
+    # The X-Etcd-Cluster-ID header, or "" if it is missing.
     cluster_id: str
     body: bytes
 
@@ -57,14 +57,14 @@ class RemoteCluster(NamedTuple):
     """A running member's description of its cluster."""
 
     cluster_id: int
-    # At least one.
+    # Never empty.
     members: tuple[Member, ...]
-    # The peer URL that answered.
+    # The peer URL that responded.
     url: str
 
 
 class Failure(NamedTuple):
-    """The reason why there is no valid answer from a URL."""
+    """The reason why a URL gave no valid response."""
 
     url: str
     reason: str
@@ -79,15 +79,15 @@ Finding: TypeAlias = RemoteCluster | WithoutData | Failure
 
 
 def probe_seconds(config: Config, at_least: float) -> float:
-    """Return the limit on each step of a request to a member that may well be down."""
+    """Return the timeout for each step of a request to a member that may be down."""
     return max(at_least, config.election_milliseconds / 1000)
 
 
 # Sends a GET request to a URL; raises Unreachable.
 Get: TypeAlias = Callable[[str], Awaitable[Answer]]
-# Asks a member a question in a handshake; raises OSError or PeerRejected.
+# Sends a request to a member as part of a handshake; raises OSError or PeerRejected.
 Ask: TypeAlias = Callable[[str, Hello], Awaitable[str]]
-# Finds the IP address of a host name; None if it has none.
+# Resolves a host name to an IP address, or None.
 Resolve: TypeAlias = Callable[[str], Awaitable[str | None]]
 
 
@@ -96,12 +96,12 @@ async def _ask_nobody(url: str, hello: Hello) -> str:
 
 
 class Network(NamedTuple):
-    """The functions with which bootstrapping uses the network; tests replace them."""
+    """The network operations used for bootstrapping, which tests can replace."""
 
     get: Get
     resolve: Resolve
     ask: Ask = _ask_nobody
-    # Opens the ports of a member without data, and closes them at the end of the block.
+    # A context manager that keeps the ports of a member without data open.
     open_ports: Callable[[Waiting], AbstractAsyncContextManager[object]] = nullcontext
 
 
@@ -112,7 +112,7 @@ async def first_cluster(
     timeout_seconds: float,
     failure_level: int = logging.WARNING,
 ) -> RemoteCluster | None:
-    """Return the first valid answer, or None if there is none; log each URL that failed."""
+    """Return the first valid response, or None if there is none. Log each URL that fails."""
     async with aclosing(_ask_all(urls, network, timeout_seconds)) as answers:
         async for answer in answers:
             if isinstance(answer, RemoteCluster):
@@ -129,7 +129,7 @@ async def first_cluster(
 async def running_clusters(
     urls: Sequence[str], network: Network, *, timeout_seconds: float
 ) -> AsyncGenerator[RemoteCluster, None]:
-    """Yield all valid answers, as they arrive. Use it with `aclosing`."""
+    """Yield all valid responses as they arrive. Use with `aclosing`."""
     async with aclosing(_ask_all(urls, network, timeout_seconds)) as answers:
         async for answer in answers:
             if isinstance(answer, RemoteCluster):
@@ -137,13 +137,13 @@ async def running_clusters(
 
 
 async def look(urls: Iterable[str], network: Network, *, timeout_seconds: float) -> list[Finding]:
-    """Return what is found at each URL."""
+    """Query all URLs, and return the result for each."""
     async with aclosing(_ask_all(list(urls), network, timeout_seconds)) as answers:
         return [answer async for answer in answers]
 
 
 async def same_urls(first: Urls, second: Urls, network: Network) -> bool:
-    """Compare two lists of URLs; a host name equals its IP address."""
+    """Compare two lists of URLs, treating a host name as equal to its IP address."""
     if first == second:
         return True
     if len(first) != len(second):
@@ -155,11 +155,11 @@ async def same_urls(first: Urls, second: Urls, network: Network) -> bool:
 async def http_get(
     url: str, tls: Callable[[], SSLContext], network: PeerNetwork | None = None
 ) -> Answer:
-    """Send a GET request, with `tls()` for https; callers limit the time. Raises Unreachable.
+    """Send a GET request, using `tls()` for https. Raises Unreachable.
 
-    It connects the way members connect to each other, and follows no redirects.
+    It connects as members do to each other and follows no redirects. Callers set the timeout.
     """
-    # Imported late, because a member without peers starts faster without them.
+    # Imported lazily, so that a member without peers starts faster.
     from pyetcd.client.async_stream import AsyncStream
     from pyetcd.client.http import BadAnswer, Connection
 
@@ -193,16 +193,16 @@ async def resolve_host(host: str) -> str | None:
         async with asyncio.timeout(RESOLVE_SECONDS):
             found = await loop.getaddrinfo(host, None, type=socket.SOCK_STREAM)
     except (OSError, UnicodeError):  # TimeoutError is an OSError
-        # /etc/hosts has names without a dot at their end.
+        # Names in /etc/hosts have no trailing dot.
         return await resolve_host(host[:-1]) if host.endswith(".") else None
-    # The same one each time, because DNS servers change the order.
+    # Choose deterministically, because DNS servers rotate the order.
     return str(min(found, key=lambda it: (it[0] != socket.AF_INET, it[4]))[4][0])
 
 
 async def ask_member(
     url: str, hello: Hello, tls: Callable[[], SSLContext] | None, network: PeerNetwork | None = None
 ) -> str:
-    """Return the answer of a member to the text of a handshake. Raises OSError or PeerRejected."""
+    """Send a request in a handshake, and return the response. Raises OSError or PeerRejected."""
     async with step_timeout(ASK_SECONDS, url):
         connection = await dial_member(url, hello, tls=tls, network=network or Tcp())
     connection.close()
@@ -217,7 +217,7 @@ def real_network(tls: Callable[[], SSLContext]) -> Network:
 async def _ask_all(
     urls: Sequence[str], network: Network, timeout_seconds: float
 ) -> AsyncGenerator[Finding, None]:
-    """Send requests to all URLs at the same time, and yield the answers as they arrive."""
+    """Query all URLs concurrently, and yield the results as they arrive."""
     tasks = [asyncio.create_task(_ask(url, network, timeout_seconds)) for url in urls]
     try:
         for done in asyncio.as_completed(tasks):
@@ -254,7 +254,7 @@ async def _ask(url: str, network: Network, timeout_seconds: float) -> Finding:
 
 
 def _read_without_data(url: str, body: bytes) -> Finding:
-    """Read the page of a member without data, which `Waiting.page` makes."""
+    """Parse the response of a member without data, as produced by `Waiting.page`."""
     try:
         match json.loads(body):
             case {"flags": str(flags), "dialers": [*dialers], **page}:
@@ -287,7 +287,7 @@ def _read_backup(value: object) -> NewestBackup:
 
 
 async def _with_ip(url: str, network: Network) -> str:
-    """Return the parts of a URL as text, with an IP address instead of a known host name."""
+    """Return a URL in a comparable form, with its host name resolved if possible."""
     try:
         host, port, secure = parse_url(url)
     except ValueError:

@@ -1,7 +1,7 @@
-"""Explains why a restored cluster does not start if its members were restored from different data.
+"""Diagnoses a cluster that cannot start because its members were restored from different data.
 
-Separate backup locations end at different log entries. Members that are restored from them get
-different cluster IDs, so that their states never mix, and none of them can tell this alone.
+Separate backup locations end at different log entries. Members restored from them get different
+cluster IDs so that their states never mix, but no member can detect this without asking its peers.
 """
 
 import asyncio
@@ -37,12 +37,12 @@ class RestoredPeers:
         request.respond(200, JSON_HEAD, json.dumps(content).encode())
 
     def start(self) -> None:
-        """Begin to ask the peers, if this member was restored."""
+        """Start polling the peers if this member was restored."""
         if (own := self._server.applier.ancestry) is not None:
             self._task = asyncio.create_task(self._run(own))
 
     def stop(self) -> None:
-        """Stop asking."""
+        """Stop polling."""
         if self._task is not None:
             self._task.cancel()
 
@@ -73,7 +73,7 @@ class RestoredPeers:
                     case _:
                         pass
             except (Unreachable, TimeoutError, ValueError, RecursionError):
-                continue  # It is not running yet, or its release lacks the page.
+                continue  # The peer is not running yet, or its release lacks this endpoint.
         return None
 
 

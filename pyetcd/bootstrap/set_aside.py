@@ -22,7 +22,7 @@ _SEGMENTS: Final = 4
 
 
 def has_snapshots(storage: raft.StorageConfig) -> bool:
-    """Tell whether the directory contains a snapshot."""
+    """Return whether the directory contains a snapshot."""
     return any(storage.snapshot_path.glob("*.snap"))
 
 
@@ -93,7 +93,7 @@ def _move_files(source: Path, target: Path) -> None:
 
 
 def _make_directory(path: Path) -> None:
-    """Create a directory and its parents durably, and only for this user."""
+    """Durably create a directory and its parents, accessible only to this user."""
     if not path.is_dir():
         _make_directory(path.parent)
         path.mkdir(mode=0o700)

@@ -1,8 +1,8 @@
-"""Finds the members of a new cluster through the DNS SRV records of `-discovery-srv`.
+"""Finds the members of a new cluster through the DNS SRV records of `--discovery-srv`.
 
-`_etcd-server-ssl._tcp.DOMAIN` has https peer URLs, and `_etcd-server._tcp.DOMAIN` has http ones.
-One of the two is enough. SRV records contain no names of members. This member finds its own record
-by its address, and gives numbers to the others.
+`_etcd-server-ssl._tcp.DOMAIN` lists https peer URLs and `_etcd-server._tcp.DOMAIN` lists http ones;
+either is sufficient. SRV records carry no member names, so a member identifies its own record by
+address and numbers the others.
 """
 
 import logging
@@ -17,14 +17,14 @@ from pyetcd.system.logs import NOTICE
 
 log = logging.getLogger(__name__)
 
-# Time limit for all servers in /etc/resolv.conf together.
+# Total timeout across all servers in /etc/resolv.conf.
 LOOKUP_SECONDS: Final = 10.0
 
 _SERVICES: Final = (("etcd-server-ssl", "https"), ("etcd-server", "http"))
 
 
 class LookupFailed(Exception):
-    """There are no such records, or no DNS server has answered."""
+    """The records do not exist, or no DNS server responded."""
 
 
 class Record(NamedTuple):
@@ -32,7 +32,7 @@ class Record(NamedTuple):
 
     priority: int
     weight: int
-    # Without the dot at its end.
+    # The host name, without its trailing dot.
     target: str
     port: int
 
@@ -49,12 +49,12 @@ Lookup: TypeAlias = Callable[[str], Awaitable[list[Record]]]
 
 async def lookup_srv(name: str) -> list[Record]:
     """Look up SRV records with the DNS servers of this machine. Raises LookupFailed."""
-    # Imported here, because few starts need it, and it takes a tenth of a start.
+    # Imported lazily: few starts need it, and it accounts for a tenth of the startup time.
     import dns.asyncresolver
     import dns.exception
 
     try:
-        # The domain of a Kubernetes service is usually short.
+        # Use the search list, because Kubernetes service names are usually not fully qualified.
         answer = await dns.asyncresolver.resolve(name, "SRV", search=True, lifetime=LOOKUP_SECONDS)
     except dns.exception.DNSException as error:
         raise LookupFailed(str(error) or type(error).__name__) from error
@@ -68,7 +68,7 @@ async def lookup_srv(name: str) -> list[Record]:
 async def srv_cluster(
     config: Config, network: Network, *, lookup: Lookup = lookup_srv, must_be_member: bool = True
 ) -> UrlsMap:
-    """Return the members in the SRV records of `-discovery-srv`.
+    """Return the members in the SRV records of `--discovery-srv`.
 
     Raises BootstrapError if there are no records, or if `must_be_member` and no record matches.
     """
@@ -90,7 +90,7 @@ async def srv_cluster(
             if (ip, record.port) in own:
                 member = name
             else:
-                # A number that is not the name of this member.
+                # Number the other members, avoiding a clash with this member's name.
                 member = f"{len(pairs)}" if f"{len(pairs)}" != name else f"{name}."
             url = f"{scheme}://{record.host_port}"
             pairs.append(f"{member}={url}")
@@ -125,7 +125,7 @@ async def _resolved(peer_urls: Urls, network: Network) -> set[tuple[str, int]]:
 
 
 def _parse(pairs: list[str], domain: str, failure: str) -> UrlsMap:
-    """Return the members in NAME=URL pairs. Raises BootstrapError, without pairs for `failure`."""
+    """Parse NAME=URL pairs. Raises BootstrapError, citing `failure` if there are none."""
     try:
         found = parse_urls_map(",".join(pairs))
     except UrlError as error:

@@ -1,8 +1,8 @@
-"""The ports of a member that has no data and looks for its cluster.
+"""Serves the ports of a member that has no data and is looking for its cluster.
 
-Other members without data learn its new ID at its peer port. Members with data dial that port, too.
-So this member learns that its cluster exists, even if `-initial-cluster` is out of date. Clients
-get the reason why they have to wait, and the process counts as alive.
+Other members without data read its new ID from the peer port. Members with data dial that port too,
+which tells this member that its cluster exists even if `--initial-cluster` is out of date. Clients
+are told why they have to wait, and liveness probes succeed.
 """
 
 import asyncio
@@ -27,16 +27,16 @@ from raft.transport.settings import Local, Tuning
 
 # Each client has at most a few connections to a member that cannot serve it.
 MAX_CONNECTIONS: Final = 256
-# Members that have dialed this one. More than a cluster has.
+# How many dialers are remembered. This exceeds the size of any cluster.
 MAX_DIALERS: Final = 32
 
-# gRPC's code for errors after which clients try another member
+# The gRPC status code that makes clients fail over to another member
 _UNAVAILABLE: Final = 14
 _METRICS: Final = b"# TYPE etcd_server_has_leader gauge\netcd_server_has_leader 0\n"
 
 
 class WaitingPorts:
-    """Serves a `Waiting` during its `async with` block."""
+    """An async context manager that serves a `Waiting` on the member's ports."""
 
     def __init__(
         self,
@@ -47,7 +47,7 @@ class WaitingPorts:
         peers: Certificates,
         network: Network | None = None,
     ) -> None:
-        """`ports` are bound for clients and for metrics, and stay open."""
+        """`ports` are the bound client and metrics ports, which are left open on exit."""
         self._waiting = waiting
         self._urls = config.listen_peer_urls
         self._ports = ports
@@ -90,7 +90,7 @@ class WaitingPorts:
         plain = [address(url) for url in self._urls if not is_secure(url)]
         connect = cast("Any", self._pages.connect)
         await self._peers.start(addresses, plain, connect)
-        # Copies, because the listener closes its sockets.
+        # Duplicate the sockets, because the listener closes them when it stops.
         copies = [port._replace(socket=port.socket.dup()) for port in self._ports]
         await serve(self._clients, copies, clients)
 
@@ -131,7 +131,7 @@ class WaitingPorts:
         return task
 
     def _refuse(self, data: bytes) -> Hello:
-        """Note which member dials, and let it try again. Raises Refusal."""
+        """Record the dialing member, and raise a Refusal that tells it to retry."""
         hello = decode_hello(data, self._waiting.member.id)
         dialers = self._waiting.dialers
         if len(dialers) < MAX_DIALERS:
@@ -144,7 +144,7 @@ class WaitingPorts:
     def _answer_client(self, request: Request) -> None:
         reason = self._waiting.reason
         text = f"{self._waiting.member.name} has no data and is waiting: {reason}"
-        # The fields of /health, and those of an error of the v3 API
+        # The body serves as both a /health response and a v3 API error.
         answer = {"health": "false", "reason": reason, "code": _UNAVAILABLE, "message": text}
         request.respond(503, JSON_HEAD, json.dumps(answer).encode())
 
@@ -154,7 +154,7 @@ def _answer_alive(request: Request) -> None:
 
 
 def _answer_metrics(request: Request) -> None:
-    """Answer the metric that most alerts use."""
+    """Serve the one metric that most alerts rely on."""
     request.respond(200, TEXT_PLAIN, _METRICS)
 
 

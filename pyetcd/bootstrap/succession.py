@@ -1,9 +1,9 @@
-"""Finds out, while a member with `auto` runs, that another member or cluster holds its place.
+"""Detects that another member or cluster has taken the place of a running `auto` member.
 
-- A member that was removed is *superseded* if its cluster has another member at its URLs.
+- A removed member is *superseded* if its cluster has another member at the same URLs.
 - A cluster that was bootstrapped from empty directories has a *rival* if an earlier cluster still
-  counts on its machines. That happens if all members of an incomplete `--initial-cluster` lose
-  their disks while the remaining members cannot reach them.
+  lists its machines. That happens if all members of an incomplete `--initial-cluster` lose their
+  disks while the remaining members cannot reach them.
 """
 
 import asyncio
@@ -20,14 +20,14 @@ from raft.transport.handshake import Hello
 
 # The file in the member's directory that keeps it from starting after it has met a rival.
 CONFLICT: Final = "CONFLICT"
-# The limit on each step of a request.
+# Timeout for each step of a request.
 _LOOK_SECONDS: Final = 4.0
-# How often a removed member asks the others, a second apart, before it shuts down.
+# How many times a removed member polls the others, once a second, before shutting down.
 _ATTEMPTS: Final = 5
 
 
 async def is_superseded(own: Member, cluster: Membership, config: Config, network: Network) -> bool:
-    """Tell whether the cluster that has removed this member has another one at its URLs."""
+    """Return whether the cluster that removed this member has another one at the same URLs."""
     urls = {*_peer_urls(cluster.in_order()), *_listed_urls(config)} - {*own.peer_urls}
     for _ in range(_ATTEMPTS):
         views = await _views_of(cluster.id, urls, network)
@@ -44,9 +44,9 @@ async def is_superseded(own: Member, cluster: Membership, config: Config, networ
 
 
 def may_have_rival(identity: Identity) -> bool:
-    """Tell whether the first members drew their IDs, so that no operator chose this cluster.
+    """Return whether the initial members have random IDs, as in an automatic bootstrap.
 
-    The IDs that a restore or `--initial-cluster-state=new` computes have 64 bits.
+    IDs computed by a restore or by `--initial-cluster-state=new` use all 64 bits.
     """
     return all(it.id <= MAX_EXACT_ID for it in identity.members)
 
@@ -100,11 +100,11 @@ def check_conflict(config: Config) -> None:
 
 
 async def find_unlisted(config: Config, cluster: Membership, network: Network) -> list[Member]:
-    """Return the members that `--initial-cluster` lacks, which an empty member would not ask."""
+    """Return the members missing from `--initial-cluster`, which an empty member would not ask."""
     if config.discovery_url or config.discovery_srv or config.discovery_v3 is not None:
         return []
     if len(cluster.members) == 1:
-        return []  # There is nobody to ask.
+        return []  # There are no other members.
     listed = _listed_urls(config)
     return [
         member

@@ -15,7 +15,7 @@ from raft.transport.handshake import Hello
 
 log = logging.getLogger(__name__)
 
-# The pause after looking at the cluster of a dialer, which dials again and again.
+# Delay before a dialer's cluster is examined again, since the dialer retries continuously.
 _RIVAL_SECONDS: Final = 1.0
 # How often the members are compared with --initial-cluster, and a warning is repeated.
 _COMPARE_SECONDS: Final = 5.0
@@ -23,7 +23,7 @@ _REMIND_SECONDS: Final = 3600.0
 
 
 class SuccessionWatch:
-    """Stops a member whose place another one holds, and warns of what could lead to that."""
+    """Stops a member that has been superseded, and warns about flags that could lead to that."""
 
     def __init__(
         self,
@@ -35,8 +35,8 @@ class SuccessionWatch:
         has_client_data: Callable[[], bool],
         fail: Callable[[BaseException], None],
     ) -> None:
-        """`fail` ends the member with an error."""
-        # How many members --initial-cluster lacks.
+        """`fail` shuts the member down with an error."""
+        # The number of members missing from --initial-cluster.
         self.unlisted = 0
         # Whether this member was removed in favour of another one at its URLs.
         self.is_superseded = False
@@ -52,7 +52,7 @@ class SuccessionWatch:
         self._examined: set[int] = set()
 
     def start(self) -> None:
-        """Begin to compare the members with `--initial-cluster`."""
+        """Start comparing the members with `--initial-cluster`."""
         self._spawn(self._compare_members())
 
     def stop(self) -> None:
@@ -105,7 +105,7 @@ class SuccessionWatch:
             error = raft.DirectoryOutdated(f"{rival}, which has no data and gives way")
         else:
             error = succession.record_conflict(server.config, rival)
-        # Now, so that no further write is acknowledged.
+        # Fail immediately, so that no further write is acknowledged.
         server.fail(error)
         self._fail(error)
 

@@ -15,7 +15,7 @@ NO_DATA: Final = "this member has no data and is looking for its cluster"
 class NewestBackup(NamedTuple):
     """The newest full backup in a member's `--backup-dir`."""
 
-    # Its file name sorts by time. "" if there is no backup.
+    # The file name sorts chronologically. The path is "" if there is no backup.
     path: str = ""
     # Names the sequence of log entries that it belongs to; "" if the file is unreadable.
     history: str = ""
@@ -24,19 +24,19 @@ class NewestBackup(NamedTuple):
 
 
 class WithoutData(NamedTuple):
-    """A member that looks for its cluster, see `startup_ports.py`."""
+    """A member that is looking for its cluster; see `startup_ports.py`."""
 
     url: str
-    # With the ID that it has drawn.
+    # The member, with its newly generated ID.
     member: Member
-    # The hash of its `-initial-cluster` and `-initial-cluster-token`.
+    # The hash of its `--initial-cluster` and `--initial-cluster-token`.
     flags_id: int
     # The URLs of members with data that have dialed it.
     dialers: tuple[str, ...]
     reason: str = NO_DATA
     # Whether its directory holds damaged or outdated data, which may be the last copy.
     has_unusable_data: bool = False
-    # Any other reason why it cannot be part of a new cluster yet, to follow its name.
+    # Any other reason why it cannot join a new cluster yet, phrased to follow its name.
     obstacle: str = ""
     # The newest backup that it sees, and whether it may restore it.
     backup: NewestBackup = NewestBackup()
@@ -58,10 +58,10 @@ class Waiting:
     """What a member without data tells others, and learns from them."""
 
     def __init__(self, member: Member, flags_id: int) -> None:
-        """`member` has the new ID. `flags_id` is the hash of `-initial-cluster` and its token."""
+        """`member` has the new ID. `flags_id` is the hash of `--initial-cluster` and its token."""
         self.member = member
         self.flags_id = flags_id
-        # What this member waits for.
+        # The reason why this member is waiting.
         self.reason = NO_DATA
         self.dialers: set[Dialer] = set()
         # See `WithoutData`.
@@ -72,7 +72,7 @@ class Waiting:
         self.is_creating = False
 
     def describe(self) -> WithoutData:
-        """Return what other members read on the page."""
+        """Return the description that other members receive from `/members`."""
         return WithoutData(
             self.member.peer_urls[0],
             self.member,
@@ -86,8 +86,8 @@ class Waiting:
         )
 
     def page(self) -> bytes:
-        """Return the answer to `/members`."""
-        # Release 1.1 would bootstrap an empty cluster with any page that has a "member".
+        """Return the response body for `/members`."""
+        # Release 1.1 would bootstrap an empty cluster from any response with a "member" field.
         is_held = self.has_unusable_data or self.obstacle or self.backup.path
         description = {
             "held" if is_held else "member": self.member.encode(),

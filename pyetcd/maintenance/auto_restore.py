@@ -22,7 +22,7 @@ class AutoRestore:
         self._catalog: Catalog | None = None
 
     async def find_newest(self) -> NewestBackup:
-        # Imported here, because they load slowly and most starts do not need them.
+        # Imported lazily: these are slow to load, and most starts don't need them.
         from pyetcd.maintenance.archive.catalog import Catalog
         from pyetcd.maintenance.archive.location import open_location
         from pyetcd.maintenance.newest import find_newest

@@ -63,7 +63,7 @@ __all__ = [
 ]
 
 DEFAULT_TOKEN: Final = FLAGS["initial-cluster-token"].default
-# Time limit for the connection to a member, and for each part of its answer.
+# Timeout for connecting to a member and for each chunk of its response.
 TIMEOUT_SECONDS: Final = 60
 
 
@@ -78,7 +78,7 @@ class Content:
 
 @dataclass(frozen=True, slots=True)
 class Summary:
-    """The data in a new data directory."""
+    """A summary of the data in a new data directory."""
 
     revision: int
     keys: int
@@ -95,10 +95,10 @@ async def save(
     headers: Mapping[str, str] | None = None,
     progress: Progress,
 ) -> Content:
-    """Write a backup of the member at a client URL to a file, in the format of raft's snapshots.
+    """Download a backup from the member at a client URL, in raft's snapshot format.
 
-    The file gets its name after the backup is complete and verified. Raises NotServed if the server
-    is no member of pyetcd, BackupError or OSError.
+    The file only gets its final name once it is complete and verified. Raises NotServed if the
+    server is not a pyetcd member; other failures raise BackupError or OSError.
     """
     page = f"{url.rstrip('/')}/v2/admin/snapshot"
     try:
@@ -122,11 +122,11 @@ async def save_database(
     progress: Progress,
     save_all: Callable[[], Awaitable[object]],
 ) -> None:
-    """Write the snapshot that a member sends to clients of etcd 3.
+    """Save the snapshot that a member streams to etcd 3 clients.
 
-    If it has no data of the v2 API, this calls `save_all`, which calls `save` for the same member.
-    Earlier releases of pyetcd need that, and members that protect only the v2 API. Raises
-    BackupError or OSError, and what `pieces` raises.
+    If it lacks the v2 data, this falls back to `save_all`, which calls `save` on the same member.
+    That happens with earlier pyetcd releases and with members that protect only the v2 API. Raises
+    BackupError or OSError, and propagates errors from `pieces`.
     """
     async with _unfinished(path, pieces, progress) as unfinished:
         try:
@@ -139,7 +139,7 @@ async def save_database(
                 await save_all()
                 return
             except NotServed:
-                pass  # Etcd has sent everything.
+                pass  # The server is etcd, so the snapshot is already complete.
         _publish(unfinished, path)
 
 
@@ -147,12 +147,12 @@ async def save_database(
 async def _unfinished(
     path: Path, pieces: AsyncIterator[bytes], progress: Progress
 ) -> AsyncIterator[Path]:
-    """Write a file beside its place, and provide it until the end of the block."""
+    """Write `pieces` to a temporary file next to `path`, which lasts until the context exits."""
     unfinished = _unfinished_name(path)
     try:
         target = private(unfinished)
     except OSError as error:
-        error.filename = str(path)  # the name that the user knows
+        error.filename = str(path)  # Report the name that the user gave.
         raise
     try:
         with target as file:
@@ -170,7 +170,7 @@ def _unfinished_name(path: Path) -> Path:
     if path.exists() and not path.is_file():
         # The finished file would replace a device or a pipe, such as /dev/stdout.
         raise BackupError(f"{str(path)!r} is not a regular file; specify a new file name")
-    # Two at once, because `save_database` can call `save`.
+    # Add a random suffix: two such files exist at once when `save_database` calls `save`.
     return path.with_name(f"{path.name}{UNFINISHED}{secrets.token_hex(2)}")
 
 
@@ -180,7 +180,7 @@ def _publish(unfinished: Path, path: Path) -> None:
 
 
 def check(path: Path) -> Content:
-    """Verify a whole file of `save`. Raises BackupError or OSError."""
+    """Verify an entire backup file written by `save`. Raises BackupError or OSError."""
     try:
         meta, chunks = raft.read_snapshot(path)
         cluster = decode_head(next(chunks, b""), "the backup")
@@ -200,12 +200,11 @@ def backup(
     progress: Progress = ignore,
     reading: Progress = ignore,
 ) -> Identity:
-    """Copy a data directory, for a new cluster of one member.
+    """Copy a data directory to create a new single-member cluster.
 
-    A member may use `data_dir` at the same time. The copy has every write that was acknowledged
-    before the call. If the log is damaged, this logs an error, and copies all before the damage.
-    `reading` and `progress` are told the size of what is read and written. Raises BackupError or
-    OSError.
+    A member may be using `data_dir`. The copy contains every write acknowledged before the call. If
+    the log is damaged, this logs an error and copies everything before the damage. `reading` and
+    `progress` are called with the number of bytes read and written. Raises BackupError or OSError.
     """
     old, last, applier = read_member(raft.StorageConfig(data_dir, wal_dir), reading)
     token = old.token or DEFAULT_TOKEN
@@ -233,12 +232,12 @@ def restore(
     skipped_revisions: int = SKIPPED_REVISIONS,
     on_read: Callable[[Summary], None] = lambda summary: None,
 ) -> list[Identity]:
-    """Create data directories for these members of a new cluster.
+    """Create data directories for the given members of a new cluster.
 
-    The data comes from anything that `read` accepts. The IDs depend only on the data and the
-    arguments, so each machine can create its own directory. `reading` and `progress` are told the
-    size of what is read and written, and `on_read` what the new directories will contain. Raises
-    BackupError or OSError, and then removes incomplete directories.
+    The source can be anything that `read` accepts. The IDs depend only on the data and the
+    arguments, so each machine can create its own directory. `reading` and `progress` are called
+    with the number of bytes read and written, and `on_read` with a summary of the data. On failure,
+    this removes incomplete directories and raises BackupError or OSError.
     """
     path.stat()  # a missing backup is reported first
     targets = list(targets)
@@ -262,10 +261,10 @@ def check_targets(targets: Iterable[Target], initial_cluster: UrlsMap) -> None:
 
 
 def skip_past(later_revisions: int, salt: str, step: int = SKIPPED_REVISIONS) -> tuple[int, str]:
-    """Return how many revisions a restore skips, and the salt for the IDs of its cluster.
+    """Return how many revisions a restore skips, and the salt for the new cluster's IDs.
 
-    It skips at least half a step more than `later_revisions`, for writes that no backup has. Whole
-    steps give each machine the same result, even if the old cluster is still saving changes.
+    It skips at least half a step beyond `later_revisions` to cover writes that were never backed
+    up. Rounding to whole steps makes all machines agree, even if the old cluster is still shipping.
     """
     steps = (later_revisions + step // 2) // step + 1 if step else 1
     return steps * step, salt if steps == 1 else f"{salt}+{steps}"
@@ -284,7 +283,7 @@ def create_members(
     """
     last, v2, v3 = data
     ancestry = Ancestry(predecessor, last.index, last.term, v3.store.revision)
-    # Clients may have seen later revisions than those of the backup, and wait for the next one.
+    # Clients may have seen revisions newer than the backup, and be waiting for the next one.
     v2.store.skip_to(v2.store.index + skipped_revisions)
     v3.store.skip_to(v3.store.revision + skipped_revisions)
     for target, identity in members:
@@ -295,7 +294,7 @@ def create_members(
 
 
 def summarize(v2: V2State, v3: V3State) -> Summary:
-    """Count the data of both APIs."""
+    """Count the keys and users of both APIs."""
     v2_keys = sum(node.value is not None for node in v2.store.nodes())
     return Summary(
         v3.store.revision, v3.store.key_count, len(v3.auth.users), v2_keys, len(v2.auth.users)

@@ -1,6 +1,6 @@
-"""Creates the data directory of a member, so that a crash leaves none or a complete one.
+"""Creates a member's data directory so that a crash leaves either a complete one or none.
 
-Files are written to a subdirectory, and move to their places when they are complete.
+Files are written to a staging subdirectory and moved into place once they are complete.
 """
 
 import errno
@@ -51,10 +51,10 @@ def create(target: Target, state: Recovered, chunks: Iterator[bytes]) -> None:
 
 @contextmanager
 def stage(data_dir: Path, wal_dir: Path | None) -> Iterator[tuple[Path, Path | None]]:
-    """Provide empty directories for the incomplete content of others, and remove them afterwards.
+    """Provide empty staging directories, and remove them afterwards.
 
-    They are inside the other ones, because these may be mounts, and files cannot move between
-    mounts.
+    They are created inside their destinations, because those may be mount points and files cannot
+    be renamed across file systems.
     """
     with ExitStack() as opened:
         yield (
@@ -76,7 +76,7 @@ def _stage(directory: Path) -> Iterator[Path]:
         try:
             directory.rmdir()
         except OSError:
-            pass  # It is not empty, or it is a mount.
+            pass  # The directory is not empty, or is a mount point.
         raise
 
 
@@ -107,7 +107,7 @@ def _writes(state: Recovered) -> Iterator[Write]:
 
 
 def require_empty(target: Target) -> None:
-    """Raise BackupError if a directory of the member contains a file, also in a subdirectory."""
+    """Raise BackupError if the member's directories contain any files, at any depth."""
     for directory in (target.data_dir, target.wal_dir):
         if directory is not None and directory.exists():
             if not directory.is_dir() or any(_files_in(directory)):
@@ -118,9 +118,9 @@ def require_empty(target: Target) -> None:
 
 
 def _files_in(directory: Path) -> Iterator[str]:
-    """Return the names of all files in a directory and below it, except those of no member.
+    """Yield the names of all files under a directory, except those that hold no member data.
 
-    Raises OSError for a directory that it cannot read, because that can hold the log of a member.
+    Raises OSError for an unreadable directory, because it could contain a member's log.
     """
     for _, directories, files in os.walk(directory, onerror=_raise):
         yield from (it for it in files if it not in _FILES_WITHOUT_DATA)
@@ -132,7 +132,7 @@ def _raise(error: OSError) -> None:
 
 
 def _publish(staged: Path) -> None:
-    """Move the complete content to its final place, durably."""
+    """Durably move the staged files into place."""
     move_content(staged, staged.parent)
     staged.rmdir()
     flush(staged.parent.parent)

@@ -1,9 +1,9 @@
-"""Examines and repairs the data directory of a member.
+"""Examines and repairs a member's data directory.
 
-`examine` changes nothing, and also works while the member runs. `repair` removes the part of a log
-after the first damage, and keeps the original files beside the log. The member then lacks entries
-and perhaps a vote that it has acknowledged. So in a cluster of several members, it is safer to
-replace the member, and the advice says so.
+`examine` is read-only and also works while the member is running. `repair` truncates the log at the
+first damaged record and keeps the original files next to it. The member may then have forgotten
+entries that it acknowledged or a vote that it cast, so in a multi-member cluster the report
+recommends replacing the member instead.
 """
 
 import shlex
@@ -13,7 +13,7 @@ from enum import Enum
 from pathlib import Path
 from typing import Final, NamedTuple
 
-# Their import makes the commands known to `decode`.
+# Importing these modules registers their commands with `decode`.
 import pyetcd.server.apply
 import pyetcd.v2.state
 import pyetcd.v3.machine.state  # noqa: F401
@@ -31,9 +31,9 @@ class Level(Enum):
     """The severity of a finding."""
 
     FINE = "ok"
-    # The member starts, but the user should know.
+    # The member can start, but the finding deserves attention.
     NOTICE = "note"
-    # The member does not start.
+    # The member cannot start.
     WRONG = "wrong"
 
 
@@ -43,7 +43,7 @@ class Finding:
 
     level: Level
     text: str
-    # What to do; "" if there is nothing to do.
+    # The suggested remedy, or "" if no action is needed.
     advice: str = ""
 
     def __str__(self) -> str:
@@ -52,7 +52,7 @@ class Finding:
 
 
 class Last(NamedTuple):
-    """The last entry of a log. The greater one is newer, as in elections."""
+    """The last entry of a log, ordered by how up to date it is, as in Raft elections."""
 
     term: int
     # The field hides the method `tuple.index`, which no caller needs here.
@@ -69,12 +69,12 @@ class Report:
     findings: list[Finding] = field(default_factory=list)
     # None if the log is empty or unreadable
     last: Last | None = None
-    # 0 if it is unknown
+    # 0 if unknown
     cluster_id: int = 0
 
     @property
     def is_healthy(self) -> bool:
-        """Whether a member would start."""
+        """Whether a member could start from this directory."""
         return all(finding.level is not Level.WRONG for finding in self.findings)
 
     def __str__(self) -> str:
@@ -82,7 +82,7 @@ class Report:
 
 
 class CannotRepair(Exception):
-    """The repair is not possible, and has changed nothing. The text is one line."""
+    """The repair is impossible and nothing was changed. The message is a single line."""
 
 
 def examine(data_dir: Path, wal_dir: Path | None = None) -> Report:
@@ -103,7 +103,7 @@ def examine(data_dir: Path, wal_dir: Path | None = None) -> Report:
 
 
 def compare(reports: Mapping[Path, Report]) -> str:
-    """Say which of several directories of one cluster has the newest log."""
+    """Report which of a cluster's data directories has the newest log."""
     if len({report.cluster_id for report in reports.values()} - {0}) > 1:
         return "these directories belong to different clusters, so none is newer than another"
     lasts = {path: report.last for path, report in reports.items() if report.last is not None}
@@ -128,12 +128,12 @@ def _report(findings: Iterable[Finding], recovered: raft.Recovered | None) -> Re
         try:
             report.cluster_id = Identity.decode(recovered.metadata).cluster_id
         except BadIdentity:
-            pass  # This is one of the findings.
+            pass  # The findings already report this.
     return report
 
 
 def repair(data_dir: Path, wal_dir: Path | None = None) -> Report:
-    """Remove the damaged end of a log, and examine the result. Raises CannotRepair or OSError."""
+    """Truncate a damaged log and examine the result. Raises CannotRepair or OSError."""
     storage = raft.StorageConfig(data_dir, wal_dir)
     done: list[Finding] = []
     try:
@@ -188,7 +188,7 @@ def _findings(storage: raft.StorageConfig, found: raft.Inspection) -> Iterator[F
         )
     for meta in found.snapshots:
         yield Finding(Level.FINE, f"snapshot: {meta.id}, members {meta.configuration}")
-    # Without this snapshot, the log can lack entries. Then a finding below says what to do.
+    # If the log depends on this snapshot, a later finding gives the advice instead.
     advice = "nothing to do: the member ignores it, and removes it later" if found.recovered else ""
     for broken in found.broken:
         yield Finding(Level.NOTICE, f"snapshot: {broken}", advice)

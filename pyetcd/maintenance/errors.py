@@ -1,8 +1,8 @@
-"""The errors of backups and restores."""
+"""Exceptions raised by backups and restores."""
 
 
 class BackupError(Exception):
-    """A backup or restore failed. The text is one line: the reason, and what to do."""
+    """A backup or restore failed. The one-line message gives the reason and the remedy."""
 
 
 class Archived(PermissionError):
@@ -10,4 +10,4 @@ class Archived(PermissionError):
 
 
 class NotServed(BackupError):
-    """The server has no backups of pyetcd."""
+    """The server does not serve backups in pyetcd's format."""

@@ -62,7 +62,7 @@ def restore_newest(
         )
     skipped, salt = skip_past(restored.later_revisions, restored.salt)
     identity = identity or new_identities(initial_cluster, token, salt)[target.name]
-    revision = restored.data[2].store.revision  # Creating the member raises it.
+    revision = restored.data[2].store.revision  # Read now; creating the member bumps it.
     predecessor = restored.backup.name.cluster_id
     create_members(restored.data, [(target, identity)], skipped, predecessor=predecessor)
     text = "restored the data as of %s, revision %d; any later writes are lost"

@@ -1,4 +1,4 @@
-"""Reads the data of all sources of a restore: files and directories of pyetcd and of etcd."""
+"""Reads any source of a restore: a backup file or data directory, from pyetcd or etcd."""
 
 import logging
 import shlex
@@ -29,17 +29,17 @@ from pyetcd.v3.machine.state import V3State
 
 log = logging.getLogger(__name__)
 
-# Called with the size of each part that is done
+# Called with the size of each processed chunk
 Progress = Callable[[int], None]
 
 # The log of a running member may look damaged for a moment, so the inspection is repeated.
 MAX_INSPECTIONS: Final = 20
 INSPECTION_PAUSE_SECONDS: Final = 0.05
-# The first bytes of the files of pyetcd
+# The magic bytes of pyetcd's files
 _LOG: Final = b"raftwal"
 _SNAPSHOT: Final = b"raftsnp"
-# What to type for a compressed file. The programs read stdin, because they refuse files whose names
-# have an unknown ending.
+# The decompression command to suggest for each format. The commands read stdin, because these tools
+# reject file names with an unknown extension.
 _COMPRESSED: Final = {
     b"\x1f\x8b": "gzip -dc <{} >{}",
     b"\x28\xb5\x2f\xfd": "zstd -dc <{} >{}",
@@ -48,12 +48,12 @@ _COMPRESSED: Final = {
     b"\x04\x22\x4d\x18": "lz4 -dc <{} >{}",
     b"PK\3\4": "unzip -p {} >{}",
 }
-# Where the header of an archive of tar has its name
+# The position of the magic string in a tar header
 _TAR: Final = slice(257, 262)
 
 
 class MemberData(NamedTuple):
-    """The data of a member of pyetcd."""
+    """The data read from a pyetcd member's directory."""
 
     identity: Identity
     # The last entry of the log, or the snapshot if there is none after it
@@ -62,10 +62,10 @@ class MemberData(NamedTuple):
 
 
 def read(path: Path, *, skip_hash_check: bool = False, progress: Progress = ignore) -> Data:
-    """Read a backup file or the data directory of a member, both of pyetcd or etcd.
+    """Read a backup file or data directory written by pyetcd or etcd.
 
-    Without `skip_hash_check`, a snapshot of etcd must have the right checksum at its end. Logs an
-    error if a part of the data is lost. Raises BackupError or OSError.
+    Unless `skip_hash_check` is set, an etcd snapshot must end with a valid checksum. Logs an error
+    if some of the data is lost. Raises BackupError or OSError.
     """
     if path.is_dir():
         return _read_directory(path, progress)
@@ -104,7 +104,7 @@ def with_progress(chunks: Iterator[bytes], progress: Progress) -> Iterator[bytes
 
 
 def unreadable(path: Path, error: Exception) -> BackupError:
-    """Return the error for a backup file."""
+    """Return the BackupError to raise for an unreadable backup file."""
     if isinstance(error, raft.UnknownFormat):
         return BackupError(f"{path}: {error}")
     problem = str(error)
@@ -135,7 +135,7 @@ def _read_directory(path: Path, progress: Progress) -> Data:
 
 
 def _find_member(path: Path) -> Path:
-    """Return the data directory, which can be above this one. Raises BackupError."""
+    """Return the data directory, which is `path` or its parent. Raises BackupError."""
     if (path / "member").is_dir():
         return path
     if path.resolve().name == "member" and ((path / "wal").is_dir() or (path / "snap").is_dir()):
@@ -152,7 +152,7 @@ def _find_member(path: Path) -> Path:
 
 
 def _has_files(directory: Path, pattern: str, beginning: bytes) -> bool:
-    """Tell whether pyetcd has written such files; those of etcd have the same names."""
+    """Return whether any matching file was written by pyetcd; etcd uses the same names."""
     for path in directory.glob(pattern):
         with path.open("rb") as file:
             if file.read(len(beginning)) == beginning:
@@ -228,7 +228,7 @@ def apply_entry(applier: Applier, entry: raft.Entry) -> None:
         else:
             applier.apply([entry])
     except Diverged as error:
-        # Such an entry only compares the members, so nothing is missing.
+        # This entry only compares the members' states, so no data is lost.
         log.warning(
             "the data of this member differs from the majority's since entry %d or before;"
             " prefer the data of another member",
@@ -238,7 +238,7 @@ def apply_entry(applier: Applier, entry: raft.Entry) -> None:
 
 @contextmanager
 def _undamaged(storage: raft.StorageConfig) -> Iterator[tuple[raft.StorageConfig, raft.Recovered]]:
-    """Provide the files up to the first damage, which are a copy if there is any."""
+    """Provide the files up to the first damage, working on a copy if they are damaged."""
     found = _inspect(storage)
     if found.recovered is not None:
         yield storage, found.recovered
@@ -276,12 +276,12 @@ def _newest_snapshot(storage: raft.StorageConfig, found: raft.Inspection) -> raf
 
 
 def _inspect(storage: raft.StorageConfig) -> raft.Inspection:
-    """Read a data directory that a member may use. Raises BackupError, RaftError or OSError."""
+    """Inspect a data directory that may be in use. Raises BackupError, RaftError or OSError."""
     for left in reversed(range(MAX_INSPECTIONS)):
         try:
             found = raft.inspect_storage(storage)
         except FileNotFoundError:
-            # The member has deleted an old file between the listing and the reading.
+            # The member deleted an old file after it was listed.
             if left == 0:
                 raise
             continue

@@ -1,11 +1,11 @@
-"""Reads the data of pyetcd 0.1, and converts it into that of this release.
+"""Reads data written by pyetcd 0.1 and converts it to the current format.
 
-That release had the v2 API only. Its entries had no cluster time: each command contained the time
-of its member, and expirations were times too. Its leader told the others the time now and then, and
-an only member told nobody.
+That release only had the v2 API. Its entries had no cluster time: each command carried its member's
+clock reading, and expirations were absolute times. The leader periodically published its time to
+the others, except in a single-member cluster.
 
-The conversion depends only on the log up to an entry, and keeps indexes and terms. So all members
-of a cluster can convert their files separately, and then continue as one cluster.
+The conversion of an entry depends only on the log before it, and preserves indexes and terms. The
+members of a cluster can therefore convert their files independently and continue as one cluster.
 """
 
 from collections.abc import Iterator
@@ -14,7 +14,7 @@ from typing import Any, Final, NamedTuple
 
 import msgpack
 
-# Their import makes the commands known to `decode`.
+# Importing these modules registers their commands with `decode`.
 import pyetcd.server.apply
 import pyetcd.v2.state
 import pyetcd.v3.machine.state  # noqa: F401
@@ -36,11 +36,11 @@ from pyetcd.version import CLUSTER_VERSION
 
 _SNAPSHOT_FORMAT: Final = "pyetcd/2"
 _ADD_MEMBER: Final = 100
-# Kinds of commands, and where those with an expiration have it
+# The old command kinds, and the position of the expiration field in those that have one
 _SYNC, _PUBLISH, _SET_VERSION, _REPORT_DIGEST, _ASK_TIME, _TELL_TIME = 8, 9, 11, 20, 21, 22
 _EXPIRATIONS: Final = {1: 3, 2: 3, 3: 3, 4: 2, 5: 4}
-# Commands now have a TTL in seconds, which is added to the cluster time in 64 bits. Because of the
-# overflow, some number of seconds leads to each multiple of this many nanoseconds.
+# Commands now carry a TTL in seconds, which is added to the cluster time in 64-bit arithmetic.
+# Thanks to wraparound, any multiple of this many nanoseconds can be expressed as such a TTL.
 _STEP: Final = 512
 _STEPS_TO_SECONDS: Final = pow(10**9 // _STEP, -1, 2**64 // _STEP)
 
@@ -49,12 +49,12 @@ class Files(NamedTuple):
     """The converted files of a member."""
 
     recovered: raft.Recovered
-    # Of the snapshot, if there is one
+    # The snapshot's contents, if there is a snapshot
     chunks: Iterator[bytes]
 
 
 def read_member(storage: raft.StorageConfig) -> Files | None:
-    """Convert a data directory, which stays unchanged; return None for another release.
+    """Convert a data directory in memory, or return None if it is from another release.
 
     Raises RaftError, ValueError or OSError.
     """
@@ -76,9 +76,9 @@ def read_member(storage: raft.StorageConfig) -> Files | None:
 
 
 def read_backup(path: Path) -> tuple[raft.SnapshotMeta, Iterator[bytes]] | None:
-    """Convert a file of `snapshot save`; return None for one of another release.
+    """Convert a `snapshot save` file, or return None if it is from another release.
 
-    Raises CorruptRecord, ValueError or OSError, and so does the iterator.
+    Both this function and the iterator can raise CorruptRecord, ValueError or OSError.
     """
     found = raft.read_snapshot_1(path)
     return None if found is None else _convert_snapshot(*found, _Clock(is_alone=True))
@@ -88,7 +88,7 @@ class _Clock:
     """The cluster time of the converted entries."""
 
     def __init__(self, is_alone: bool) -> None:
-        # Other members must compute the same times, so only those of the leader count.
+        # With several members, only the leader's times count, so that all compute the same result.
         self._is_alone = is_alone
         self._time = FIRST_TIME
 
@@ -97,12 +97,12 @@ class _Clock:
         return self._time - self._time % _STEP
 
     def see(self, time: int) -> None:
-        """Note the time of one member."""
+        """Record a clock reading from any member."""
         if self._is_alone:
             self.hear(time)
 
     def hear(self, time: int) -> None:
-        """Note the time of the leader."""
+        """Record a clock reading from the leader."""
         self._time = max(self._time, time)
 
 
@@ -136,14 +136,14 @@ def _convert_entry(entry: raft.Entry, clock: _Clock) -> raft.Entry:
 
 
 def _convert_command(data: bytes, clock: _Clock) -> bytes:
-    # The number of each command is still the same.
+    # The command numbers have not changed since 0.1.
     kind, _, now, auth_revision, *fields = _unpack(data)
     late = max(clock.time - now, 0)
     clock.see(now)
     if kind in (_SYNC, _TELL_TIME):
         clock.hear(fields.pop(0))
     if kind in (_REPORT_DIGEST, _ASK_TIME, _TELL_TIME):
-        return encode(0, Sync(0))  # changes nothing
+        return encode(0, Sync(0))  # a no-op
     if kind == _PUBLISH:
         fields.append(1)
     elif kind == _SET_VERSION:
@@ -151,7 +151,7 @@ def _convert_command(data: bytes, clock: _Clock) -> bytes:
     elif kind in _EXPIRATIONS:
         place = _EXPIRATIONS[kind]
         expiration = fields[place]
-        # A command that came late kept its TTL.
+        # In 0.1, a delayed command still got its full TTL.
         fields[place] = _ttl(expiration + late, clock.time) if expiration else None
     converted = _pack([kind, 0, 1, auth_revision, *fields])
     try:
@@ -220,7 +220,7 @@ def _expiration(time: int) -> tuple[int, int] | None:
 
 
 def _member(fields: list[Any]) -> list[Any]:
-    """Add the version of its commands, which it publishes when it starts, and that it can vote."""
+    """Append the fields that 0.1 lacked: the command version (unknown) and the learner flag."""
     return [*fields, 0, False]
 
 

@@ -18,14 +18,14 @@ from pyetcd.v3.machine.database import key_of_row, read_compact_revision, read_s
 class Status:
     """A summary of a snapshot."""
 
-    # As `etcdutl` prints it for a snapshot of etcd; for one of pyetcd, the CRC-32 of the file
+    # The hash that `etcdutl` prints for an etcd snapshot, or the CRC-32 of a pyetcd file
     hash: int
-    # Of the v3 API
+    # The v3 revision
     revision: int
-    # Without deleted ones
+    # The number of live keys
     keys: int
     size_bytes: int
-    # Of the storage of etcd; "" before etcd 3.6
+    # etcd's storage version, or "" before etcd 3.6
     version: str = ""
 
 
@@ -59,7 +59,7 @@ def _status_of(database: Database) -> Status:
     for bucket in database.buckets():
         checksum = crc32c(bucket, checksum)
         for page in database.pages(bucket):
-            # One checksum of a whole page takes less time than one of each row.
+            # Checksumming a whole page at once is faster than doing it row by row.
             checksum = crc32c(b"".join(chain.from_iterable(page)), checksum)
             if bucket == b"key":
                 revision = _revision_of(page[-1][0])
@@ -102,7 +102,7 @@ def _hash_of(database: Database, revision: int) -> HistoryHash:
     checksum = crc32c(b"key")
     for row, value in database.rows(b"key"):
         changed = _revision_of(row)
-        # etcd can hash before it has removed the compacted rows, with the same result.
+        # Like etcd, skip compacted rows, so the hash is the same before and after their removal.
         is_compacted = changed <= compacted and kept and row not in kept
         is_last_deletion = changed == compacted and key_of_row(row, value)[1]
         if changed <= revision and not is_compacted and not is_last_deletion:

@@ -1,11 +1,11 @@
-"""Converts the data directory of pyetcd 0.1 when its member starts.
+"""Converts a pyetcd 0.1 data directory when its member starts.
 
 1. The new files are written to `.unfinished` in the data directory.
-2. When they are durable, this directory gets the name `.converted`.
-3. The old files move to `0.1` beside the log and beside the snapshots, and the new ones take their
-   places. A start after a crash continues here.
+2. Once they are durable, that directory is renamed to `.converted`.
+3. The old files move to `0.1` directories next to the log and the snapshots, and the new files take
+   their place. After a crash, the conversion resumes at this step.
 
-With `-wal-dir`, the new log is prepared there in the same way.
+With `--wal-dir`, the new log is prepared there in the same way.
 """
 
 import logging
@@ -21,15 +21,15 @@ from raft import StorageConfig, UnknownFormat, lock_storage
 log = logging.getLogger(__name__)
 
 OLD_FILES: Final = "0.1"
-# The first bytes of present log files and snapshots
+# The magic bytes of log files and snapshots in the current format
 _CURRENT: Final = (b"raftwal\2", b"raftsnp\2")
 
 
 def convert_old_files(storage: StorageConfig) -> None:
-    """Convert a data directory of pyetcd 0.1, or finish that after a crash.
+    """Convert a pyetcd 0.1 data directory, or resume a conversion after a crash.
 
-    Call this only if `needs_conversion`. Raises RaftError or OSError. The old files still exist
-    then.
+    Call this only if `needs_conversion` is true. Raises RaftError or OSError, in which case the old
+    files still exist.
     """
     with lock_storage(storage, any_format=True):
         if not (storage.directory / CONVERTED).exists():
@@ -46,8 +46,8 @@ def _prepare(storage: StorageConfig) -> None:
     with stage(storage.directory, storage.wal_directory) as (data, wal):
         write_files(StorageConfig(data, wal), found.recovered, found.chunks)
         for path in [*data.rglob("LOCK"), *(wal.rglob("LOCK") if wal else ())]:
-            path.unlink()  # The existing ones are locked.
-        # The data directory last, because its new name begins the next step.
+            path.unlink()  # Keep the existing lock files, which are held.
+        # Rename the data directory last, because its new name triggers the next step.
         for directory in filter(None, (wal, data)):
             shutil.rmtree(directory.with_name(CONVERTED), ignore_errors=True)
             directory.rename(directory.with_name(CONVERTED))

@@ -12,16 +12,16 @@ log = logging.getLogger(__name__)
 
 
 class AmbiguityCheck:
-    """Makes the choice that a restore would make."""
+    """Simulates the choice of history that a restore would make."""
 
     def __init__(self, catalog: Catalog) -> None:
         self._catalog = catalog
-        # Finding this out can require a replay, so it is repeated only if the history grows.
+        # Cached until the history grows, because computing it can require a replay.
         self._is_empty: dict[End, bool] = {}
         self.is_ambiguous = False
-        # The histories that seem to have replaced the member's own, which is idle
+        # Histories that appear to have replaced this member's idle history
         self._successors: list[tuple[int, int]] = []
-        # Whether a full backup should show that it still runs. The caller resets this.
+        # Whether a full backup is needed to show that this history is live. The caller resets it.
         self.needs_full_backup = False
 
     def run(self, history_id: tuple[int, int]) -> None:

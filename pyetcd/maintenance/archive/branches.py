@@ -1,9 +1,9 @@
-"""Which histories in a location have replaced which.
+"""Determines which histories in a location have replaced which.
 
-Every full backup repeats two records: where its cluster has branched from a predecessor
-(`Ancestry`), and how far the other histories reached when this one began (`Beginning`). A restored
-or forced cluster replaces the histories that had ended by then. No clock is involved, except for
-histories that release 1.2 or earlier has begun, which have no records.
+Every full backup carries two records: where its cluster branched from a predecessor (`Ancestry`),
+and how far the other histories reached when this one began (`Beginning`). A restored or forced
+cluster replaces the histories that had ended by then. Clocks are only consulted for histories
+started by release 1.2 or earlier, which lack these records.
 """
 
 from contextlib import suppress
@@ -21,7 +21,7 @@ _RESTORED_REVISIONS: Final = SKIPPED_REVISIONS // 2
 
 
 def ancestry_of(history: History) -> Ancestry | None:
-    """Return where a history has branched; None if it began without data, or has no record."""
+    """Return where a history branched, or None if it began empty or has no such record."""
     return next(filter(None, (it.summary.ancestry for it in reversed(history))), None)
 
 
@@ -51,13 +51,13 @@ class Branches:
         return End(*newest.history_id, max(indexes), max(it.name.time for it in history))
 
     def ends(self) -> tuple[End, ...]:
-        """Return how far all histories reach, also archived ones, which can be retrieved later."""
+        """Return the ends of all histories, including archived ones that could be retrieved."""
         times = {it.cluster_id: it.time for it in sorted(self.listing.unreadable)}
         unreadable = (End(cluster_id, UNREADABLE, 0, time) for cluster_id, time in times.items())
         return *map(self.end_of, self.listing.histories), *unreadable
 
     def follows(self, later: History, earlier: History) -> bool:
-        """Tell whether a history began after the last file of another one was saved."""
+        """Return whether a history began after the last file of another one was saved."""
         if later is earlier:
             return False
         if (beginning := beginning_of(later)) is None:
@@ -66,19 +66,19 @@ class Branches:
         return any(seen.includes(end) for seen in beginning.others)
 
     def replaces(self, later: History, earlier: History) -> bool:
-        """Tell whether a history has taken the place of another one."""
+        """Return whether a history has taken the place of another one."""
         ancestry = ancestry_of(later)
         if ancestry is None:
             is_successor = _looks_restored(later, earlier)
         elif later is not next(
             it for it in self._of_cluster(later[0].name.cluster_id) if ancestry_of(it) == ancestry
         ):
-            # A cluster that went back to an old copy of its disk repeats an earlier record.
+            # A cluster that was reverted to an old copy of its disk repeats an earlier record.
             is_successor = False
         elif self._ancestors(later) & self._ancestors(earlier):
             is_successor = True
         else:
-            # An unrelated cluster that ran beside the predecessor only shares the location.
+            # An unrelated cluster that ran alongside the predecessor merely shares the location.
             parents = self._of_cluster(ancestry.cluster_id)
             is_successor = not parents or any(
                 self.follows(it, earlier) or self.follows(earlier, it) for it in parents
@@ -130,7 +130,7 @@ class Branches:
 
 
 def _looks_restored(later: History, earlier: History) -> bool:
-    """Guess whether an earlier release has restored a cluster in the place of another one."""
+    """Guess whether `later` is a restore of `earlier` made by an older release."""
     first, last = later[0].summary, earlier[-1].summary
     has_jumped = first.revision >= last.revision + _RESTORED_REVISIONS
     return has_jumped and not set(first.peer_urls).isdisjoint(last.peer_urls)

@@ -27,7 +27,7 @@ _MEMBER_CHARACTERS: Final = 100
 class Name(NamedTuple):
     """The name of a full backup, which its folder of changes shares."""
 
-    # In seconds since 1970. The backup has no later writes.
+    # Unix time. The backup contains no writes after it.
     time: int
     cluster_id: int
     stem: str
@@ -68,7 +68,7 @@ class Backup(NamedTuple):
         return self.name.cluster_id, self.summary.generation
 
 
-# The backups of one history, in the order of the log
+# The backups of one history, in log order
 History: TypeAlias = list[Backup]
 
 
@@ -77,7 +77,7 @@ class Listing(NamedTuple):
 
     # Ordered by cluster ID and generation
     histories: list[History]
-    # With the reason
+    # Maps each unreadable backup to the reason.
     unreadable: dict[Name, str]
 
     @property
@@ -91,7 +91,7 @@ class Catalog:
 
     def __init__(self, location: Location) -> None:
         self.location = location
-        # By name and size; the reason if a file is unreadable
+        # Keyed by name and size. For an unreadable file, the value is the reason.
         self._summaries: dict[tuple[Name, int], Summary | str] = {}
 
     def read(self, cluster_id: int | None = None) -> Listing:

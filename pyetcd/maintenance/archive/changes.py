@@ -32,9 +32,9 @@ _MAGIC: Final = b"pyetcdchanges"
 _VERSION: Final = b"\1"
 _CHECKSUM_BYTES: Final = 4
 _NAME: Final = re.compile(r"(\d{16,20})-(\d{16,20})-(\d{1,20})\.changes", re.ASCII)
-# Encoding holds the interpreter lock, so the event loop waits for each batch.
+# Encoding holds the GIL, so each batch blocks the event loop.
 _BATCH_ENTRIES: Final[StepSize] = 500
-# Files that are downloaded ahead, because each request to an object store takes long
+# How many files are prefetched, to hide the latency of an object store
 _READ_AHEAD: Final = 4
 
 
@@ -63,7 +63,7 @@ class Changes(NamedTuple):
     """The content of a change file."""
 
     previous: Position
-    # In seconds since 1970. All entries were committed before.
+    # Unix time by which all of the entries had been committed
     shipped_at: float
     entries: list[Entry]
 
@@ -92,7 +92,7 @@ def file_name(entries: Sequence[Entry]) -> str:
 
 
 def encode(changes: Changes) -> Iterator[bytes]:
-    """Yield the pieces of a file."""
+    """Encode a change file, and yield it in chunks."""
     piece = _MAGIC + _VERSION + msgpack.packb((*changes.previous, changes.shipped_at))
     checksum = crc32c(piece)
     yield piece
@@ -105,7 +105,7 @@ def encode(changes: Changes) -> Iterator[bytes]:
 
 
 def decode(data: bytes) -> Changes:
-    """Return the content of a file. Raises ValueError."""
+    """Decode a change file. Raises ValueError."""
     body = memoryview(data)[:-_CHECKSUM_BYTES]
     if not data.startswith(_MAGIC) or crc32c(body) != int.from_bytes(data[len(body) :], "big"):
         raise ValueError("its checksum does not match")

@@ -57,11 +57,11 @@ def current_histories(
     """Return the histories that had begun at a moment, and that none had replaced yet."""
     begun = [it for it in branches.listing.histories if began_at(it) <= moment]
     left = [it for it in begun if not any(branches.replaces(other, it) for other in begun)]
-    # Only guesses about earlier releases can contradict each other.
+    # Only the heuristics for earlier releases can be contradictory and eliminate every history.
     left = left or begun
 
     def is_false_start(history: History, other: History) -> bool:
-        """Tell whether members were started without their data, and nobody has used them."""
+        """Return whether a history is an unused cluster of members restarted without data."""
         is_same_cluster = other[0].name.cluster_id == history[0].name.cluster_id
         is_in_its_place = is_same_cluster or branches.follows(history, other)
         return is_in_its_place and is_empty(history) and not is_empty(other)

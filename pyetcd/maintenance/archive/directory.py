@@ -55,7 +55,7 @@ class Directory:
                 (self._path / folder).mkdir(mode=0o700)
                 flush((self._path / folder).parent)
         path = self._path / name
-        # Always the same name, so that the next upload replaces what a crash has left.
+        # The temporary name is fixed, so the next upload overwrites anything left by a crash.
         return _Upload(path.with_name(self._writer + UNFINISHED), path)
 
     def delete(self, name: str) -> None:
@@ -77,7 +77,7 @@ class Directory:
             with os.scandir(self._path / folder) as entries:
                 yield from entries
         except FileNotFoundError:
-            self._path.stat()  # Only folders are created on demand.
+            self._path.stat()  # Subfolders are created on demand, but the root must exist.
 
 
 class _Upload:

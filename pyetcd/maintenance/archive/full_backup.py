@@ -43,7 +43,7 @@ from pyetcd.v3.store import FrozenStore
 _SUMMARY: Final = b"pyetcdSummary"
 _STATE: Final = b"pyetcdState"
 _UNICODE: Final = "surrogateescape"
-# The generation in the `End` of unreadable backups, of which only the names are known
+# The generation in the `End` of an unreadable backup, for which only the name is known
 UNREADABLE: Final = -1
 
 
@@ -52,13 +52,13 @@ class End(NamedTuple):
 
     cluster_id: int
     generation: int
-    # Of its last change
+    # The index of its last change
     raft_index: int
-    # In the name of its latest full backup, which an idle cluster saves too
+    # The timestamp of its latest full backup, which advances even if the cluster is idle
     time: int
 
     def includes(self, other: "End") -> bool:
-        """Tell whether both belong to the same history, and the other one has nothing newer."""
+        """Return whether both belong to the same history, and the other one has nothing newer."""
         if self.cluster_id != other.cluster_id or other.time > self.time:
             return False
         is_within = self.generation == other.generation and other.raft_index <= self.raft_index
@@ -75,24 +75,24 @@ class Beginning(NamedTuple):
 class Summary(NamedTuple):
     """What retention and restores need to know about a full backup."""
 
-    # The last entry that it contains
+    # The position of the last entry in the backup
     position: Position
     revision: int
-    # Of both APIs. For a file without a summary, 1 stands for any number.
+    # The key count across both APIs. For a file without a summary, 1 means any nonzero count.
     keys: int
     # Increases whenever a cluster branches or starts from scratch under the same cluster ID.
     generation: int = 0
     # Whether it was saved with continuous backup enabled
     has_changes: bool = False
     peer_urls: tuple[str, ...] = ()
-    # The offset of the clock that dates its revision, which no other history has; 0 if none does
+    # The offset of the clock that dates its revision, unique to this history; 0 if it is undated
     clock: int = 0
     # Release 1.2 neither saves nor reads the following fields.
     ancestry: Ancestry | None = None
     beginning: Beginning | None = None
     # The changes up to this backup that retention keeps, as in `retention.Span`
     kept_changes: tuple[tuple[int, int], ...] = ()
-    # Of the clock that dates the next changes; 0 without one
+    # The offset of the clock that dates subsequent changes; 0 if there is none
     offset: int = 0
 
 
@@ -106,7 +106,7 @@ class State(NamedTuple):
 
 
 def summarize(server: MemberServer, v3: V3State, generation: int, *, has_changes: bool) -> Summary:
-    """Return the summary of a member's current state, without what depends on earlier backups."""
+    """Summarize a member's current state, omitting the fields that depend on earlier backups."""
     v2 = server.applier.states[0]
     assert isinstance(v2, V2State), "the first state is not that of the v2 API"
     return Summary(
@@ -142,7 +142,7 @@ def count_keys(v2: V2State, v3: V3State) -> int:
 
 
 def read_summary(read_part: Callable[[int, int], bytes], size: int) -> Summary:
-    """Read the summary from a few pages of a file. Raises ValueError, and what `read_part` does."""
+    """Read the summary from a few pages of a file. Raises ValueError or `read_part`'s errors."""
     database = Database(read_part, size)
     for _, row in database.rows(_SUMMARY):
         match msgpack.unpackb(row, unicode_errors=_UNICODE):

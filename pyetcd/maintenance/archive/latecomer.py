@@ -31,7 +31,7 @@ def find_awaiting(
 
 
 def _awaits(branches: Branches, history: History, name: str) -> bool:
-    """Tell whether a majority of the members has started, but this one never has."""
+    """Return whether a majority of the members has started, but this one never has."""
     try:
         members = newest_members(branches, history)
     except BackupError:

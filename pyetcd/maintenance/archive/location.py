@@ -12,7 +12,7 @@ from pyetcd.parsers.backup_location import S3Url
 
 
 class Upload(Protocol):
-    """A file that is being written. Readers see it complete or not at all."""
+    """A file being written. Readers see either the complete file or nothing."""
 
     def write(self, data: bytes) -> None:
         """Append data."""
@@ -38,13 +38,13 @@ class Location(Protocol):
         """Return the names of the folders in a folder."""
 
     def read(self, name: str, offset: int, size: int) -> bytes:
-        """Return a part of a file, which is shorter at the end of the file."""
+        """Return up to `size` bytes of a file, starting at `offset`."""
 
     def local_copy(self, name: str) -> AbstractContextManager[Path]:
         """Provide a file on a local disk, for reading."""
 
     def upload(self, name: str, size: int, reserve: int) -> Upload:
-        """Begin a file. Raises BackupError if less than `reserve` bytes would remain free."""
+        """Start an upload. Raises BackupError if fewer than `reserve` bytes would remain free."""
 
     def delete(self, name: str) -> None:
         """Delete a file, if it exists."""
@@ -53,7 +53,7 @@ class Location(Protocol):
         """Delete an empty folder, if it exists."""
 
     def delete_abandoned(self, before: float) -> None:
-        """Delete what interrupted uploads have left before a time in seconds since 1970."""
+        """Delete the remains of uploads that were interrupted before the given Unix time."""
 
 
 def open_location(where: Path | S3Url, writer: str = "") -> Location:
@@ -71,7 +71,7 @@ def open_location(where: Path | S3Url, writer: str = "") -> Location:
 
 
 def write_file(upload: Upload, pieces: Iterable[bytes]) -> None:
-    """Write a whole file, or nothing. Raises OSError."""
+    """Write a file atomically. Raises OSError."""
     try:
         for piece in pieces:
             upload.write(piece)

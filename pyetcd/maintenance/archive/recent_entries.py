@@ -15,7 +15,7 @@ from pyetcd.v3.machine.state import V3State
 from raft import Entry
 
 MAX_BYTES: Final = 32 << 20
-# The approximate memory of an entry without its data
+# The approximate memory overhead of an entry, excluding its data
 _ENTRY_BYTES: Final = 200
 _EVERYTHING: Final = 1 << 60
 
@@ -29,9 +29,9 @@ class RecentEntries:
         self.start = Position(0, 0)
         self._entries: list[Entry] = []
         self._bytes = 0
-        # Of all entries that were ever added
+        # The total size of all entries ever added
         self.total_bytes = 0
-        # Called whenever another eighth of the buffer was filled
+        # Called each time another eighth of the buffer fills
         self.on_filling: Callable[[], object] = lambda: None
         self._next_call = 0
         server.after_apply.append(self.collect)
@@ -48,7 +48,7 @@ class RecentEntries:
         log, entries = self._server.node.core.log, self._entries
         last_index = self.start.index + len(entries)
         if last_index < log.base.index:
-            # The member has started from a snapshot, or has received one.
+            # The member started from a snapshot or received one.
             last_index = log.base.index
             self.start, self._bytes = Position(last_index, log.base_time), 0
             entries.clear()
@@ -67,14 +67,14 @@ class RecentEntries:
             self.on_filling()
 
     def contains(self, position: Position) -> bool:
-        """Tell whether the buffer has all entries after this position."""
+        """Return whether the buffer has all entries after this position."""
         offset = position.index - self.start.index
         if not 0 < offset <= len(self._entries):
             return position == self.start
         return self._entries[offset - 1].time == position.time
 
     def after(self, position: Position, last_index: int, max_bytes: int) -> list[Entry]:
-        """Return the entries after a contained position, up to an index and to about a size."""
+        """Return about `max_bytes` of entries after a buffered position, up to `last_index`."""
         first = position.index - self.start.index
         entries = self._entries[first : last_index - self.start.index]
         return entries[: _count_for(entries, max_bytes)[0]]
@@ -89,7 +89,7 @@ class RecentEntries:
         for history in reversed(listing.histories):
             newest = history[-1].summary
             position = newest.position
-            # Both the state and the backups lack the record if release 1.2 has written them.
+            # Neither the state nor the backups have an ancestry if release 1.2 wrote them.
             is_same_branch = own is None or own == ancestry_of(history)
             is_before_branch = own is not None and position.index <= own.raft_index
             if newest.revision > state.store.revision or (is_before_branch and not is_same_branch):
@@ -97,7 +97,8 @@ class RecentEntries:
             if self.contains(position):
                 return history
             if position.index < self.start.index and position.time <= self.start.time:
-                # Any short history is earlier, such as one that began while the disks were away.
+                # Any short history passes this test, such as one begun while the disks were
+                # detached.
                 if newest.clock and newest.clock == state.revision_times.offset_of(newest.revision):
                     return history
                 if is_same_branch:
@@ -105,7 +106,7 @@ class RecentEntries:
         return plausible
 
     def _drop_oldest(self) -> None:
-        # More than necessary, because each deletion moves the whole list.
+        # Drop more than necessary, because each deletion shifts the whole list.
         count, size = _count_for(self._entries, self._bytes - self._max_bytes * 31 // 32)
         dropped = self._entries[count - 1]
         self.start = Position(dropped.index, dropped.time)
@@ -114,7 +115,7 @@ class RecentEntries:
 
 
 def _count_for(entries: list[Entry], wanted_bytes: int) -> tuple[int, int]:
-    """Return how many of the first entries reach a size, and their actual size."""
+    """Return how many leading entries are needed to reach a size, and their total size."""
     count = size = 0
     for entry in entries:
         count += 1

@@ -44,7 +44,7 @@ log = logging.getLogger(__name__)
 # How far the clocks of two members may differ without a warning
 _SKEW_SECONDS: Final = 5
 _SECOND: Final = 1_000_000_000
-# More than a leader commits between a step of its clock and the entry that publishes the step
+# Exceeds the writes that a leader commits between a clock step and the entry that publishes it
 _RECENT_WRITES: Final = 10_000
 
 
@@ -57,16 +57,16 @@ class Restored(NamedTuple):
     next_backup: Backup | None
     # How many log entries were applied after the full backup
     entries: int
-    # When the last of them was written, or else the full backup; in seconds since 1970
+    # Unix time of the last replayed entry, or of the full backup if there is none
     time: int
-    # What is missing or doubtful because of damage, gaps or clocks; empty if nothing is
+    # Warnings about data that is missing or in doubt because of damage, gaps or clock errors
     problems: list[str]
     # By how much the highest revision in the location exceeds the restored one
     later_revisions: int
 
     @property
     def salt(self) -> str:
-        """Identifies the data, so that each machine derives the same new IDs from it."""
+        """A fingerprint of the data, from which every machine derives the same new IDs."""
         last = self.data[0]
         return f"{self.backup.name.cluster_id:x}-{last.index}-{last.time}"
 
@@ -144,7 +144,7 @@ def _find_unusable(location: Location, listing: Listing, cluster_id: int) -> dic
 
 
 def has_no_keys(branches: Branches, history: History) -> bool:
-    """Implements `IsEmpty`. Damage counts as data, so that an operator decides."""
+    """Implement `IsEmpty`. Damage counts as data, which leaves the decision to an operator."""
     if any(it.summary.keys for it in history):
         return False
     try:
@@ -160,7 +160,7 @@ def newest_members(branches: Branches, history: History) -> list[Member]:
 
 
 def _choose(branches: Branches, moment: float, start: str) -> tuple[History, list[Backup]]:
-    """Call `choose`, and tell the operator about the histories that it has not chosen."""
+    """Call `choose`, and tell the operator about the histories that it passed over."""
     empty: list[History] = []
 
     def is_empty(history: History) -> bool:
@@ -224,7 +224,7 @@ def _change_files(
     if not backup.summary.has_changes:
         return [], max((it.last.index for it in newest_chain(location, history[:place])), default=0)
     others = {it.name for each in listing.histories for it in each}
-    # The full backups of these folders are damaged, deleted or were never completed.
+    # These folders have a full backup that is damaged, deleted or incomplete.
     orphans: list[Name] = [
         name
         for name in list_folders(location)
@@ -257,7 +257,7 @@ class _Replay:
         self._moment = moment
         self._progress = progress
         self._skip_hash_check = skip_hash_check
-        # No entry after this one is applied, because a later clock gives the next one this date.
+        # The last entry to apply, and the corrected timestamp that rules out the next one.
         self._last_index, self._late_second = math.inf, 0
         self._load()
 
@@ -267,7 +267,7 @@ class _Replay:
 
     @property
     def is_past_moment(self) -> bool:
-        """Whether the last entry is too late. A name has only the time on its member's clock."""
+        """Whether the last entry is after the target time; a name only reflects a local clock."""
         offset = self.state.v3.revision_times.offset
         return offset is not None and (self.state.last.time + offset) // _SECOND > self._moment
 
@@ -303,11 +303,11 @@ class _Replay:
         self._next: tuple[raft.Entry, int] | None = None
         # The first entries of a term, before its leader has published its clock
         self._undated: list[raft.Entry] | None = None
-        # The index of each entry that has raised the revision, and that revision
+        # The index and resulting revision of each recent entry that raised the revision
         self._writes: deque[tuple[int, int]] = deque(maxlen=_RECENT_WRITES)
 
     def _apply_files(self, files: Sequence[ChangeFile]) -> str:
-        """Apply what continues the state. Return why a needed file was unusable, or ""."""
+        """Apply the files that continue the state. Return why one was unusable, or ""."""
         damage = ""
         with closing(read_ahead(self._location, files)) as contents:
             for file, content in contents:
@@ -359,10 +359,10 @@ class _Replay:
         self.state = self.state._replace(last=last)
 
     def _date_again(self, entry: raft.Entry, before: int | None, offset: int | None) -> None:
-        """Find entries that were applied only because they were dated too early.
+        """Find entries that were applied only because their timestamps were too early.
 
         Cluster time stands still without a leader, so the first entries of a term get their true
-        dates only when the leader publishes its clock.
+        timestamps only once the leader publishes its clock.
         """
         assert self._undated is not None, "all entries are dated"
         if offset is None:
@@ -375,15 +375,15 @@ class _Replay:
             self._undated = None
 
     def _stop_before(self, dates: list[tuple[int, int]]) -> None:
-        """Exclude the first of these applied entries that is late, given as index and second."""
+        """Stop before the first of these (index, second) pairs that is past the target time."""
         for index, second in dates:
             if second > self._moment and index <= self._last_index:
                 self._last_index, self._late_second = index - 1, second
 
     def _check_next(self, newest: ChangeFile, entry: raft.Entry, second: int) -> None:
-        """Compare the date of the first omitted entry with the clock that shipped the newest file.
+        """Check the first omitted entry's timestamp against the clock of the newest shipment.
 
-        Cluster time never runs faster than real time, so that file limits how late the entry was.
+        Cluster time never outruns real time, so that file gives an upper bound for the timestamp.
         """
         with suppress(ValueError):  # Damage after the moment does not concern this restore.
             shipped_at = read_changes(self._location, newest).shipped_at

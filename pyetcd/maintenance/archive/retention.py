@@ -29,7 +29,7 @@ def retained(
     """
     if not config.max_files:
         return {it.name for it in history}, {it.name for it in history}
-    # Either this clock or the one that dated these is wrong, so they neither count nor expire.
+    # Future timestamps mean that some clock is wrong, so these backups neither count nor expire.
     future = {it.name for it in history if it.name.time > now + 1}
     names = [it.name for it in history if it.name not in future]
     # Extra backups can follow each other quickly, and must not displace the scheduled ones.
@@ -41,7 +41,7 @@ def retained(
 
 
 def most_scheduled(config: BackupConfig) -> int:
-    """Return how many scheduled backups `retained` keeps at most, unless it keeps all."""
+    """Return the most scheduled backups that `retained` can keep when retention is limited."""
     seconds = config.interval_seconds
 
     def periods(count: int, step: float, period: int) -> int:
@@ -57,7 +57,7 @@ def most_scheduled(config: BackupConfig) -> int:
 
 
 def describe_retention(config: BackupConfig) -> str:
-    """Return what the flags keep, for the log."""
+    """Describe the retention policy for the log."""
     if not config.max_files:
         return "keeping all backups (--max-backups=0)"
     return (
@@ -71,7 +71,7 @@ def describe_retention(config: BackupConfig) -> str:
 def kept_changes(
     history: Sequence[Backup], shipped: Sequence[Span], config: BackupConfig, now: float
 ) -> tuple[Span, ...]:
-    """Return the parts of `shipped` that pruning leaves, so that a loss can be told from expiry."""
+    """Return the parts of `shipped` that survive pruning, to distinguish loss from expiry."""
     with_changes = retained(history, config, now)[1]
     kept: list[Span] = []
     for backup, following in pairwise(history):
@@ -88,7 +88,7 @@ def kept_changes(
 def prune(
     location: Location, listing: Listing, history: list[Backup], config: BackupConfig, now: float
 ) -> Iterator[str]:
-    """Delete what is not retained of a history, and yield the name of each deleted file.
+    """Delete the files of a history that are not retained, and yield their names.
 
     Blocks, and raises OSError.
     """
@@ -103,7 +103,7 @@ def prune(
         is_own_cluster = name.cluster_id == history[-1].name.cluster_id
         is_orphan = is_own_cluster and name not in existing and name.time < orphaned_before
         if name in own - with_changes or (is_orphan and config.max_files):
-            # From the end, so that an interruption leaves no gap.
+            # Delete from the end, so that an interruption leaves no gap.
             for file in sorted(location.files(name.folder), reverse=True):
                 location.delete(f"{name.folder}/{file}")
                 yield f"{name.folder}/{file}"

@@ -26,7 +26,7 @@ T = TypeVar("T")
 # S3 requires parts of at least 5 MiB, and allows 10,000 of them. One part is held in memory.
 _PART_BYTES: Final = 5 << 20
 _MAX_PARTS: Final = 10_000
-# The most that S3 returns in one page of a listing
+# The maximum number of keys in one page of an S3 listing
 _PAGE_KEYS: Final = 1000
 _CONFIG: Final = Config(
     connect_timeout=5,
@@ -86,8 +86,8 @@ class Bucket:
             except ClientError as error:
                 if _code(error) == "InvalidRange":
                     return b""
-                # An old backup may need a KMS key that is out of reach now. If the newest one is
-                # denied as well, the policy is wrong, and no further backup would be readable.
+                # An old backup may need a KMS key that is no longer accessible. If the newest is
+                # denied too, the policy is wrong and future backups would be unreadable.
                 if _code(error) == "AccessDenied" and self._has_backup_after(name):
                     raise PermissionError(errno.EACCES, str(error), f"{self}/{name}") from None
                 raise
@@ -152,7 +152,7 @@ class Bucket:
 
     @cached_property
     def _client(self) -> Any:
-        """Created on first use, because looking for credentials can block."""
+        """The S3 client, created on first use because looking up credentials can block."""
         return boto3.session.Session().client("s3", config=_CONFIG)
 
     def _object(self, name: str) -> dict[str, str]:
@@ -191,7 +191,7 @@ class _Upload:
 
     def write(self, data: bytes) -> None:
         self._buffer += data
-        # Some stores require equal parts.
+        # Some stores require all parts but the last to be the same size.
         while len(self._buffer) > self._part_bytes:
             self._send_part()
 

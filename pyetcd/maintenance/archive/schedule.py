@@ -45,10 +45,10 @@ from pyetcd.v3.store.frozen import FrozenStore
 
 log = logging.getLogger(__name__)
 
-# The pause after a failure doubles from the first value to the second.
+# The retry delay doubles after each failure, within these bounds.
 _FIRST_RETRY_SECONDS: Final = 2.0
 _LAST_RETRY_SECONDS: Final = 60.0
-# The shortest time between a backup and an extra one
+# The minimum time between a backup and an unscheduled one
 _SPACING_SECONDS: Final = 30.0
 # How long each follower waits for the one before it, unless the interval is short
 _FOLLOWER_SECONDS: Final = 60.0
@@ -57,7 +57,7 @@ _FOLLOWERS_PER_SLOT: Final = 20
 _POLL_SECONDS: Final = 1.0
 # How often a member checks which cluster a restore would choose
 _AMBIGUITY_SECONDS: Final = 60.0
-# How much is handed to the worker at once
+# How many bytes are passed to the worker at a time
 _BLOCK_BYTES: Final = 1 << 20
 _DELETED_AT_ONCE: Final[StepSize] = 50
 _DIGEST_BYTES: Final = 32
@@ -84,7 +84,7 @@ class ScheduledBackups:
         # Unlike `_catalog`, it includes the backups of other clusters.
         self._whole_catalog = Catalog(self._location)
         self._ambiguity = AmbiguityCheck(self._whole_catalog)
-        # Of this member's backups, once it has some
+        # The history of this member's backups, once there are any
         self._history_id: tuple[int, int] | None = None
         self._worker = new_worker()
         buffer_bytes = recent_entries.MAX_BYTES if config.changes_seconds else 0
@@ -99,9 +99,9 @@ class ScheduledBackups:
             config.changes_seconds,
         )
         self._tasks: list[asyncio.Task[None]] = []
-        # In seconds since 1970; 0 if none is known
+        # Unix time, or 0 if no backup is known
         self._last_success = 0
-        # By the clock of the event loop
+        # In event-loop time
         self._saved_at = self._checked_at = -math.inf
         # Whether the backup in progress has released the history that it needs
         self._is_abandoned = False
@@ -125,7 +125,7 @@ class ScheduledBackups:
         await self._shipper.finish()
 
     def metrics(self) -> Iterator[Metric]:
-        """Yield what the alerts need."""
+        """Yield the backup metrics that alerts rely on."""
         yield gauge(
             "pyetcd_backup_last_success_timestamp_seconds",
             "Time of the newest full backup in --backup-dir, in seconds since 1970; 0 without any.",
@@ -189,12 +189,12 @@ class ScheduledBackups:
             try:
                 await self._worker.run(partial(self._ambiguity.run, self._history_id))
             except (BackupError, OSError):
-                pass  # The backups report failing storage.
+                pass  # Storage failures are reported by the backup task.
             except Exception:
                 log.exception("could not check the backups of other clusters")
 
     def _delay(self) -> float:
-        """Return how long this member leaves a due backup to the others."""
+        """Return how long this member waits for another member to save a backup that is due."""
         if self._server.is_leader:
             return 0.0
         before = [it for it in self._server.cluster.members if it < self._server.member_id]
@@ -219,13 +219,13 @@ class ScheduledBackups:
             others = await self._worker.run(self._find_ends)
         chain = await self._worker.run(partial(newest_chain, self._location, history))
         backup = self._next_backup(listing, history, others)
-        # Retention must come to the result that the backup announces, so both use the same time.
+        # Use the same time as retention, so that it keeps exactly what the backup announces.
         now, shipped = self._now(), self._shipped(history, chain, backup.summary)
         kept = kept_changes([*history, backup], shipped, self._config, now)
         try:
             await self._save(backup._replace(summary=backup.summary._replace(kept_changes=kept)))
         except BackupError:
-            # A lower --max-backups can make room on a full disk.
+            # Pruning can free space on a full disk if --max-backups was lowered.
             await self._prune(listing, history, now)
             raise
         await self._prune(*await self._list(), now)
@@ -241,7 +241,7 @@ class ScheduledBackups:
         return Branches(self._location, self._whole_catalog.read()).ends()
 
     def _next_backup(self, listing: Listing, history: History, others: tuple[End, ...]) -> Backup:
-        """Describe a backup of the current state. Without `history`, it begins one."""
+        """Describe a backup of the current state. If `history` is empty, it starts a new one."""
         server, taken = self._server, listing.names
         # Rounded up, so that the backup has no later writes. No backup is ever overwritten.
         moments = count(math.ceil(self._now()))
@@ -254,7 +254,7 @@ class ScheduledBackups:
             ancestry=summary.ancestry or ancestry_of(history),
             beginning=beginning_of(history) if history else Beginning(name.time, others),
         )
-        # The exact size is not known before the file is prepared, which can take long.
+        # Estimate the size, because the exact value requires preparing the file, which is slow.
         return Backup(name, self._state.store.size, summary)
 
     def _begin_history(self, listing: Listing) -> int:
@@ -310,7 +310,7 @@ class ScheduledBackups:
             frozen.release()
 
     async def _upload(self, name: Name, size: int, file: DatabaseFile) -> None:
-        # A member with its data on the same disk needs room, too.
+        # Reserve space for the member's own data, which may be on the same disk.
         begin = partial(self._location.upload, name.file, size, reserve=size)
         upload = await self._worker.run(begin)
         chunks = with_digest(file.chunks())
@@ -345,7 +345,7 @@ class ScheduledBackups:
             raise BackupError(f"cannot delete the old ones: {error.strerror}") from None
 
     async def _in_steps(self, steps: Iterator[None]) -> None:
-        """Take steps in the time slices that the scheduler grants. Raises what they raise."""
+        """Run `steps` in the scheduler's time slices, and propagate any exception."""
         done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
         def work() -> Work:

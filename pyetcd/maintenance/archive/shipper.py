@@ -1,8 +1,8 @@
 """Continuous backup: ships committed log entries to the folder of the newest full backup.
 
-Every member finds out from the location where the chain of changes ends, and continues from
-there. So no state has to survive a restart or a leader change. Followers leave the work to
-whoever is already doing it, which makes shared and separate locations work alike.
+Each member reads the location to find where the chain of changes ends, and continues from there, so
+no state has to survive a restart or a leader change. Followers stay idle while another member is
+shipping, which makes shared and separate locations work the same way.
 """
 
 import asyncio
@@ -29,7 +29,7 @@ log = logging.getLogger(__name__)
 _FILE_BYTES: Final = 4 << 20
 # A follower takes over after this many intervals without a file from another member.
 _TAKEOVER_INTERVALS: Final = 1.5
-# Changes must leave room on a disk for the next full backup and its reserve.
+# Changes must leave enough disk space for the next full backup and its reserve.
 _RESERVED_BACKUPS: Final = 2
 _CHECKPOINTS: Final = 32
 # How long the last shipment may delay a shutdown
@@ -67,18 +67,18 @@ class Shipper:
         self._worker = worker
         self._interval = interval_seconds
         self._chain: _Chain | None = None
-        # Of this member's latest full backup, which others cannot see before it is complete
+        # The chain of this member's latest full backup, which others can't see until it completes
         self._next_chain: _Chain | None = None
-        # Times at which all acknowledged writes were applied here, each with the last index
+        # Pairs of a time and an applied index that covers all writes acknowledged by that time
         self._checkpoints: deque[tuple[float, int]] = deque(maxlen=_CHECKPOINTS)
-        # By the clock of the event loop
+        # In event-loop time
         self._other_shipped_at = -math.inf
         self._is_stopping = False
         self._wake = asyncio.Event()
         recent.on_filling = self._wake.set
-        # Whether there is no chain that this member could continue
+        # True if there is no chain that this member can continue
         self.needs_full_backup = False
-        # All writes that were acknowledged before this time, in seconds since 1970, are restorable.
+        # Every write acknowledged before this Unix time is restorable.
         self.covered_until = 0.0
         self.failures = Failures(f"could not ship changes to {location}")
 
@@ -99,7 +99,7 @@ class Shipper:
                     await self._wake.wait()
 
     async def finish(self) -> None:
-        """Ship what is left, after `run` was cancelled because the member stops.
+        """Ship the remaining entries at shutdown, after `run` has been cancelled.
 
         This needs no quorum, because all applied entries are committed.
         """
@@ -117,7 +117,7 @@ class Shipper:
             self.failures.add(error)
 
     def has_tried(self, history: list[Backup]) -> bool:
-        """Tell whether `needs_full_backup` takes the newest of these backups into account."""
+        """Return whether `needs_full_backup` takes the newest of these backups into account."""
         usable = [it for it in history if it.summary.has_changes]
         return not usable or (self._chain is not None and self._chain.backup == usable[-1])
 
@@ -126,7 +126,7 @@ class Shipper:
         self._next_chain = _Chain(backup, backup.summary.position)
 
     def end_full_backup(self, *, is_saved: bool) -> None:
-        """Note the outcome of the backup that was begun."""
+        """Record the outcome of the backup passed to `begin_full_backup`."""
         if is_saved:
             self.needs_full_backup = False
             self._wake.set()
@@ -168,7 +168,7 @@ class Shipper:
             self._next_chain = None
         if self._chain is not None and self._chain.backup == newest:
             return
-        # Without a hole between two chains, a restore survives a damaged full backup.
+        # Close the gap between two chains, so that a restore can survive a damaged full backup.
         previous = self._chain
         if previous is None and len(usable) > 1:
             previous = _Chain(usable[-2], usable[-2].summary.position)
@@ -192,7 +192,7 @@ class Shipper:
     async def _find_end(self, chain: _Chain) -> None:
         list_from = partial(list_changes, self._location, chain.backup.name.folder)
         files = await self._worker.run(partial(list_from, chain.last_file))
-        if chain.last_file and not files:  # They were deleted.
+        if chain.last_file and not files:  # The files were deleted.
             files = await self._worker.run(list_from)
         end, chain.last_file = max(
             ((it.last, it.first_index) for it in files), default=(chain.backup.summary.position, 0)

@@ -20,20 +20,20 @@ _MAX_ATTEMPTS: Final = 4
 
 
 class Period(NamedTuple):
-    """Every second from `first` to `last` can be restored exactly. In seconds since 1970."""
+    """A range of Unix times, `first` to `last`, in which every second can be restored exactly."""
 
     first: int
     last: int
 
 
 class Verified(NamedTuple):
-    """What the change files of a location hold."""
+    """The result of verifying the change files in a location."""
 
     branches: Branches
-    # By the ID of the history
+    # Keyed by history ID
     periods: dict[tuple[int, int], list[Period]]
     change_files: int
-    # How many of them could not be read, because they are archived
+    # The number of change files that could not be read because they are archived
     archived: int
 
 
@@ -144,9 +144,9 @@ class _Verification:
 def _gaps(
     history: History, files: list[ChangeFile], folders: list[list[ChangeFile]]
 ) -> Iterator[tuple[int, int]]:
-    """Yield the first and last index of each run of entries that should exist, but does not.
+    """Yield the first and last index of each run of entries that is missing.
 
-    Those are the entries before the end of each folder, and those that retention has kept.
+    Entries are expected up to the end of each folder, and wherever retention has kept them.
     """
     expected = [
         (_index(backup), max(it.last.index for it in folder))
@@ -157,7 +157,7 @@ def _gaps(
         (max(after, _index(backup)), min(last, _index(following)))
         for backup, following in pairwise(history)
         for after, last in history[-1].summary.kept_changes
-        # The changes that began later belong to a backup which an operator has deleted.
+        # Spans that start later belong to a backup that an operator deleted.
         if after <= _index(backup)
     ]
     reached, remaining = 0, iter(files)

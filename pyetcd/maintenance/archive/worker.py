@@ -1,4 +1,4 @@
-"""What the backup tasks of a member wait for: blocking storage calls, and the cluster."""
+"""Helpers for a member's backup tasks: running blocking storage calls and catching up."""
 
 import asyncio
 import logging
@@ -16,7 +16,7 @@ log = logging.getLogger(__name__)
 
 T = TypeVar("T")
 
-# The limit on one storage call, which transfers a few megabytes at most
+# Timeout for a single storage call, which transfers a few megabytes at most
 TIMEOUT_SECONDS: Final = 60.0
 
 
@@ -24,7 +24,7 @@ class Worker(Protocol):
     """Runs one blocking call at a time."""
 
     async def run(self, job: Callable[[], T]) -> T:
-        """Return the result of a job. Raises what it raises, or BackupError if it hangs."""
+        """Run a job and return its result or raise its error. Raises BackupError if it hangs."""
 
     def clean_up(self, job: Callable[[], object]) -> None:
         """Run a job after the current one, without waiting for it. OSError is ignored."""
@@ -35,7 +35,7 @@ class ThreadWorker:
 
     def __init__(self) -> None:
         self._thread: threading.Thread | None = None
-        # Held until a job has ended, even if nobody waits for its result any more
+        # Held until a job finishes, even if its caller has stopped waiting
         self._busy = asyncio.Lock()
 
     async def run(self, job: Callable[[], T]) -> T:
@@ -52,7 +52,7 @@ class ThreadWorker:
                 outcome = partial(done.set_result, job())
             except BaseException as error:
                 outcome = partial(done.set_exception, error)
-            with suppress(RuntimeError):  # The loop is closed, so nobody waits.
+            with suppress(RuntimeError):  # The loop is closed, so there is no waiter.
                 loop.call_soon_threadsafe(finish, outcome)
 
         try:
@@ -95,7 +95,7 @@ class Failures:
 
     @property
     def is_failing(self) -> bool:
-        """Whether the last attempt has failed."""
+        """Whether the last attempt failed."""
         return bool(self._reason)
 
     def add(self, error: Exception) -> None:

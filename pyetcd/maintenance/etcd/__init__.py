@@ -1,10 +1,10 @@
-"""Reads the data of etcd 2 and 3, so that pyetcd can replace it.
+"""Reads data written by etcd 2 and 3, for migrating to pyetcd.
 
-    files.py    `read_snapshot_file` and `read_data_dir`; begin here
-    log.py      the log of a member
-    v2.py       the keys and users of etcd 2
+    files.py    `read_snapshot_file` and `read_data_dir`; start here
+    log.py      a member's write-ahead log
+    v2.py       etcd 2's keys and users
 
-`pyetcd/v3/machine/database.py` explains the database of etcd 3.
+The etcd 3 database format is described in `pyetcd/v3/machine/database.py`.
 """
 
 from pyetcd.maintenance.etcd.files import (

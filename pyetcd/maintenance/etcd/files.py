@@ -1,4 +1,4 @@
-"""Reads a snapshot file or the data directory of etcd."""
+"""Reads an etcd snapshot file or data directory."""
 
 import hashlib
 import os
@@ -56,25 +56,25 @@ _DIGEST_BYTES: Final = hashlib.sha256().digest_size
 _SECTOR_BYTES: Final = 512
 _READ_BYTES: Final = 1 << 20
 _PAGE_BYTES: Final = 4096
-# The type of an entry that changes no member
+# The type of a log entry that is not a membership change
 _NORMAL: Final = 0
 
 
-# The last applied entry, whose time is that of all expirations; and the data of both APIs
+# The last applied entry, whose time is the base for all expirations, and the data of both APIs
 Data: TypeAlias = tuple[SnapshotMeta, V2State, V3State]
 
 
 def ignore(size: int) -> None:
-    """Do nothing, in the place of a function that shows the progress."""
+    """Discard a progress report. This is the default progress callback."""
 
 
 def is_snapshot_file(path: Path) -> bool:
-    """Tell whether a file is a snapshot of etcd 3, or a copy of its database. Raises OSError."""
+    """Return whether a file is an etcd 3 snapshot or a copy of its database. Raises OSError."""
     with path.open("rb") as file:
         if is_database(file.read(_SECTOR_BYTES)):
             return True
         file.seek(_PAGE_BYTES)
-        # The first page of a damaged file can be lost.
+        # In a damaged file the first meta page may be lost, so check the second.
         return is_database(file.read(_SECTOR_BYTES))
 
 
@@ -84,7 +84,7 @@ def read_snapshot_file(
     """Read a snapshot of etcd 3 or pyetcd. Raises ValueError, BackupError or OSError."""
     has_digest = path.stat().st_size % _SECTOR_BYTES == _DIGEST_BYTES
     if not has_digest and not skip_hash_check:
-        # The words of etcd
+        # The message starts with etcd's wording.
         raise BackupError(
             f"snapshot missing hash but --skip-hash-check=false: {path} is an incomplete snapshot,"
             " or a copy of a member's database; save or copy the snapshot again, or add"
@@ -102,19 +102,19 @@ def read_snapshot_file(
 def open_snapshot_file(
     path: Path, *, skip_hash_check: bool = False, progress: Callable[[int], None] = ignore
 ) -> Iterator[Database]:
-    """Open a snapshot, and check its checksum if it has one. Raises ValueError or OSError.
+    """Open a snapshot and verify its checksum, if it has one. Raises ValueError or OSError.
 
-    `progress` is told the size of each part that is read.
+    `progress` is called with the size of each chunk read.
     """
     has_digest = path.stat().st_size % _SECTOR_BYTES == _DIGEST_BYTES
     with path.open("rb", _READ_BYTES) as file, ThreadPoolExecutor(1) as other_core:
-        # Both take about the same time.
+        # Verify the checksum in parallel, since it takes about as long as parsing.
         checking = has_digest and not skip_hash_check and other_core.submit(_check_digest, path)
         try:
             yield _open_database(file, progress)
         finally:
             if checking:
-                # A wrong checksum explains all other errors, so it replaces them.
+                # A checksum mismatch explains any other error, so it takes precedence.
                 checking.result()
 
 
@@ -135,9 +135,9 @@ def read_data_dir(directory: Path, progress: Callable[[int], None] = ignore) -> 
 
 
 def _replay(log: Path, snapshot: Snapshot, database: Database | None) -> Data:
-    """Apply the log to the data that the member had saved. Raises ValueError or OSError.
+    """Replay the log on top of the member's saved state. Raises ValueError or OSError.
 
-    The database also lags behind the log if the member was killed.
+    Like the v2 snapshot, the database can lag behind the log if the member was killed.
     """
     saved = snapshot.metadata or SnapshotMetadata()
     applied, _ = read_applied(database) if database is not None else (0, 0)
@@ -150,7 +150,7 @@ def _replay(log: Path, snapshot: Snapshot, database: Database | None) -> Data:
             continue
         request = LoggedRequest.decode(entry.data)
         if request.v2:
-            # etcd 3 can wrap such a request in another one. It begins with the tag of its ID then.
+            # etcd 3 may wrap a v2 request in another, whose payload then starts with the ID tag.
             data = request.v2 if request.v2.startswith(b"\x08") else entry.data
             v2_replay.apply(V2Request.decode(data), entry.index)
         elif entry.index > applied:
@@ -161,7 +161,7 @@ def _replay(log: Path, snapshot: Snapshot, database: Database | None) -> Data:
     time = v2_replay.time or v2.next_expiration() or FIRST_TIME
     is_empty = all(node.path == "/" for node in v2.store.nodes())
     if database is not None and is_empty and (extra := read_extra(database)):
-        # etcd has started with a snapshot of pyetcd, and does not know its data of the v2 API.
+        # etcd was started from a pyetcd snapshot, and has ignored the v2 data in it.
         time = extra[0].time
         finish(v2.restore_in_steps(extra[1]))()
     v3 = V3State() if database is None else _read_state(database, Extra("", time, 0, {}))
@@ -181,12 +181,12 @@ def _read_state(database: Database, extra: Extra) -> V3State:
 
 
 def _meta(raft_index: int, term: int, time: int) -> SnapshotMeta:
-    # etcd does not know either number of an empty or old database.
+    # An empty or old etcd database records neither the index nor the term.
     return SnapshotMeta(max(raft_index, 1), max(term, 1), Configuration(), time)
 
 
 def _is_permitted(sender: RequestHeader | None, message: Message, state: V3State) -> bool:
-    """Tell whether etcd executed a request, which can be in the log without permission."""
+    """Return whether etcd executed a request; its log also holds those that it denied."""
     auth = state.auth
     if not auth.enabled:
         return True
@@ -202,7 +202,7 @@ def _is_permitted(sender: RequestHeader | None, message: Message, state: V3State
 
 
 def _changes(request: LoggedRequest) -> Iterator[tuple[Message, Command]]:
-    """Yield a request that changes anything, with its command. Raises ValueError."""
+    """If a request modifies the state, yield it with its command. Raises ValueError."""
     if request.put:
         put = PutRequest.decode(request.put)
         yield put, put
@@ -231,7 +231,7 @@ def _changes(request: LoggedRequest) -> Iterator[tuple[Message, Command]]:
 
 def _password_hash(request: AuthUserAddRequest | AuthUserChangePasswordRequest) -> str:
     if request.password and not request.hashedPassword:
-        # Each machine would compute another hash, and the members must be equal.
+        # Each machine would compute a different hash, but the members must be identical.
         raise ValueError(
             "its log has a new password that etcd 3.4 has not saved yet: start and stop etcd, and"
             " try again"
@@ -240,7 +240,7 @@ def _password_hash(request: AuthUserAddRequest | AuthUserChangePasswordRequest) 
 
 
 def _check_digest(path: Path) -> None:
-    """Raise ValueError unless the file ends with the SHA-256 of all before."""
+    """Raise ValueError unless the file ends with the SHA-256 of the preceding bytes."""
     digest = hashlib.sha256()
     left = path.stat().st_size - _DIGEST_BYTES
     with path.open("rb") as file:
@@ -248,7 +248,7 @@ def _check_digest(path: Path) -> None:
             digest.update(data)
             left -= len(data)
         if (expected := file.read()) != digest.digest():
-            # The words of etcd
+            # This matches etcd's wording.
             raise ValueError(f"expected sha256 {expected.hex()}, got {digest.hexdigest()}")
 
 
@@ -264,11 +264,11 @@ def _open_database(file: BinaryIO, progress: Callable[[int], None] = ignore) -> 
 def _check_stopped(log: Path) -> None:
     """Raise ValueError if a member has locked its log."""
     if sys.platform == "win32":
-        return  # There, a locked file cannot be read.
+        return  # On Windows, reading a locked file fails anyway.
     for path in log.glob("*.wal"):
         with path.open("rb") as file:
             try:
-                # etcd 2 uses the first kind of lock, and etcd 3 the second one.
+                # etcd 2 locks with flock, and etcd 3 with fcntl.
                 fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
                 fcntl.lockf(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
             except (BlockingIOError, PermissionError):
@@ -285,5 +285,5 @@ def _find_snapshot(directory: Path) -> Snapshot:
             if file.data and file.crc == crc32c(file.data):
                 return Snapshot.decode(file.data)
         except DecodeError:
-            pass  # also damaged
+            pass  # Treat it as damaged.
     return Snapshot()

@@ -15,21 +15,21 @@ from crc32c import crc32c
 from pyetcd.v3.messages import DecodeError
 from pyetcd.v3.messages.storage import LogEntry, LogRecord
 
-# Types of records
+# Record types
 _ENTRY: Final = 2
 _CHECKSUM: Final = 4
 
 _HEAD_BYTES: Final = 8
 _SECTOR_BYTES: Final = 512
-# The number of the file, and the index of its first entry
+# The file's sequence number and the index of its first entry
 _NAME: Final = re.compile(r"([0-9a-f]{16})-([0-9a-f]{16})\.wal")
 
 
 def read_entries(directory: Path, index: int) -> list[LogEntry]:
-    """Return the entries after an index, and some entries before it.
+    """Return the entries after an index, possibly preceded by some earlier ones.
 
-    This includes entries that perhaps no majority has acknowledged, because the log does not say
-    which of the last ones are committed. Raises ValueError or OSError.
+    The result may include entries that no quorum acknowledged, because the log does not record
+    which of the last entries are committed. Raises ValueError or OSError.
     """
     entries: list[LogEntry] = []
     for record in _read_records(_find_files(directory, index)):
@@ -46,7 +46,7 @@ def read_entries(directory: Path, index: int) -> list[LogEntry]:
 
 
 def _find_files(directory: Path, index: int) -> list[Path]:
-    """Return the files of the log, beginning with the one that has the entry after an index."""
+    """Return the log files, starting with the one that holds the entry after `index`."""
     files = sorted(path for path in directory.iterdir() if _NAME.fullmatch(path.name))
     if not files:
         raise ValueError(f"{directory} has no log of etcd; for a directory of pyetcd, use `backup`")
@@ -55,7 +55,7 @@ def _find_files(directory: Path, index: int) -> list[Path]:
 
 
 def _read_records(files: list[Path]) -> Iterator[LogRecord]:
-    """Yield all records, except an incomplete one that a crash has left at the end."""
+    """Yield all records, except a torn one left at the end by a crash."""
     checksum = 0
     for path in files:
         data = path.read_bytes()
@@ -64,7 +64,7 @@ def _read_records(files: list[Path]) -> Iterator[LogRecord]:
             end = start + _HEAD_BYTES + (head & (1 << 56) - 1)
             record = _decode(data[start + _HEAD_BYTES : end])
             if record is not None and record.type == _CHECKSUM and checksum == 0:
-                checksum = record.crc  # of the files before this one
+                checksum = record.crc  # the running checksum of the earlier files
             if record is None or record.crc != crc32c(record.data, checksum):
                 if path == files[-1] and _has_empty_sector(data, start, end):
                     return
@@ -85,7 +85,7 @@ def _decode(data: bytes) -> LogRecord | None:
 
 
 def _has_empty_sector(data: bytes, start: int, end: int) -> bool:
-    """Tell whether a part of a record was not written before the crash."""
+    """Return whether a record contains an all-zero sector, which indicates a torn write."""
     end = min(end, len(data))
     first = start - start % _SECTOR_BYTES + _SECTOR_BYTES
     borders = [start + _HEAD_BYTES, *range(first, end, _SECTOR_BYTES), end]

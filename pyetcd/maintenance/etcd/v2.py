@@ -1,8 +1,8 @@
-"""Restores the keys and users of etcd 2 from a snapshot and the log after it.
+"""Restores etcd 2's keys and users from a snapshot and the log that follows it.
 
-etcd 2 has all its data in one store: the keys of its users below /1, members below /0, and users
-below /2. Here, the keys have a store of their own. Its index also counts the other changes, because
-a request in the log can depend on the index of a key.
+etcd 2 keeps everything in one store: client keys under /1, members under /0 and users under /2.
+pyetcd gives the keys their own store. Its index still counts the other changes, because a logged
+request can depend on a key's index.
 """
 
 import json
@@ -30,7 +30,7 @@ class V2Replay:
     """The data of etcd 2, to which the requests in the log are applied."""
 
     def __init__(self, snapshot: bytes, index: int) -> None:
-        """`snapshot` is the store as JSON after a log entry; empty if there is none yet.
+        """`snapshot` is the store's JSON as of the entry `index`, or empty if there is none.
 
         Raises ValueError.
         """
@@ -47,7 +47,7 @@ class V2Replay:
                     raise ValueError("a snapshot without the store of etcd 2")
 
     def apply(self, request: V2Request, raft_index: int) -> None:
-        """Apply a request. Nothing changes if etcd has refused it."""
+        """Apply a request. One that etcd rejected changes nothing."""
         self.time = max(self.time, request.time)
         if raft_index < self._first_index:
             return
@@ -63,7 +63,7 @@ class V2Replay:
             pass
 
     def change_members(self, change: MemberChange, raft_index: int) -> None:
-        """Count the hidden keys that etcd writes for a change of the members."""
+        """Advance the index for the hidden keys that etcd writes on a membership change."""
         if raft_index >= self._first_index:
             for _ in range(2 if change.type == _REMOVE else 1):
                 self._keys.advance_index()
@@ -178,5 +178,5 @@ def _parse(text: str | bytes) -> object:
 
 
 def _text(data: bytes) -> str:
-    # Keys and values can have any bytes.
+    # Keys and values may contain arbitrary bytes.
     return data.decode("utf-8", "surrogateescape")

@@ -1,11 +1,11 @@
 """pyetcdctl: the commands of etcdctl 3.5 and 2.3, built on `pyetcd.client` and click.
 
-main.py       the global flags, and the choice of the API
-v3/  v2/      the commands of each API; each family has a module
+main.py       global flags and API selection
+v3/  v2/      each API's commands, one module per family
 snapshot.py   backups and repairs, for both APIs
-completion.py the code for shells
+completion.py shell completion scripts
 settings.py   the values of the global flags
-grammar.py    parses flags as Go does
+grammar.py    Go-style flag parsing
 """
 
 from pyetcd.ctl.main import main

@@ -1,4 +1,4 @@
-"""The commands version and options, which describe the program."""
+"""The `version` and `options` commands."""
 
 from typing import Final
 
@@ -12,7 +12,7 @@ from pyetcd.version import ETCD_VERSION, VERSION, major_minor
 @arguments("")
 def version(args: tuple[str, ...]) -> None:
     """Print the versions of etcdctl, its API and this program."""
-    # Scripts read the first line, and compare the version with that of etcd.
+    # Scripts parse the first line and compare it with etcd version numbers.
     click.echo(f"etcdctl version: {ETCD_VERSION}\nAPI version: {major_minor(ETCD_VERSION)}")
     click.echo(f"pyetcdctl version: {VERSION}")
 

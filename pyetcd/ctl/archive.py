@@ -1,6 +1,6 @@
-"""The part of `snapshot restore` and `snapshot status` that handles a `--backup-dir`.
+"""`--backup-dir` support for `snapshot restore` and `snapshot status`.
 
-It imports `pyetcd.maintenance` when it runs, because the other commands start faster without it.
+`pyetcd.maintenance` is imported lazily, so that other commands start faster.
 """
 
 import logging
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 
 def parse_source(text: str) -> Path | S3Url:
-    """Return the path or the S3 URL in an argument. Raises Failed."""
+    """Parse an argument as a path or an S3 URL. Raises Failed."""
     try:
         return parse_backup_location(text)
     except ValueError as error:
@@ -31,12 +31,12 @@ def parse_source(text: str) -> Path | S3Url:
 
 
 def is_file(source: Path | S3Url) -> bool:
-    """Tell whether an argument names a single backup file."""
+    """Return whether an argument names a single backup file."""
     return source.is_file() if isinstance(source, Path) else source.prefix.endswith(".db")
 
 
 def full_backups(source: Path | S3Url) -> list[str]:
-    """Return the file names of the scheduled backups there. Raises BackupError or OSError."""
+    """Return the file names of a location's full backups. Raises BackupError or OSError."""
     from pyetcd.maintenance.archive.catalog import list_files
     from pyetcd.maintenance.archive.location import open_location
 
@@ -47,7 +47,10 @@ def full_backups(source: Path | S3Url) -> list[str]:
 
 @contextmanager
 def local_path(source: Path | S3Url, name: str = "") -> Iterator[Path]:
-    """Provide a file, or a file in a location, on a local disk. Raises BackupError or OSError."""
+    """Provide a local copy of `source`, or of the file `name` in it.
+
+    Raises BackupError or OSError.
+    """
     from pyetcd.maintenance.archive.location import open_location
     from pyetcd.maintenance.errors import BackupError
 
@@ -64,9 +67,9 @@ def local_path(source: Path | S3Url, name: str = "") -> Iterator[Path]:
 
 
 def place_of_file(source: Path | S3Url, data: "Data") -> tuple[int, int]:
-    """Return the cluster ID of a single full backup, and how far its location's revisions go on.
+    """Return a full backup's cluster ID, and how many later revisions its location holds.
 
-    Both are 0 for other files. Raises BackupError or OSError.
+    Both are 0 for any other file. Raises BackupError or OSError.
     """
     from pyetcd.maintenance.archive.branches import Branches
     from pyetcd.maintenance.archive.catalog import Catalog, Name
@@ -105,7 +108,7 @@ def awaiting_revision(
 
 
 def _split(file: Path | S3Url) -> tuple[Path | S3Url, str]:
-    """Return the location of a file, and its name."""
+    """Split a file's path or URL into its location and name."""
     if isinstance(file, Path):
         return file.parent, file.name
     prefix, _, name = file.prefix.rpartition("/")
@@ -147,7 +150,7 @@ def read_location(
     skip_hash_check: bool,
     progress: Callable[[int], None],
 ) -> "Restored":
-    """Read the state at a time, and say what it is. Raises Failed, BackupError or OSError."""
+    """Read and describe the state at a given time. Raises Failed, BackupError or OSError."""
     from pyetcd.maintenance.archive.location import open_location
     from pyetcd.maintenance.archive.replay import read_archive
 
@@ -158,7 +161,7 @@ def read_location(
         raise bad_arguments(f"--at: {error}") from None
     restored = read_archive(
         open_location(source),
-        # The clock of this machine must not hide the newest backups.
+        # Ignore the local clock by default, so that it cannot hide the newest backups.
         moment if at else math.inf,
         start=start.rpartition("/")[2],
         skip_hash_check=skip_hash_check,
@@ -182,7 +185,7 @@ def read_location(
 
 
 def _duration(seconds: float) -> str:
-    """Return a duration in its two largest units."""
+    """Format a duration using its two largest units."""
     left = max(round(seconds), 0)
     parts: list[str] = []
     for unit, size in (("d", 86_400), ("h", 3600), ("min", 60), ("s", 1)):

@@ -1,4 +1,4 @@
-"""What the Tab key proposes for the arguments of a command."""
+"""Tab completion for command arguments."""
 
 import os
 import posixpath
@@ -22,16 +22,16 @@ from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse, SortOrder
 
 _CONTROL: Final = re.compile(r"[\x00-\x1f\x7f-\x9f\ud800-\udfff]")
 _MAX_KEYS: Final = 200
-# A shell waits for the proposals.
+# Keep the timeout short, because the shell blocks until completion finishes.
 _SECONDS: Final = 1.0
 
 
 def proposals(ctx: click.Context, param: click.Parameter, word: str) -> list[CompletionItem]:
-    """Return the keys that begin with a word, or let the shell complete the name of a file.
+    """Return the completions of a partial argument, or let the shell complete a file name.
 
-    Keys are completed folder by folder, like the names of files.
+    Keys are completed one folder at a time, like file names.
     """
-    # The last one can be repeated.
+    # The last argument can be repeated.
     usages = (param.metavar or "").split() or [""]
     given = ctx.params.get(param.name or "") or ()
     usage = usages[min(len(given), len(usages) - 1)]
@@ -40,7 +40,7 @@ def proposals(ctx: click.Context, param: click.Parameter, word: str) -> list[Com
     if "|" in usage:
         return [CompletionItem(it) for it in usage.strip("<>").split("|") if it.startswith(word)]
     flags = ctx.find_root().params
-    # The global flags may also stand after the command.
+    # Global flags may also appear after the command.
     given = {
         name: value
         for name, value in ctx.params.items()
@@ -49,11 +49,11 @@ def proposals(ctx: click.Context, param: click.Parameter, word: str) -> list[Com
     limits = {"command_timeout": _SECONDS, "dial_timeout": _SECONDS}
     settings = Settings(**{**flags, **given, **limits})
     if not settings.has_password:
-        return []  # The shell cannot ask for it.
+        return []  # Completion cannot prompt for the password.
     is_v2 = ctx.command.callback.__module__.startswith("pyetcd.ctl.v2")
 
     async def action() -> Mapping[str, str | None]:
-        """Return the proposals, with explanations, which some shells show."""
+        """Return the completions with their descriptions, which some shells display."""
         async with connect_directly(settings, *find_now(settings)) as cluster:
             if "key" in usage or "range_end" in usage:
                 return dict.fromkeys(await (_v2_keys if is_v2 else _v3_keys)(cluster, word))
@@ -65,7 +65,8 @@ def proposals(ctx: click.Context, param: click.Parameter, word: str) -> list[Com
         return []
     # Bash replaces only what follows the last of these characters.
     begin = max((word.rfind(it) + 1 for it in os.environ.get("COMP_BREAKS", "")), default=0)
-    # Shells receive proposals as lines, so a line break could forge one. A dash would start a flag.
+    # Completions are passed one per line, so a line break could inject an extra one. A leading dash
+    # would be parsed as a flag.
     return [
         CompletionItem(name[begin:], help=text if text and text.isprintable() else None)
         for name, text in found.items()
@@ -74,7 +75,7 @@ def proposals(ctx: click.Context, param: click.Parameter, word: str) -> list[Com
 
 
 async def _v3_keys(cluster: ClusterClient, word: str) -> Iterable[str]:
-    """Return the keys and folders in the folder of a word."""
+    """Return the keys and subfolders that complete a partial key."""
     prefix = encoded(word)
     found: list[bytes] = []
     async with aclosing(children(cluster, prefix, serializable=True)) as names:
@@ -83,7 +84,7 @@ async def _v3_keys(cluster: ClusterClient, word: str) -> Iterable[str]:
             if len(found) == _MAX_KEYS:
                 break
     if len(found) == _MAX_KEYS:
-        # The shell types what all proposals have in common, so the last one must be among them.
+        # The shell inserts the completions' common prefix, so the last match must be included.
         request = RangeRequest(*selected(prefix, b"", True, False), 1, sort_order=SortOrder.DESCEND)
         request.serializable = request.keys_only = True
         last = await cluster.call(request, RangeResponse)
@@ -92,7 +93,7 @@ async def _v3_keys(cluster: ClusterClient, word: str) -> Iterable[str]:
 
 
 async def _others(cluster: ClusterClient, usage: str) -> Mapping[str, str | None]:
-    """Return the members by their IDs, the users or the roles."""
+    """Return the completions for a member ID, user or role."""
     from pyetcd.v3.messages.auth_service import AuthRoleListRequest, AuthUserListRequest
     from pyetcd.v3.messages.cluster import MemberListRequest
 
@@ -107,7 +108,7 @@ async def _others(cluster: ClusterClient, usage: str) -> Mapping[str, str | None
 
 
 async def _v2_keys(cluster: ClusterClient, word: str) -> Iterable[str]:
-    """Return the keys in the directory of a word."""
+    """Return the v2 keys in the directory that contains a partial key."""
     user = cluster.endpoints.credentials
     cluster.endpoints.authorization = user.header() if user else ""
     directory = posixpath.dirname("/" + word.lstrip("/"))

@@ -1,4 +1,4 @@
-"""Says which module has which command, so that a program imports only the command that it runs."""
+"""Maps each command to its module, so that only the command being run is imported."""
 
 from collections.abc import Iterator, Mapping, MutableMapping
 from importlib import import_module
@@ -6,8 +6,8 @@ from typing import Final
 
 import click
 
-# Name -> its module, and its line in the help; hidden commands have none. The help would take three
-# times as long if it imported all commands.
+# Maps a name to its module and help line, which is empty for hidden commands. Printing the help
+# would take three times as long if it imported every command.
 V3: Final = {
     "get": ("v3.keys", "Print keys and their values."),
     "put": ("v3.keys", "Set a key."),
@@ -79,7 +79,7 @@ V2: Final = {
     "auth": ("v2.auth", "Enable or disable authentication."),
     "import": ("v2.snapshot_import", "Import the keys of an etcd 0.4 snapshot."),
 }
-# Of both APIs
+# Commands shared by both APIs
 SHARED: Final = {
     "cluster-health": ("v2.health", "Check that each member is healthy, or wait until all are."),
     "backup": ("data_dir", "Copy a data directory."),
@@ -97,7 +97,7 @@ SHARED: Final = {
 
 
 class Commands(MutableMapping[str, click.Command]):
-    """Commands by name. The first table that has a name provides its command."""
+    """A mapping of lazily imported commands. If tables share a name, the first one wins."""
 
     def __init__(self, *tables: Mapping[str, tuple[str, str]]) -> None:
         self.modules: dict[str, str] = {}

@@ -1,4 +1,4 @@
-"""The command completion, which prints code for a shell."""
+"""The `completion` command, which prints a shell completion script."""
 
 from typing import Final
 
@@ -9,8 +9,8 @@ from pyetcd.ctl.grammar import GoCommand, arguments
 from pyetcd.ctl.v3.connection import bad_arguments
 
 _SHELLS: Final = ("bash", "zsh", "fish", "powershell")
-# Instead of click's code, which adds a blank after a folder. In bash, it also writes keys without
-# the quotes that they need, and divides them at colons. In fish, it cuts them at commas.
+# These replace click's scripts, which append a space after a folder. click's bash script also fails
+# to quote keys and splits them at colons, and its fish script truncates them at commas.
 _SOURCES: Final = {
     "bash": r"""%(complete_func)s() {
     local IFS=$'\n' line=${COMP_LINE:0:COMP_POINT} word=${COMP_WORDS[COMP_CWORD]}
@@ -98,8 +98,8 @@ fi""",
 end
 complete --no-files --command %(prog_name)s --arguments "(%(complete_func)s)" """.rstrip(),
 }
-# click has no code for this shell, but answers it like bash. Without an answer, PowerShell
-# completes the name of a file.
+# click has no PowerShell support, so this script uses its bash protocol. If there are no
+# completions, PowerShell falls back to file names.
 _POWERSHELL: Final = """\
 Register-ArgumentCompleter -Native -CommandName {name} -ScriptBlock {{
     param($word, $line, $cursor)

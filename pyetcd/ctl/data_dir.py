@@ -1,6 +1,6 @@
-"""The commands backup and doctor, which work with the data directory of a member.
+"""The `backup` and `doctor` commands, which operate on a member's data directory.
 
-They import `pyetcd.maintenance` when they run, because the other commands start faster without it.
+`pyetcd.maintenance` is imported lazily, so that other commands start faster.
 """
 
 from pathlib import Path

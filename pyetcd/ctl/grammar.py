@@ -1,7 +1,7 @@
-"""Makes click parse command lines as Go's flag package does, on which etcdctl is built.
+"""Makes click parse command lines like Go's flag package, which etcdctl uses.
 
-A flag has one dash or two: `-flag value`, `-flag=value` or `-switch=false`. Flags may stand before,
-between and after the arguments, until `--`. A value may begin with a dash.
+A flag takes one or two dashes: `-flag value`, `-flag=value` or `-switch=false`. Flags may appear
+before, between and after the arguments, up to `--`. A value may begin with a dash.
 """
 
 import re
@@ -37,12 +37,12 @@ class Misuse(click.UsageError):
 
 
 def wrong_flag(in_v2: str, in_v3: str, hint: str = "") -> Misuse:
-    """Return the error for a flag, in the words of the etcdctl that the user has selected."""
+    """Return a flag error, worded like the selected version of etcdctl."""
     return Misuse(in_v2 if is_v2_selected() else f"Error: {in_v3}", hint)
 
 
 class GoCommand(click.Command):
-    """A command with flags and arguments. The global flags may also stand here."""
+    """A command that parses flags as Go does, and also accepts the global flags."""
 
     def get_params(self, ctx: click.Context) -> list[click.Parameter]:
         """Return the flags and arguments; for shell completion, also the global flags."""
@@ -71,10 +71,10 @@ class GoCommand(click.Command):
 
 
 class GoGroup(click.Group):
-    """A group of commands. The flags of a command may stand before and after its name."""
+    """A group of commands whose flags may appear before or after the command name."""
 
     command_class = GoCommand
-    # Names of commands in other tools, with the group -> a command to propose
+    # Maps command names from other tools, including their group, to the command to suggest
     synonyms: ClassVar[Mapping[str, str]] = synonyms.V2_COMMANDS
     unknown_command: ClassVar[int] = Exit.UNKNOWN_COMMAND
 
@@ -91,18 +91,18 @@ class GoGroup(click.Group):
         return rest
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        """Find a command by its name, or by a beginning that no other command has."""
+        """Find a command by its name or by an unambiguous prefix."""
         names = self.matching(cmd_name)
         return self.commands[names[0]] if len(names) == 1 else None
 
     def complete_argument(
         self, ctx: click.Context, param: click.Parameter, word: str
     ) -> "list[CompletionItem]":
-        """Return the completions of an argument or path. Only the root command is asked."""
+        """Return the completions of an argument or path. Only called on the root command."""
         return []
 
     def matching(self, word: str) -> list[str]:
-        """Return the commands that a word can mean."""
+        """Return the commands that a name or prefix could refer to."""
         if word in self.commands:
             return [word]
         return [name for name in self.commands if word and name.startswith(word)]
@@ -110,7 +110,7 @@ class GoGroup(click.Group):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """Find a command; report an unknown one in the words of etcdctl, with a hint."""
+        """Find a command, or report an unknown one with etcdctl's wording and a hint."""
         if self.get_command(ctx, args[0]) is None and not ctx.resilient_parsing:
             root = ctx.find_root().command
             assert isinstance(root, GoGroup), "the program is no group"
@@ -132,7 +132,7 @@ class GoGroup(click.Group):
         return [known] if known else _similar(word, group.commands)
 
     def list_commands(self, ctx: click.Context) -> list[str]:
-        """Return the commands in the order of their definition, instead of sorted."""
+        """Return the commands in definition order rather than alphabetically."""
         return list(self.commands)
 
     def _help(self, ctx: click.Context, names: Sequence[str]) -> None:
@@ -149,7 +149,7 @@ class GoGroup(click.Group):
 
 
 def arguments(usage: str) -> Callable[[Any], Any]:
-    """Add the arguments, which the command checks itself, to use the words of etcdctl."""
+    """Add positional arguments, which the command validates itself to match etcdctl's errors."""
     return click.argument("args", nargs=-1, metavar=usage, shell_complete=_proposals)
 
 
@@ -158,10 +158,10 @@ def coroutine_command(
     wrong: Failed | None,
     run: Callable[[Settings, Callable[[Any], Awaitable[None]]], None],
 ) -> Callable[[Callable[..., Awaitable[None]]], Any]:
-    """Turn a coroutine into a command. It takes a client, the arguments in `usage`, and flags.
+    """Make a command from a coroutine that takes a client, the arguments in `usage` and flags.
 
-    The command raises `wrong` for another number of arguments; without it, it ignores others.
-    `run` calls its second parameter with a client.
+    If the number of arguments is wrong, the command raises `wrong`; if that is None, extra
+    arguments are ignored. `run` must call its second parameter with a client.
     """
 
     def decorate(action: Callable[..., Awaitable[None]]) -> Any:
@@ -180,7 +180,7 @@ def coroutine_command(
 
 
 def string(*names: str, text: str) -> Callable[[Any], Any]:
-    """Add a flag with a text."""
+    """Add a flag that takes a string."""
     is_path = names[0].endswith(("cert", "key", "-dir", "snap"))
     return click.option(
         *names, default="", help=text, shell_complete=_proposals if is_path else None
@@ -188,7 +188,7 @@ def string(*names: str, text: str) -> Callable[[Any], Any]:
 
 
 def past_time(*names: str, text: str) -> Callable[[Any], Any]:
-    """Add a flag with a time of the past."""
+    """Add a flag that takes a time in the past."""
     return click.option(*names, default="", callback=_not_empty, metavar="TIME", help=text)
 
 
@@ -198,25 +198,25 @@ def strings(*names: str, text: str) -> Callable[[Any], Any]:
 
 
 def switch(*names: str, text: str) -> Callable[[Any], Any]:
-    """Add a flag without a value."""
+    """Add a boolean flag."""
     return click.option(*names, is_flag=True, help=text)
 
 
 def number(*names: str, text: str, default: int = 0) -> Callable[[Any], Any]:
-    """Add a flag with a whole number."""
+    """Add a flag that takes an integer."""
     return click.option(
         *names, default=str(default), callback=_to_number, metavar="NUMBER", help=text
     )
 
 
 def size(*names: str, text: str) -> Callable[[Any], Any]:
-    """Add a flag with a number of bytes, or a size such as 64MiB."""
+    """Add a flag that takes a number of bytes or a size such as 64MiB."""
     callback = partial(_to_number, with_unit=parse_size)
     return click.option(*names, default="0", callback=callback, metavar="SIZE", help=text)
 
 
 def whole_seconds(*names: str, text: str, default: int = 0) -> Callable[[Any], Any]:
-    """Add a flag with a number of seconds, or a duration such as 5m."""
+    """Add a flag that takes a number of seconds or a duration such as 5m."""
     callback = partial(_to_number, with_unit=partial(parse_time, unit=SECOND))
     return click.option(
         *names, default=str(default), callback=callback, metavar="SECONDS", help=text
@@ -224,14 +224,14 @@ def whole_seconds(*names: str, text: str, default: int = 0) -> Callable[[Any], A
 
 
 def duration(*names: str, text: str, default: str) -> Callable[[Any], Any]:
-    """Add a flag with a duration such as 500ms or 1m30s; the command receives seconds."""
+    """Add a flag that takes a duration such as 500ms or 1m30s, passed on in seconds."""
     return click.option(
         *names, default=default, callback=_to_seconds, metavar="DURATION", help=text
     )
 
 
 def parse_duration(text: str) -> float | None:
-    """Return a duration in Go's form, or one such as 7d, as seconds; None if it is invalid."""
+    """Convert a Go duration, or one such as 7d, to seconds. Return None if it is invalid."""
     if (total := nanoseconds(text)) is not None:
         return total / SECOND
     try:
@@ -247,10 +247,10 @@ def split_arguments(
     between: bool,
     proposed: Mapping[str, str] = MappingProxyType({}),
 ) -> tuple[list[str], list[str]]:
-    """Return the flags, each as `--flag=value` or `--switch`, and the other arguments.
+    """Split `args` into flags, normalized to `--flag=value` or `--switch`, and arguments.
 
-    Without `between`, the first argument ends the flags. `proposed` has what to write instead of
-    flags that the command does not have. Raises Misuse.
+    Unless `between` is set, flag parsing stops at the first argument. `proposed` maps unsupported
+    flags to suggestions. Raises Misuse.
     """
     options = _options(params)
     flags: list[str] = []
@@ -290,9 +290,9 @@ def split_arguments(
 def _with_command_first(
     group: GoGroup, args: list[str], above: Sequence[click.Parameter], begin: int = 0
 ) -> list[str] | None:
-    """Move the name of the command before its flags; return None if there is no command.
+    """Move the command name ahead of its flags, or return None if there is no command.
 
-    `args` before `begin` are flags. `above` are the flags of the program.
+    The items of `args` before `begin` are flags. `above` holds the global flags.
     """
     for position, arg in enumerate(args):
         if arg == "--":
@@ -324,7 +324,7 @@ def _proposals(ctx: click.Context, param: click.Parameter, word: str) -> "list[C
 
 
 def _given(command: click.Command, flags: list[str]) -> dict[str, Any]:
-    """Return the values of the given flags of a command."""
+    """Return the values of the flags that were explicitly passed to a command."""
     ctx = click.Context(command)
     click.Command.parse_args(command, ctx, [*flags])
     given = ParameterSource.COMMANDLINE
@@ -352,7 +352,7 @@ def _options(params: Sequence[click.Parameter]) -> Mapping[str, click.Option]:
 
 
 def _not_empty(context: click.Context, param: click.Parameter, text: str) -> str:
-    """Refuse `--at "$TIME"` without this variable, which would silently mean now."""
+    """Reject an empty value, so that `--at "$TIME"` with an unset variable doesn't mean now."""
     is_typed = context.get_parameter_source(param.name or "") is ParameterSource.COMMANDLINE
     if is_typed and not text.strip():
         raise Misuse(f"Error: {param.opts[0]} is empty", "specify a time, or omit the flag")
@@ -420,7 +420,7 @@ def _unknown_flag(
 
 
 def _as_typed(flag: str) -> str:
-    """Return a flag in the words of etcdctl 3."""
+    """Format a flag as etcdctl 3 does in its error messages."""
     flag = flag.partition("=")[0]
     return flag if flag.startswith("--") else f"'{flag[1:2]}' in {flag}"
 

@@ -1,4 +1,4 @@
-"""The command import. `pyetcd/v3/key_files` describes and parses its files."""
+"""The `import` command. Its file formats are defined and parsed in `pyetcd/v3/key_files`."""
 
 from typing import Any, Final
 
@@ -51,7 +51,7 @@ def import_(
     if len(args) != 1:
         raise bad_arguments("import command needs one file, or - for the standard input")
     reader = _read(args[0], prefix=encoded(prefix), strip=encoded(strip_prefix))
-    # Without its lease, the key of a lock would block the lock for ever.
+    # Skip leased keys: without its lease, a lock key would hold the lock forever.
     wanted = [kv for kv in reader.kvs if not kv.lease]
 
     async def action(cluster: ClusterClient) -> None:
@@ -100,7 +100,7 @@ def _read(name: str, *, prefix: bytes, strip: bytes) -> KeyFileReader:
 
 
 def _put(kv: KeyValue, current: dict[bytes, KeyValue]) -> rpc.PutRequest:
-    """Return a put with which an existing key keeps its lease."""
+    """Return a put request that preserves the lease of an existing key."""
     has_lease = kv.key in current and bool(current[kv.key].lease)
     return rpc.PutRequest(kv.key, kv.value, ignore_lease=has_lease)
 

@@ -1,4 +1,4 @@
-"""Shows the progress and the warnings of work with files."""
+"""Progress and warning output for long-running file operations."""
 
 import logging
 import sys
@@ -14,20 +14,20 @@ from pyetcd.ctl.settings import Exit, Failed
 from pyetcd.ctl.v3.connection import describe
 from pyetcd.parsers.sizes import size_text
 
-# Between two lines about long work in a file
+# The interval between progress lines when stderr is not a terminal
 LINE_SECONDS: Final = 5.0
-# The age of work that a terminal shows
+# The delay before progress is first shown on a terminal
 SHOWN_SECONDS: Final = 2.0
-# Between two changes of the line on a terminal
+# The interval between updates of the progress line on a terminal
 CHANGE_SECONDS: Final = 0.2
-# The line covers an older one that was longer.
+# The line is padded to this width to overwrite a longer previous one.
 _COLUMNS: Final = 60
 _SILENT: Final = logging.NullHandler()
 
 
 @contextmanager
 def progress(what: str, path: Path | None = None) -> Iterator[Callable[[int], None]]:
-    """Show on stderr how much is done: one changing line on a terminal, otherwise new lines."""
+    """Show progress on stderr, in place on a terminal and as separate lines otherwise."""
     total = path.stat().st_size if path is not None and path.is_file() else None
     shown = _Progress(what, total)
     try:
@@ -43,7 +43,7 @@ class _Progress:
         self._done = 0
         # When to print the next line; 0 before the work has begun
         self._next = 0.0
-        # Not sys.stderr, which escapes the control characters that return to the start of the line
+        # Bypass sys.stderr, which would escape the carriage returns.
         stream = sys.__stderr__
         self._terminal = stream if stream is not None and stream.isatty() else None
         self._is_drawn = False
@@ -51,8 +51,8 @@ class _Progress:
     def add(self, size: int) -> None:
         self._done += size
         now = time.monotonic()
-        # Short work shows nothing: the control characters would disturb programs that read a
-        # terminal, as after `docker exec -t`.
+        # Show nothing for short operations, since the control characters would confuse programs
+        # that read from a terminal, as with `docker exec -t`.
         self._next = self._next or now + (SHOWN_SECONDS if self._terminal else LINE_SECONDS)
         if now < self._next:
             return
@@ -75,7 +75,7 @@ class _Progress:
 
 
 class Notes(logging.Handler):
-    """Prints the log of `pyetcd.maintenance` on stderr in a `with` block, and no other log."""
+    """A context manager that prints only the `pyetcd.maintenance` log on stderr."""
 
     def __init__(self) -> None:
         super().__init__(logging.WARNING)
@@ -96,7 +96,7 @@ class Notes(logging.Handler):
         click.echo(f"Warning: {record.getMessage()}", err=True)
 
     def check(self) -> None:
-        """Raise Failed if some of the data was lost, after all that is left was written."""
+        """Raise Failed if any data was lost. Call this after the remaining data is written."""
         if self._is_incomplete:
             raise Failed(Exit.BAD_ARGUMENTS)
 

@@ -17,9 +17,9 @@ from pyetcd.version import VERSION
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
 
-# Shells report this status for a program that SIGINT ended.
+# The status that shells report for a program killed by SIGINT
 INTERRUPTED: Final = 130
-# Without these commands, the program has those of etcdctl 3, whose beginnings are preferred.
+# Commands that etcdctl 3 lacks. An abbreviation resolves to etcdctl's commands first.
 _OWN: Final = frozenset(
     (
         *("backup", "cp", "diff", "doctor", "edit", "export", "history", "import", "mirror"),
@@ -44,7 +44,7 @@ class Program(GoGroup):
 
 
 class Root(Program):
-    """The commands of both APIs. Those of the v2 API have a section of their own in the help."""
+    """The commands of both APIs. The help lists the v2 commands in a separate section."""
 
     synonyms = synonyms.V3_COMMANDS
     unknown_command = Exit.BAD_ARGUMENTS
@@ -65,7 +65,7 @@ class Root(Program):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """Find a command; tell the user of a terminal if it uses the keys of the v2 API."""
+        """Find a command, and print a note on a terminal if it operates on v2 keys."""
         found = super().resolve_command(ctx, args)
         if _COMMANDS.modules.get(found[0] or "") == "v2.keys":
             if sys.stderr.isatty() and not ctx.resilient_parsing:
@@ -74,14 +74,14 @@ class Root(Program):
         return found
 
     def describe_unknown(self, ctx: click.Context, word: str, group: GoGroup) -> str:
-        """Return the error in the words of etcdctl 3."""
+        """Return the error for an unknown command, in etcdctl 3's wording."""
         meant = group.matching(word) or self.proposals(ctx, word, group)
         lines = ["", "Did you mean this?", *(f"\t{name}" for name in meant), ""] if meant else []
         unknown = f'Error: unknown command "{word}" for "{ctx.command_path}"'
         return "\n".join([unknown, *lines, f"Run '{ctx.command_path} --help' for usage."])
 
     def shell_complete(self, ctx: click.Context, incomplete: str) -> "list[CompletionItem]":
-        """Propose commands, without importing them, or flags."""
+        """Complete flags and command names, without importing the commands."""
         from click.shell_completion import CompletionItem
 
         found = [
@@ -100,7 +100,7 @@ class Root(Program):
                 formatter.write_dl(rows)
 
 
-# The commands of the v2 API whose names are only there need no variable.
+# v2 commands whose names don't clash with a v3 command work without ETCDCTL_API=2.
 _COMMANDS: Final = Commands(V3, V2, SHARED)
 
 
@@ -114,7 +114,7 @@ _COMMANDS: Final = Commands(V3, V2, SHARED)
 @click.option(
     *("--endpoints", "--endpoint", "--peers", "-C"),
     multiple=True,
-    # A comma tells an empty list from a missing flag.
+    # An empty value becomes "," to distinguish it from a missing flag.
     callback=lambda _ctx, _param, given: ",".join(given) or "," * bool(given),
     help="comma-separated client URLs (default: 127.0.0.1:2379)",
 )
@@ -191,17 +191,17 @@ def main() -> None:
     prepare_streams()
     # The program may be installed as etcdctl, too.
     name = "etcdctl" if os.path.basename(sys.argv[0]) == "etcdctl" else "pyetcdctl"
-    # Python has decoded the bytes that were typed in the encoding of the locale.
+    # Python decoded the arguments with the locale's encoding; reinterpret them as UTF-8.
     args = [os.fsencode(arg).decode(errors="surrogateescape") for arg in sys.argv[1:]]
     code = run(args, name)
-    # The process ends faster without a last collection of garbage, which would free nothing useful.
+    # Skip the final garbage collection, which would only slow down the exit.
     gc.freeze()
     sys.exit(code)
 
 
 def prepare_streams() -> None:
     open_standard_streams()
-    # Keys and values may contain any bytes. This reads and prints them unchanged.
+    # Keys and values may contain arbitrary bytes, which must pass through unchanged.
     for stream in (sys.stdin, sys.stdout, sys.stderr):
         if hasattr(stream, "reconfigure"):
             stream.reconfigure(encoding="utf-8", errors="surrogateescape")

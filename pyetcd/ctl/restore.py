@@ -1,6 +1,6 @@
-"""The command `snapshot restore`.
+"""The `snapshot restore` command.
 
-It imports `pyetcd.maintenance` when it runs, because the other commands start faster without it.
+`pyetcd.maintenance` is imported lazily, so that other commands start faster.
 """
 
 import re
@@ -41,17 +41,17 @@ if TYPE_CHECKING:
     from pyetcd.maintenance.backup import Summary, Target
     from pyetcd.maintenance.etcd import Data
 
-# The name and the peer URLs of a member without flags
+# A member's default name and peer URLs
 DEFAULT_NAME: Final = "default"
 DEFAULT_URLS: Final = "http://localhost:2380,http://localhost:7001"
 CLIENT_PORT: Final = 2379
 
 
 class _Found(NamedTuple):
-    """What a source contains."""
+    """The data read from a restore source."""
 
     data: "Data"
-    # Identifies the data
+    # A fingerprint of the data
     salt: str
     # Both are 0 for a source that is not in a backup location.
     cluster_id: int
@@ -165,7 +165,7 @@ def _read(source: Path | S3Url, at: str, start: str, *, skip_hash_check: bool) -
 def _later_revisions(
     source: Path | S3Url, found: _Found, name: str, urls_map: UrlsMap, token: str, step: int
 ) -> int:
-    """Return how many revisions to skip past, apart from those of a cluster that awaits `name`."""
+    """Return how many later revisions to skip, excluding those of a cluster awaiting `name`."""
     from pyetcd.maintenance.backup import new_identities, skip_past
 
     def skipped_past(revision: int) -> int:
@@ -182,7 +182,7 @@ def _later_revisions(
 
 
 def _skipped_revisions(bump: str, mark_compacted: bool) -> int:
-    """Return how much the revision increases. Raises Failed if the flags contradict each other."""
+    """Return how many revisions to skip. Raises Failed if the flags conflict."""
     from pyetcd.maintenance.backup import SKIPPED_REVISIONS
 
     skipped = _natural("--bump-revision", bump) if bump else 0
@@ -192,7 +192,7 @@ def _skipped_revisions(bump: str, mark_compacted: bool) -> int:
 
 
 def _targets(urls_map: UrlsMap, name: str, data_dir: str, wal_dir: str) -> list["Target"]:
-    """Return the directories of the member with this name, or of all members without one."""
+    """Return the directories of the named member, or of all members if `name` is empty."""
     from pyetcd.maintenance.backup import Target
 
     if name:
@@ -204,7 +204,7 @@ def _targets(urls_map: UrlsMap, name: str, data_dir: str, wal_dir: str) -> list[
 
 
 def _new_cluster(name: str, initial_cluster: str, advertised: str) -> UrlsMap:
-    """Return the members of the new cluster from the flags. Raises Failed."""
+    """Parse the new cluster's members from the flags. Raises Failed."""
     try:
         own = parse_url_list(advertised) if advertised else ()
         if not initial_cluster:
@@ -226,7 +226,7 @@ def _new_cluster(name: str, initial_cluster: str, advertised: str) -> UrlsMap:
 def _resolved(urls: Urls) -> list[tuple[str, int]]:
     found: list[tuple[str, int]] = []
     for host, port in map(address, urls):
-        host = host.removesuffix(".")  # /etc/hosts has names without this dot
+        host = host.removesuffix(".")  # Names in /etc/hosts have no trailing dot.
         try:
             found.append((socket.gethostbyname(host), port))
         except OSError:
@@ -235,7 +235,6 @@ def _resolved(urls: Urls) -> list[tuple[str, int]]:
 
 
 def _describe(summary: "Summary", source: Path | S3Url) -> str:
-    """Say what is in the new data directories."""
     text = (
         f"restored {_count(summary.keys, 'key')} and {_count(summary.users, 'user')}"
         f" at revision {summary.revision}"
@@ -253,7 +252,7 @@ def _count(number: int, what: str) -> str:
 
 
 def _start_advice(targets: Sequence["Target"], urls_map: UrlsMap) -> str:
-    """Return the sentence that ends with the commands for the new members."""
+    """Return the instructions for starting the new members."""
     commands = "\n".join(_start_command(target, urls_map) for target in targets)
     started, end = ("the member with", " ") if len(targets) == 1 else ("the members with", "\n")
     if any(is_secure(url) for target in targets for url in urls_map[target.name]):
@@ -268,8 +267,8 @@ def _start_command(target: "Target", urls_map: UrlsMap) -> str:
     urls = urls_map[target.name]
     if urls != parse_url_list(DEFAULT_URLS):
         words += ["-listen-peer-urls", ",".join(map(_listen_url, urls))]
-        # With https, only the user knows the certificates. A client port without TLS could open
-        # the keys to everybody.
+        # With https, only the user knows which certificates to use, and suggesting a client port
+        # without TLS could expose the keys to everyone.
         if not any(map(is_secure, urls)):
             url = _client_urls(urls_map)[target.name]
             words += ["-listen-client-urls", _listen_url(url), "-advertise-client-urls", url]
@@ -277,9 +276,9 @@ def _start_command(target: "Target", urls_map: UrlsMap) -> str:
 
 
 def _client_urls(urls_map: UrlsMap) -> dict[str, str]:
-    """Return a client URL for each member: its host, and usually the port before the peer port.
+    """Return a client URL for each member, on its host and usually one below its peer port.
 
-    The result is the same on all machines, so members on one machine get different ports.
+    The result is deterministic, and members that share a machine get different ports.
     """
     taken = {address(url) for urls in urls_map.values() for url in urls}
     found: dict[str, str] = {}
@@ -294,18 +293,18 @@ def _client_urls(urls_map: UrlsMap) -> dict[str, str]:
 
 
 def _listen_url(url: str) -> str:
-    """Return a URL with an address, because a member cannot listen on the name of a host."""
+    """Return a URL to listen on, replacing a host name, which cannot be bound, with 0.0.0.0."""
     host, port = address(url)
     is_name = host != "localhost" and re.search("[a-zA-Z]", host) and ":" not in host
     return f"{url.partition('://')[0]}://0.0.0.0:{port}" if is_name else url
 
 
 def _link_former_place(target: "Target") -> None:
-    """Let programs find the member where earlier releases have created it: in a subdirectory."""
+    """Add a symlink for programs that expect the subdirectory used by earlier releases."""
     try:
         (target.data_dir / f"{target.name}.etcd").symlink_to(".")
     except OSError:
-        pass  # This file system has no links.
+        pass  # The file system does not support symlinks.
 
 
 def _natural(flag: str, text: str) -> int:

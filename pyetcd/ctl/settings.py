@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     import ssl
 
 
-# Of the v3 API
+# The output formats of the v3 commands
 FORMATS: Final = ("simple", "json", "fields", "table", "protobuf")
 
 
@@ -27,7 +27,7 @@ class Exit(enum.IntEnum):
 
 
 class Failed(Exception):
-    """Ends a command with an exit code, and a text for stderr that includes its line breaks."""
+    """Aborts a command with an exit code and a message, which is written to stderr verbatim."""
 
     def __init__(self, code: int, text: str = "") -> None:
         super().__init__(code, text)
@@ -58,7 +58,7 @@ class Settings(NamedTuple):
     auth_jwt_token: str = ""
     discovery_srv_name: str = ""
     insecure_discovery: bool = False
-    # etcdctl has these four for gRPC.
+    # etcdctl uses these four flags to configure gRPC.
     keepalive_time: float = 0
     keepalive_timeout: float = 0
     max_request_bytes: int = 0
@@ -77,32 +77,32 @@ class Settings(NamedTuple):
                 if url.startswith("http:"):
                     click.echo(f'ignoring discovered insecure endpoint "{url}"', err=True)
             return Ranked(url for url in urls if url.startswith("https:"))
-        # A loop may have left a comma at the end. An address without a host is on this machine.
+        # Tolerate a trailing comma left by a shell loop. An address without a host is local.
         given = [text.strip() for text in self.endpoints.split(",")]
         found = [f"127.0.0.1{text}" if text.startswith(":") else text for text in given if text]
         return found or default
 
     def find_user(self) -> tuple[str, str]:
-        """Return the user name and the password, which the user types if it is missing."""
+        """Return the user name and password, prompting for the password if it is missing."""
         if self.password and self.user:
             return self.user, self.password
         return split_user(self.user, "Password: ") if self.user else ("", "")
 
     @property
     def has_password(self) -> bool:
-        """Whether `find_user` returns without a question."""
+        """Whether `find_user` can return without prompting."""
         return bool(self.password or not self.user or ":" in self.user)
 
     @property
     def default_scheme(self) -> str:
-        """The scheme of endpoints without one, as in etcdctl 3."""
+        """The scheme for endpoints that don't specify one, as in etcdctl 3."""
         has_tls = self.cacert or self.cert or self.key or not self.insecure_transport
         return "https" if has_tls else "http"
 
     def find_tls(self, urls: Iterable[str], user: str) -> "ssl.SSLContext | None":
-        """Return the TLS context if the flags have an effect for some endpoints; otherwise None.
+        """Return the TLS context if the TLS flags apply to any endpoint, or else None.
 
-        As in etcdctl, `http://` is stronger than the flags, but not for a user with a password.
+        As in etcdctl, `http://` overrides the flags, except for a user with a password.
         """
         has_flags = self.default_scheme == "https"
         schemes = {
@@ -128,7 +128,7 @@ class Settings(NamedTuple):
         return context
 
 
-# Hands the global flags to the command.
+# A decorator that passes the global flags to a command
 pass_settings: Final = click.make_pass_decorator(Settings)
 
 
@@ -138,7 +138,7 @@ def is_v2_selected() -> bool:
 
 
 def split_user(text: str, prompt: str) -> tuple[str, str]:
-    """Split `name[:password]`; the user types a missing password."""
+    """Split `name[:password]`, prompting for the password if it is missing."""
     name, colon, password = text.partition(":")
     return name, password if colon else ask_password(prompt)
 
@@ -158,7 +158,7 @@ def ask_password(prompt: str) -> str:
 
 
 def read_line() -> str:
-    """Read one line of stdin; "" at its end. The next lines may belong to another program."""
+    """Read one line from stdin, or "" at EOF, leaving the rest for other programs."""
     # Python's own streams read ahead.
     with open(sys.stdin.fileno(), "rb", buffering=0, closefd=False) as unbuffered:
         return unbuffered.readline().decode(errors="surrogateescape")

@@ -10,15 +10,15 @@ from pyetcd.ctl.settings import Failed
 
 # Windows has no SIGHUP.
 _SIGNALS: Final = [it for it in signal.Signals if it.name in ("SIGINT", "SIGTERM", "SIGHUP")]
-# Shells report this plus the number of the signal.
+# Shells report death by a signal as this value plus the signal number.
 _EXIT_BASE: Final = 128
 
 
 @contextmanager
 def deferred_signals() -> Iterator[Callable[[], None]]:
-    """Yield a function that raises Failed if a signal has arrived, as the end of the block does.
+    """Defer signals, raising Failed when the yielded function is called or the block exits.
 
-    A second Ctrl-C raises it immediately. Other signals are often sent twice, so they do not.
+    A second Ctrl-C raises immediately. Other signals don't, because they are often sent twice.
     """
     received: list[int] = []
 

@@ -1,6 +1,6 @@
-"""The commands for backups, and for the data directory of a member.
+"""The `snapshot` commands, which save, verify and restore backups.
 
-They import `pyetcd.maintenance` when they run, because the other commands start faster without it.
+`pyetcd.maintenance` is imported lazily, so that other commands start faster.
 """
 
 import asyncio
@@ -105,7 +105,7 @@ def status(settings: Settings, args: tuple[str, ...]) -> None:
 def _read_statuses(
     source: Path | S3Url, names: list[str]
 ) -> "tuple[list[tuple[str, Status]], dict[str, str], int]":
-    """Return the states of intact backups, the errors of others, and how many are archived."""
+    """Return the status of intact backups, the errors of damaged ones and the archived count."""
     from pyetcd.maintenance.errors import Archived, BackupError
     from pyetcd.maintenance.status import read_status
 
@@ -116,14 +116,14 @@ def _read_statuses(
                 found.append((name, read_status(file, reading)))
         except (BackupError, OSError) as error:
             if name and isinstance(error, Archived):
-                archived += 1  # The rehearsal fails if a restore needs it.
+                archived += 1  # The trial restore fails if it needs this backup.
             else:
                 damaged[name] = text_of(error)
     return found, damaged, archived
 
 
 def _show_status(settings: Settings, found: "list[tuple[str, Status]]") -> None:
-    """Print the states of backups, whose names are empty if there is only one."""
+    """Print the status of each backup. The name is empty when a single file was given."""
     names = ("file", "hash", "revision", "totalKey", "totalSize", "version")
     titles = ("File", "Hash", "Revision", "Keys", "Size", "Version")
     columns = ("FILE", "HASH", "REVISION", "TOTAL KEYS", "TOTAL SIZE", "VERSION")
@@ -159,7 +159,7 @@ async def _save(settings: Settings, path: Path) -> tuple[str, bool]:
 
                 async def pieces() -> AsyncIterator[bytes]:
                     nonlocal version
-                    # A member that has lost the majority sends what it has, after its own timeout.
+                    # Without a quorum, a member sends its local state after its own timeout.
                     lines = await cluster.open(
                         SnapshotRequest(),
                         needs_leader=False,

@@ -2,7 +2,7 @@
 
 from typing import Final
 
-# Command, with its group -> command of the v2 API.
+# Maps a command, including its group, to the v2 command to suggest.
 V2_COMMANDS: Final = {
     **dict.fromkeys(("put", "write"), "set KEY VALUE"),
     **dict.fromkeys(("del", "delete", "remove", "unset"), "rm KEY"),
@@ -34,7 +34,7 @@ V2_COMMANDS: Final = {
     "role revoke-permission": "revoke",
 }
 
-# Command, with its group -> command of the v3 API.
+# Maps a command, including its group, to the v3 command to suggest.
 V3_COMMANDS: Final = {
     **dict.fromkeys(("delete", "remove", "unset"), "del KEY"),
     **dict.fromkeys(("create", "add", "write"), "put KEY VALUE"),
@@ -52,7 +52,7 @@ V3_COMMANDS: Final = {
     "role remove": "delete",
 }
 
-# Flag without dashes -> flag or command to propose, for the commands of the v2 API
+# Maps a flag name to the flag or command to suggest, for v2 commands.
 V2_FLAGS: Final = {
     "prefix": "ls --recursive KEY",
     "from-key": "ls --recursive KEY",
@@ -61,7 +61,7 @@ V2_FLAGS: Final = {
     "lease": "--ttl",
 }
 
-# The same for the other commands
+# The same for all other commands
 V3_FLAGS: Final = {
     "prefix": "get --prefix KEY",
     "from-key": "get --from-key KEY",

@@ -4,14 +4,15 @@ import io
 import re
 from typing import Final
 
-# All except tabs and line ends. Surrogates are raw bytes, which some terminals also obey.
+# Control characters other than tab and newline, plus surrogates, which stand for raw bytes that
+# some terminals also interpret.
 _CONTROL: Final = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\ud800-\udfff]")
 
 
 class TerminalText(io.TextIOWrapper):
-    """Escapes control characters in output to a terminal.
+    """Escapes control characters in terminal output.
 
-    Otherwise, a value could change the output that its reader sees.
+    Otherwise, a stored value could manipulate what the user sees.
     """
 
     def write(self, text: str, /) -> int:
@@ -19,7 +20,7 @@ class TerminalText(io.TextIOWrapper):
 
 
 def _escape(control: re.Match[str]) -> str:
-    # A raw byte is one of the last 256 surrogates.
+    # Undecodable bytes are represented by low surrogates (surrogateescape).
     code = ord(control[0])
     return (
         f"\\x{code & 0xFF:02x}" if code >= 0xDC00 else control[0].encode("unicode_escape").decode()

@@ -1,4 +1,4 @@
-"""The program `etcdutl`: commands for files, which need no running member."""
+"""The `etcdutl` program, whose commands work on files and need no running member."""
 
 import re
 import sys
@@ -46,7 +46,7 @@ etcdutl: Final = Utility(
     """,
     context_settings=pyetcdctl.context_settings,
 )
-# etcd 3.7 waits so long for a member that uses the file. Here, such files are refused.
+# In etcd 3.7, this is how long to wait for a file that a member has locked. We reject such files.
 duration("--timeout", "dial_timeout", default="10s", text="ignored; accepted for compatibility")(
     etcdutl
 )

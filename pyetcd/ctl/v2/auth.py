@@ -1,4 +1,4 @@
-"""The commands auth enable and auth disable."""
+"""The `auth enable` and `auth disable` commands."""
 
 from http import HTTPStatus
 from typing import Final
@@ -47,7 +47,7 @@ def enable(settings: Settings, args: tuple[str, ...]) -> None:
 
 
 async def _are_guests_admitted(client: Client) -> bool:
-    """Return whether the role guest permits everything, or will be created so."""
+    """Return whether the guest role has full access, or will be created with it."""
     try:
         return "/*" in (await client.auth.role("guest")).write
     except Refused as error:

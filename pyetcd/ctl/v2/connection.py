@@ -1,7 +1,7 @@
-"""Connects commands to the cluster, and converts their errors into etcdctl's texts and exit codes.
+"""Connects commands to the cluster, and maps their errors to etcdctl's messages and exit codes.
 
-A command passes a coroutine to `with_client`, which calls it with a `Client`. Most commands on
-members, users and roles only have a coroutine: see `client_command`.
+A command passes a coroutine to `with_client`, which calls it with a `Client`. Most member, user and
+role commands consist of nothing but that coroutine; see `client_command`.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -25,7 +25,7 @@ from pyetcd.ctl.settings import Exit, Failed, Settings, print_debug
 from pyetcd.errors import EtcdError
 from pyetcd.parsers.urls import UrlError
 
-# The error of commands that take none
+# The error message for commands that take no arguments
 NO_ARGUMENTS: Final = "No arguments accepted"
 
 Action: TypeAlias = Callable[[Client], Awaitable[None]]
@@ -39,11 +39,11 @@ def with_client(
     limited: bool = True,
     failing: Callable[[Exception], Failed] | None = None,
 ) -> None:
-    """Run an action with a client of the cluster.
+    """Run an action with a client for the cluster.
 
-    `sync` replaces the endpoints by those that the members advertise. `limited` applies the total
-    timeout; an action without it runs in an event loop. `failing` converts an exception of the
-    action; the default is `server_error`.
+    `sync` replaces the endpoints with those that the members advertise. `limited` applies the total
+    timeout; without it, the action runs in an event loop. `failing` converts the action's
+    exceptions, and defaults to `server_error`.
     """
 
     endpoints, user = _find(settings)
@@ -85,17 +85,17 @@ def with_client(
 def client_command(
     usage: str, wrong: str, *, limited: bool = True
 ) -> Callable[[Callable[..., Awaitable[None]]], Any]:
-    """Turn a coroutine into a command on members, users or roles; see `coroutine_command`.
+    """Turn a coroutine into a member, user or role command; see `coroutine_command`.
 
-    `limited` applies the total timeout, which is too short for commands that ask for a password.
+    `limited` applies the total timeout, which is too short for commands that prompt for a password.
     """
     run = partial(with_client, limited=limited, failing=plain_error)
     return coroutine_command(usage, refuse(wrong), run)
 
 
 def _find(settings: Settings) -> tuple[Sequence[str], tuple[str, str]]:
-    """Return the endpoints, and the user with the password. Raises Failed."""
-    # A flag for TLS counts for endpoints that nobody has typed, too.
+    """Return the endpoints and the credentials. Raises Failed."""
+    # TLS flags apply to the default endpoints too.
     defaults = [it.replace("http:", f"{settings.default_scheme}:") for it in DEFAULT_ENDPOINTS]
     finding = settings.find_endpoints(defaults)
     try:
@@ -130,7 +130,7 @@ def _connect(
 
 
 async def _sync(settings: Settings, client: Client) -> None:
-    """Replace the endpoints by those that the members advertise."""
+    """Replace the endpoints with those that the members advertise."""
     known = ",".join(client.endpoints)
     if settings.debug:
         print_debug(f"start to sync cluster using endpoints({known})")
@@ -148,41 +148,41 @@ async def _sync(settings: Settings, client: Client) -> None:
     except ClientError as error:
         if isinstance(error, Unavailable) and error.unreachable:
             raise Failed(Exit.BAD_CONNECTION, error_text(error)) from error
-        # A server answered, so the command itself will report the error, as in etcdctl.
+        # A server responded, so let the command itself report the error, as etcdctl does.
         return
     if settings.debug:
         print_debug(f"got endpoints({','.join(client.endpoints)}) after sync")
 
 
 def server_error(error: Exception) -> Failed:
-    """Return the failure of a command on keys."""
+    """Return the exception for a failed key command."""
     return Failed(Exit.SERVER_ERROR, error_text(error))
 
 
 def plain_error(error: Exception) -> Failed:
-    """Return the failure of a command on members, users or roles."""
+    """Return the exception for a failed member, user or role command."""
     return Failed(Exit.BAD_ARGUMENTS, f"{describe(error)}\n{_hint(error)}")
 
 
 def only(args: tuple[str, ...], wrong: str) -> str:
-    """Return the argument of a command that takes one. Raises Failed."""
+    """Return a command's only argument. Raises Failed unless there is exactly one."""
     if len(args) != 1:
         raise refuse(wrong)
     return args[0]
 
 
 def bad_arguments(text: str) -> Failed:
-    """Return the failure of a command on keys that was used wrongly."""
+    """Return the usage error for a key command."""
     return Failed(Exit.BAD_ARGUMENTS, f"Error:  {text}\n")
 
 
 def refuse(text: str) -> Failed:
-    """Return the failure of another command that was used wrongly."""
+    """Return the usage error for any other command."""
     return Failed(Exit.BAD_ARGUMENTS, f"{text}\n")
 
 
 def describe(error: Exception) -> str:
-    """Return an error as one line, in the words of etcdctl."""
+    """Format an error as one line, in etcdctl's wording."""
     match error:
         case EtcdError():
             return f"{error.code}: {error.message} ({error.cause}) [{error.index}]"

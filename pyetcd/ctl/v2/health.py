@@ -1,4 +1,4 @@
-"""The command cluster-health."""
+"""The `cluster-health` command."""
 
 import asyncio
 from collections.abc import Callable, Sequence
@@ -15,7 +15,7 @@ from pyetcd.ctl.v3.connection import connect
 from pyetcd.v3.messages.cluster import MemberListRequest, MemberListResponse
 
 CHECK_SECONDS: Final = 10
-# The pause between two looks of `--wait`, and how long it waits for one until it begins the next.
+# The pause between polls with `--wait`, and how long a poll may take before the next one starts.
 WAIT_SECONDS: Final = 0.3
 LOOK_SECONDS: Final = 1.0
 
@@ -82,7 +82,7 @@ async def wait_healthy(settings: Settings, client: Client) -> None:
     looks: set[asyncio.Task[bool]] = set()
     try:
         while True:
-            # Others may still wait for a machine that was down, and does not know their connection.
+            # Earlier polls may be stuck on a connection that a rebooted machine has forgotten.
             looks.add(asyncio.create_task(look()))
             ended, looks = await asyncio.wait(
                 looks, timeout=LOOK_SECONDS, return_when=asyncio.FIRST_COMPLETED
@@ -97,11 +97,11 @@ async def wait_healthy(settings: Settings, client: Client) -> None:
 
 
 async def list_members(settings: Settings, client: Client) -> Sequence[Member]:
-    """Return the members, also from etcd since 3.6, which has no v2 API."""
+    """Return the members, falling back to v3 for etcd 3.6 and later, which lack the v2 API."""
     try:
         return await client.members.list()
     except NotEtcd:
-        # A password that the user has typed is not known here.
+        # A password entered at the prompt is not available here.
         user = settings.find_user() if settings.has_password else ("", "")
         async with connect(settings, client.endpoints, user) as cluster:
             answer = await cluster.call(MemberListRequest(), MemberListResponse)
@@ -131,7 +131,7 @@ async def count_healthy(client: Client, members: Sequence[Member], report: Repor
 
 
 async def ask(client: Client, member: Member, report: Report) -> tuple[bool, str] | None:
-    """Return the health of a member and the URL that answered, or None if no URL does."""
+    """Return a member's health and the URL that responded, or None if none did."""
     for url in member.client_urls:
         try:
             return await client.healthy(url), url

@@ -225,7 +225,7 @@ def run_write(
 
 
 def _on_key(settings: Settings, command: str, key: str, action: Action) -> None:
-    """Run an action. If the key is missing, say whether the v3 API has it."""
+    """Run an action. If the key is missing, mention whether it exists in the v3 API."""
 
     async def act(client: Client) -> None:
         try:

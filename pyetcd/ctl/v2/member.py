@@ -1,4 +1,4 @@
-"""The commands member list, add, remove and update."""
+"""The `member list`, `add`, `remove` and `update` commands."""
 
 from typing import Final
 

@@ -1,7 +1,7 @@
-"""Tells users of a v2 command that the key they mean is in the v3 API.
+"""Tells the user of a v2 command when the key they want exists in the v3 API.
 
-Both APIs have commands such as `get`, but separate keys. The notes go to stderr, and change no exit
-code.
+Both APIs have commands such as `get`, but their keyspaces are separate. The notes go to stderr and
+don't affect the exit code.
 """
 
 from collections.abc import Sequence
@@ -14,7 +14,7 @@ from pyetcd.ctl.v3.arguments import encoded, selected
 from pyetcd.ctl.v3.connection import connect_directly
 from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse
 
-# Command of the v2 API -> what to type for the key of the v3 API
+# Maps each v2 command to its v3 equivalent.
 _V3_COMMANDS: Final = {
     "get": "get {}",
     "ls": "get {} --prefix --keys-only",
@@ -24,15 +24,15 @@ _V3_COMMANDS: Final = {
 
 
 def v3_command(command: str, key: str) -> str:
-    """Return what to type for a key of the v3 API, instead of a command of the v2 API."""
+    """Return the v3 command line that corresponds to a v2 command on a key."""
     api = "ETCDCTL_API=3 " if is_v2_selected() else ""
     return f"{api}pyetcdctl {_V3_COMMANDS[command].format(shell.quote(key))}"
 
 
 async def note_on_v3(settings: Settings, endpoints: Sequence[str], command: str, name: str) -> str:
-    """Return a note if the v3 API has the key of a command of the v2 API; otherwise ""."""
+    """Return a note if the key of a v2 command exists in the v3 API, or else ""."""
     path = "/" + name.strip("/")
-    # A password that the user has typed is not known here.
+    # A password entered at the prompt is not available here.
     user = settings.find_user() if settings.has_password else ("", "")
     try:
         async with connect_directly(settings, endpoints, user) as cluster:

@@ -1,4 +1,4 @@
-"""Prints answers in the three formats of etcdctl 2."""
+"""Prints responses in the three output formats of etcdctl 2."""
 
 from typing import Any
 
@@ -9,7 +9,7 @@ from pyetcd.errors import go_json
 
 
 def show_event(event: Event, form: str) -> None:
-    """Print the result of a request on a key, or an event of a watch."""
+    """Print the result of a key request, or a watch event."""
     if form == "simple":
         click.echo(_simple(event))
     elif form == "extended":
@@ -41,7 +41,7 @@ def _extended(event: Event) -> str:
 
 
 def _event(event: Event) -> dict[str, Any]:
-    """Return the fields of an event in the order of etcdctl."""
+    """Return the fields of an event in the order that etcdctl prints them."""
     return {
         "action": event.action,
         "node": _node(event.node),

@@ -1,4 +1,4 @@
-"""The commands role add, get, list, remove, grant and revoke."""
+"""The `role add`, `get`, `list`, `remove`, `grant` and `revoke` commands."""
 
 from typing import Final
 
@@ -69,7 +69,7 @@ async def remove(client: Client, name: str) -> None:
 
 
 def _add_command(name: str, text: str, done: str) -> None:
-    """Add the command grant or revoke; `done` is what has happened already if nothing changes."""
+    """Register `grant` or `revoke`. `done` describes the state if there is nothing to change."""
 
     @role.command(name, help=text)
     @string("--path", text="a key, or a prefix followed by *")

@@ -1,7 +1,8 @@
-"""The command import, which copies the keys of an etcd 0.4 snapshot into a cluster.
+"""The `import` command, which copies the keys of an etcd 0.4 snapshot into a cluster.
 
-The file contains the store as JSON, or as etcd 0.4 saved it: a line with a checksum, then a JSON
-object whose `state` is the store in base64. The command checks the whole file before it writes.
+The file holds the store either as plain JSON or in etcd 0.4's own format: a checksum line followed
+by a JSON object whose `state` is the base64-encoded store. The whole file is validated before
+anything is written.
 """
 
 import asyncio
@@ -26,7 +27,7 @@ from pyetcd.ctl.v2.connection import describe, with_client
 from pyetcd.errors import EtcdError
 
 CLIENTS: Final = 10
-# Keys with shorter TTLs get this one, because they could expire during the import.
+# Shorter TTLs are raised to this value, so that keys don't expire during the import.
 MIN_TTL_SECONDS: Final = 300
 # The expiration time of a key that does not expire.
 PERMANENT: Final = "0001-01-01T00:00:00Z"
@@ -77,7 +78,7 @@ def import_(
                 for _ in range(max(clients, 1)):
                     group.create_task(copy_keys(client, source))
         except ExceptionGroup as failures:
-            # The first error ends the import.
+            # The first error aborts the import.
             raise failures.exceptions[0] from None
 
     with_client(settings, action, limited=False)
@@ -88,7 +89,7 @@ COMMANDS: Final = (import_,)
 
 
 async def copy_keys(client: Client, source: Iterator[Copy]) -> None:
-    """Set the keys of a source, which several calls share."""
+    """Write the keys from an iterator that several concurrent calls share."""
     for copy in source:
         click.echo(f"copying key: {copy.key}", err=True)
         ttl = copy.ttl
@@ -157,7 +158,7 @@ def keys_of(node: Any, path: str, now: datetime) -> Iterator[Copy]:
 
 
 def ttl_of(node: dict[str, Any], path: str, now: datetime) -> int:
-    """Return the value for `Copy.ttl`."""
+    """Return a node's remaining TTL, as defined for `Copy.ttl`."""
     text = node.get("ExpireTime", PERMANENT)
     if text == PERMANENT:
         return 0

@@ -1,4 +1,4 @@
-"""The commands user add, get, list, remove, grant, revoke and passwd."""
+"""The `user add`, `get`, `list`, `remove`, `grant`, `revoke` and `passwd` commands."""
 
 from typing import Final
 
@@ -47,7 +47,7 @@ async def get(client: Client, name: str) -> None:
     """Print a user's roles."""
     found = await client.auth.user(name)
     click.echo(f"User: {found.name}")
-    # etcdctl prints one more blank for each role, and scripts may rely on it.
+    # etcdctl prints an extra space for each role, and scripts may rely on it.
     click.echo(f"Roles: {' ' * len(found.roles)}{' '.join(found.roles)}")
 
 
@@ -77,7 +77,7 @@ async def passwd(client: Client, name: str) -> None:
 
 
 def _add_command(name: str, text: str) -> None:
-    """Add the command grant or revoke."""
+    """Register the `grant` or `revoke` command."""
 
     @user.command(name, help=text)
     @strings("--roles", text="role name; can be repeated")

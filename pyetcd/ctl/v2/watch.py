@@ -1,4 +1,4 @@
-"""The commands watch and exec-watch."""
+"""The `watch` and `exec-watch` commands."""
 
 import asyncio
 import os
@@ -64,7 +64,7 @@ def exec_watch(
     key, *program = args
 
     async def action(client: Client) -> None:
-        # Programs run in parallel. A program that nobody waits for would become a zombie.
+        # Programs run in parallel, and each must be awaited or it would become a zombie.
         running: set[asyncio.Task[None]] = set()
         try:
             async for event in Watcher(client, key, recursive=recursive, after_index=after_index):
@@ -101,13 +101,13 @@ async def start(program: list[str], event: Event) -> asyncio.subprocess.Process:
 
 
 async def _wait(program: list[str], process: asyncio.subprocess.Process) -> None:
-    """Wait for the end of a program, and report its failure. The next events still need it."""
+    """Wait for a program to exit, and report a failure without stopping the watch."""
     if code := await process.wait():
         click.echo(f"{program[0]}: {describe_end(code)}", err=True)
 
 
 def run_until_interrupt(settings: Settings, action: Action) -> None:
-    """Run without a timeout until Ctrl-C, which ends the command with exit code 0."""
+    """Run an action without a timeout until Ctrl-C, which exits with status 0."""
     try:
         with_client(settings, action, limited=False)
     except KeyboardInterrupt:

@@ -7,7 +7,7 @@ from pyetcd.ctl.v3.connection import bad_arguments
 from pyetcd.ctl.v3.output import quoted
 from pyetcd.v3.messages.message import INT64, UINT64
 
-# Not `int`, which also accepts blanks, underscores and 0x.
+# Stricter than `int`, which also accepts whitespace, underscores and 0x.
 _INTEGERS: Final = {10: r"[+-]?[0-9]+", 16: r"[+-]?[0-9a-fA-F]+"}
 
 
@@ -18,7 +18,7 @@ def encoded(text: str) -> bytes:
 def key_range(
     command: str, args: tuple[str, ...], *, prefix: bool, from_key: bool
 ) -> tuple[bytes, bytes]:
-    """Return the first key and the end of the keys that a command selects."""
+    """Return the start and end of the key range that a command selects."""
     if prefix and from_key:
         raise bad_arguments(
             "`--prefix` and `--from-key` cannot be set at the same time, choose one"
@@ -35,7 +35,7 @@ def key_range(
 
 
 def selected(key: bytes, end: bytes, prefix: bool, from_key: bool) -> tuple[bytes, bytes]:
-    """Return the range of a key, or of all keys with this prefix or from this key on."""
+    """Return the range for a single key, a prefix, or all keys from a key onward."""
     if from_key or (prefix and not key):
         # There is no empty key, so the range of all keys starts at a zero byte.
         return key or b"\0", b"\0"
@@ -47,12 +47,12 @@ def selected(key: bytes, end: bytes, prefix: bool, from_key: bool) -> tuple[byte
 
 
 def integer(text: str, base: int = 10) -> int:
-    """Return a number of 64 bits. Raises ValueError in the words of etcdctl."""
+    """Parse a signed 64-bit integer. Raises ValueError with etcdctl's wording."""
     return _integer(text, base, INT64, "ParseInt")
 
 
 def member_id(text: str) -> int:
-    """Return the ID of a member. Raises ValueError in the words of etcdctl."""
+    """Parse a hexadecimal member ID. Raises ValueError with etcdctl's wording."""
     return _integer(text, 16, UINT64, "ParseUint")
 
 

@@ -1,4 +1,4 @@
-"""The commands auth, user and role."""
+"""The `auth`, `user` and `role` commands."""
 
 from collections.abc import Iterator
 from typing import Final
@@ -30,7 +30,7 @@ _ROLE_EXISTS: Final = "etcdserver: role name already exists"
 
 
 async def _change(cluster: ClusterClient, request: Message, line: str) -> None:
-    """Send a request, and print its answer, of which only the header matters."""
+    """Send a request whose response has only a header, and print the result."""
     answer = await cluster.execute(request)
     show(cluster.settings, answer, [line], fields=header_fields(answer.header))
 
@@ -309,7 +309,7 @@ COMMANDS: Final = (auth, user, role)
 
 
 def _permitted(keys: list[str], prefix: bool, from_key: bool) -> tuple[bytes, bytes]:
-    """Return the range of a permission. Raises Failed."""
+    """Return the key range of a permission. Raises Failed."""
     if len(keys) == 2 and (prefix or from_key):
         flag = "--prefix" if prefix else "--from-key"
         raise bad_arguments(f"unexpected endkey argument with {flag} flag")

@@ -1,4 +1,4 @@
-"""What cp, mv and import share: a preview, a check before the first write, and an undo."""
+"""Shared code for `cp`, `mv` and `import`: previews, up-front validation and undo."""
 
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
@@ -25,7 +25,7 @@ from pyetcd.v3.messages.kv import KeyValue
 
 
 class Planned(NamedTuple):
-    """What would happen to one key. None stands for a missing key."""
+    """The planned change to one key. None stands for a missing key."""
 
     key: bytes
     before: KeyValue | None
@@ -57,14 +57,14 @@ class Batch:
 
 
 def preview_flags(command: Callable[..., Any]) -> Any:
-    """Add the flags --dry-run and --diff. The latter arrives as `with_diff`."""
+    """Add the --dry-run and --diff flags. The latter is passed as `with_diff`."""
     dry_run = switch("--dry-run", text="list the keys that would change, without changing them")
     diff = switch("--diff", "with_diff", text="like --dry-run, and show how the values differ")
     return dry_run(diff(command))
 
 
 def preview(settings: Settings, plan: Iterable[Planned], *, with_diff: bool) -> None:
-    """Print one line for each key, optionally followed by the differences of its value."""
+    """Print one line per key, optionally followed by a diff of its value."""
     for key, before, after in plan:
         verb = "delete" if after is None else "create" if before is None else "change"
         click.echo(f"{verb} {key_text(key, settings.hex)}")
@@ -178,7 +178,7 @@ async def _has_undo(cluster: ClusterClient, key: bytes, revision: int) -> bool:
 async def _undo_scopes(cluster: ClusterClient, batches: Sequence[Batch]) -> list[_Scope]:
     """Return what to revert in order to undo the batches, with one command each."""
     written = [put.key for batch in batches for put in batch.puts]
-    # The ends of the deleted ranges, which are one zero byte after their last key
+    # The bounds of the deleted ranges. Each range end is its last key plus a zero byte.
     deleted = [key for it in batches for d in it.deletions for key in (d.key, d.range_end[:-1])]
     settings = cluster.settings
     scope = _scope(deleted + written)
@@ -203,8 +203,8 @@ async def _undo_scopes(cluster: ClusterClient, batches: Sequence[Batch]) -> list
 
 
 def _scope(keys: Sequence[bytes]) -> _Scope:
-    """Return the only key, or else the longest prefix of all keys."""
-    # No argument can contain a zero byte.
+    """Return the key if there is only one, or else the keys' longest common prefix."""
+    # Command-line arguments cannot contain a zero byte.
     name = _common_prefix(keys).partition(b"\0")[0]
     return _Scope(name, is_prefix=len(set(keys)) > 1 or b"\0" in keys[0])
 

@@ -1,4 +1,4 @@
-"""The commands check perf and check datascale, which write many keys and delete them again."""
+"""The `check perf` and `check datascale` commands, which write test keys and then delete them."""
 
 import asyncio
 import random
@@ -29,7 +29,7 @@ _MEMORY: Final = re.compile(rb"^process_resident_memory_bytes (\S+)", re.MULTILI
 
 @dataclass(frozen=True, slots=True)
 class Load:
-    """`check datascale` writes so many keys, and `check perf` writes for some time at a rate."""
+    """A workload: a key count for `check datascale`, and a rate and duration for `check perf`."""
 
     clients: int
     writes_per_second: int
@@ -51,7 +51,7 @@ class Writes:
     total_seconds: float = 0
     # CPU time of pyetcdctl
     cpu_seconds: float = 0
-    # Of each successful write
+    # The latency of each successful write
     seconds: list[float] = field(default_factory=list)
     errors: Counter[str] = field(default_factory=Counter)
 
@@ -96,7 +96,7 @@ def _add_command(name: str, measure: Measure) -> None:
 async def _check(
     settings: Settings, measure: Measure, load: Load, prefix: str, compact: bool, defrag: bool
 ) -> None:
-    """Print the lines of a measurement, and delete its keys."""
+    """Run a measurement, print its results and delete its keys."""
     settings, keys = settings._replace(command_timeout=_TIMEOUT_SECONDS), range_request(prefix)
     urls, user = await find(settings)
     async with connect(settings, urls, user) as cluster:
@@ -142,7 +142,7 @@ _add_command("datascale", _datascale)
 
 
 def results(writes: Writes, load: Load) -> list[str]:
-    """Return the lines of check perf; the last one is PASS or FAIL."""
+    """Return the output lines of `check perf`. The last one is PASS or FAIL."""
     rate = len(writes.seconds) / writes.total_seconds
     slowest, deviation = max(writes.seconds, default=0), statistics.pstdev(writes.seconds or [0])
     is_fast, is_prompt = rate > 0.9 * load.writes_per_second, slowest <= 0.5
@@ -170,7 +170,7 @@ def _errors(writes: Writes) -> list[str]:
 
 
 def _delays(load: Load) -> Iterator[float]:
-    """Return how many seconds to wait before each write, until the time of the load is over."""
+    """Yield the delay in seconds before each write, until the load's duration has elapsed."""
     begin = time.monotonic()
     for number in range(round(load.writes_per_second * load.seconds)):
         if (passed := time.monotonic() - begin) > load.seconds:
@@ -185,7 +185,7 @@ async def _write(
     delays: Iterable[float],
     sizes: tuple[int, int],
 ) -> Writes:
-    """Write a key after each delay. `sizes` are those of key and value in bytes."""
+    """Write a key after each delay. `sizes` gives the key and value sizes in bytes."""
     writes, value, rest = Writes(), bytes(sizes[1]), iter(delays)
     begin, cpu = time.monotonic(), time.process_time()
 
@@ -210,7 +210,7 @@ async def _write(
 
 
 async def _memory(cluster: ClusterClient, url: str) -> float:
-    """Return the memory of a member in bytes. Raises Failed."""
+    """Return a member's resident memory in bytes. Raises Failed."""
     found = _MEMORY.search(await cluster.metrics(url))
     if found is None:
         raise failure("the first endpoint has no process_resident_memory_bytes in /metrics")

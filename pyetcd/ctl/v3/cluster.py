@@ -1,4 +1,4 @@
-"""The commands member, alarm, move-leader and downgrade, which concern the whole cluster."""
+"""The cluster-wide commands: `member`, `alarm`, `move-leader` and `downgrade`."""
 
 from collections.abc import Iterable
 from typing import Any, Final, NoReturn
@@ -32,7 +32,7 @@ from pyetcd.v3.messages.rpc import ResponseHeader
 
 _PEER_URLS: Final = string("--peer-urls", text="comma-separated peer URLs of the member")
 _NO_ID: Final = "member ID is not provided"
-# Shorter than the time limit of the command, which would hide the error in its arguments
+# Shorter than the command timeout, which would otherwise mask the argument error
 _HINT_SECONDS: Final = 1.0
 _IDS: Final = ("cluster_id", "member_id", "ID")
 _TITLES: Final = ("ID", "STATUS", "NAME", "PEER ADDRS", "CLIENT ADDRS", "IS LEARNER")
@@ -58,7 +58,7 @@ async def list_(cluster: ClusterClient, consistency: str) -> None:
 
 
 def _show(settings: Settings, answer: Message, lines: Iterable[str], **forms: Any) -> None:
-    """Print an answer about members. The flag --hex changes the IDs in JSON, too."""
+    """Print a membership response. --hex also applies to the IDs in JSON output."""
     if settings.hex and settings.output == "json":
         show_json(_with_hex_ids(go_fields(answer)))
     else:
@@ -167,7 +167,7 @@ async def update(cluster: ClusterClient, id_or_name: str, peer_urls: str) -> Non
 
 
 async def _change(cluster: ClusterClient, request: Any, done: str) -> None:
-    """Send a request about one member, and print what it has done."""
+    """Send a request that changes one member, and print the result."""
     answer = await cluster.execute(request)
     line = f"Member {request.ID:16x} {done} cluster {_cluster_id(answer.header)}"
     _show(cluster.settings, answer, [line])
@@ -178,7 +178,7 @@ def _cluster_id(header: ResponseHeader | None) -> str:
 
 
 async def _member_id(cluster: ClusterClient, id_or_name: str) -> int:
-    """Return the ID in an argument. Raises Failed, with the ID if the argument is a name."""
+    """Parse a member ID. Raises Failed, suggesting the ID if the argument is a member's name."""
     try:
         return member_id(id_or_name)
     except ValueError as error:
@@ -229,7 +229,7 @@ async def disarm(cluster: ClusterClient) -> None:
     """Disarm all alarms."""
     active = (await cluster.execute(maintenance.AlarmRequest())).alarms
     ended = maintenance.AlarmResponse()
-    # The server ends only the alarm that a request names.
+    # Each request disarms only the alarm that it names.
     for each in active:
         request = maintenance.AlarmRequest(AlarmAction.DEACTIVATE, each.memberID, each.alarm)
         answer = await cluster.execute(request)

@@ -1,4 +1,4 @@
-"""Calls methods of the v3 API, and converts errors into the texts and exit codes of etcdctl 3."""
+"""Calls the v3 API, and maps errors to etcdctl 3's messages and exit codes."""
 
 import enum
 import json
@@ -31,14 +31,14 @@ _BAD_LOGINS: Final = (
     "etcdserver: authentication failed, invalid user ID or password",
     "auth: authentication failed, password was given for no password user",
 )
-# Follow an error on a line of their own, by its type or its text.
+# Hints printed on the line after an error, keyed by the error's type or message.
 _HINTS: Final[dict[type | str, str]] = {
     TimeoutError: NO_QUORUM,
     NotEtcd: "clients use port 2379; port 2380 is for members",
     "etcdserver: user name is empty": "log in: pyetcdctl --user=NAME",
 }
 
-# The pause before another attempt to connect
+# The delay between connection attempts
 _RETRY_SECONDS: Final = 0.05
 
 Answer = TypeVar("Answer", bound=Message)
@@ -66,7 +66,7 @@ class ClusterClient:
         user: tuple[str, str],
         transport: Transport | None = None,
     ) -> None:
-        """Raise BadSetting and NoEndpoints."""
+        """Raises BadSetting or NoEndpoints."""
         self.settings = settings
         urls = [*urls]
         self.endpoints = Endpoints(
@@ -82,7 +82,7 @@ class ClusterClient:
         )
         self.endpoints.authorization = settings.auth_jwt_token
         self.gateway = GatewayClient(self.endpoints)
-        # Whether coroutines may wait for others
+        # Whether the client runs in an event loop
         self.has_loop = transport is None
         self._connects_until = time.monotonic() + settings.dial_timeout
 
@@ -120,17 +120,17 @@ class ClusterClient:
             raise
 
     async def execute(self, request: Message) -> Any:
-        """Return the answer to a request: for example, a PutResponse to a PutRequest."""
+        """Send a request and return the matching response, such as a PutResponse."""
         return await self.call(request, route_of(request).response)
 
     async def open(self, request: Message, **options: Any) -> Lines:
-        """Begin a stream of answers, with the options of `GatewayClient`. Raises ClientError."""
+        """Open a response stream, passing `options` to `GatewayClient`. Raises ClientError."""
         path = route_of(request, streams=True).path
         fields = json.loads(request.to_json())
         return await self._connected(partial(self.gateway.open, path, fields, **options))
 
     async def _connected(self, attempt: Callable[[], Awaitable[Result]]) -> Result:
-        """Return the result of an attempt, which waits for servers that start at this moment."""
+        """Retry an attempt until the dial timeout, in case the servers are still starting."""
         while True:
             try:
                 return await attempt()
@@ -164,12 +164,12 @@ def with_cluster(
     limited: bool = True,
     needs_loop: bool = False,
 ) -> Result:
-    """Return the result of an action; `limited` applies the timeout for commands.
+    """Run an action and return its result. `limited` applies the command timeout.
 
-    An action that waits for several things at once needs an event loop.
+    An action that waits for several things concurrently must set `needs_loop`.
     """
     if settings.output not in FORMATS:
-        # Not after the request, because it may change the cluster.
+        # Check this before sending the request, which may modify the cluster.
         hint = f"{settings.output} is not one of: {', '.join(FORMATS)}"
         raise failure("unsupported output format", Exit.BAD_FEATURE, hint)
     if needs_loop:
@@ -191,19 +191,19 @@ async def _with_loop(settings: Settings, action: Action[Result], seconds: float)
 
 
 def run(action: Coroutine[Any, Any, Result]) -> Result:
-    """Return the result of an action in an event loop. Raises Failed."""
+    """Run an action in an event loop and return its result. Raises Failed."""
     import asyncio
 
     return asyncio.run(_reported(action))
 
 
 def run_directly(action: Coroutine[Any, Any, Result]) -> Result:
-    """Return the result of an action whose clients come from `connect_directly`. Raises Failed."""
+    """Run an action whose clients come from `connect_directly`, without a loop. Raises Failed."""
     return complete(_reported(action))
 
 
 async def _reported(action: Awaitable[Result]) -> Result:
-    """Wait for an action. Raises Failed instead of the errors of the client."""
+    """Await an action, converting client errors to Failed."""
     try:
         return await action
     except (ClientError, TimeoutError) as error:
@@ -211,9 +211,9 @@ async def _reported(action: Awaitable[Result]) -> Result:
 
 
 async def find(settings: Settings) -> tuple[Sequence[str], tuple[str, str]]:
-    """Return the endpoints, and the user with the password. Raises Failed."""
+    """Return the endpoints and the credentials. Raises Failed."""
     if settings.endpoints and not settings.endpoints.strip(", "):
-        # The endpoints of a script would otherwise become those of this machine.
+        # Otherwise, a script with an unset variable would silently fall back to localhost.
         hint = "--endpoints is empty; does a variable in it have no value?"
         raise failure("etcdclient: no available endpoints", Exit.BAD_CONNECTION, hint)
     try:
@@ -223,7 +223,7 @@ async def find(settings: Settings) -> tuple[Sequence[str], tuple[str, str]]:
 
 
 def find_now(settings: Settings) -> tuple[Sequence[str], tuple[str, str]]:
-    """Return the same as `find`, outside of an event loop."""
+    """Like `find`, but for use outside an event loop."""
     if not settings.discovery_srv:
         return complete(find(settings))
     import asyncio
@@ -234,7 +234,7 @@ def find_now(settings: Settings) -> tuple[Sequence[str], tuple[str, str]]:
 def connect_directly(
     settings: Settings, urls: Iterable[str], user: tuple[str, str], *, limited: bool = True
 ) -> ClusterClient:
-    """Return a client that needs no event loop, and has the time of one command if `limited`."""
+    """Return a client that needs no event loop. `limited` applies the command timeout."""
     transport = BlockingTransport(
         settings.create_tls_context,
         connect_seconds=settings.dial_timeout,
@@ -250,7 +250,7 @@ def connect(
     user: tuple[str, str],
     transport: Transport | None = None,
 ) -> ClusterClient:
-    """Return a client for some endpoints. Raises Failed."""
+    """Return a client for the given endpoints. Raises Failed."""
     try:
         return ClusterClient(settings, urls, user, transport)
     except (BadSetting, NoEndpoints) as error:
@@ -258,7 +258,7 @@ def connect(
 
 
 async def receive(lines: Lines, answer: type[Answer]) -> Answer | None:
-    """Return the next answer of a stream; None after the last one. Raises ClientError."""
+    """Return the next response on a stream, or None at its end. Raises ClientError."""
     line = await lines.next()
     if line is None:
         return None
@@ -270,7 +270,7 @@ async def receive(lines: Lines, answer: type[Answer]) -> Answer | None:
 
 
 def failure(reason: Exception | str, code: int = Exit.ERROR, hint: str = "") -> Failed:
-    """Return the failure of a command. The hint is a line of its own."""
+    """Return the exception for a failed command. The hint is printed on a separate line."""
     notes = getattr(reason, "__notes__", [])
     hint = hint or hint_for(reason)
     lines = [f"Error: {describe(reason)}", *notes, hint]
@@ -284,12 +284,12 @@ def hint_for(reason: Exception | str) -> str:
 
 
 def bad_arguments(text: str, hint: str = "") -> Failed:
-    """Return the failure of a command with wrong arguments."""
+    """Return the exception for a command with invalid arguments."""
     return failure(text, Exit.BAD_ARGUMENTS, hint)
 
 
 def describe(reason: Exception | str) -> str:
-    """Return an error in the words of etcdctl."""
+    """Format an error in etcdctl's wording."""
     return "context deadline exceeded" if isinstance(reason, TimeoutError) else str(reason)
 
 

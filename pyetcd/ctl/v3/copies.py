@@ -1,4 +1,4 @@
-"""The commands cp and mv, which etcdctl does not have."""
+"""The `cp` and `mv` commands, which etcdctl does not have."""
 
 from collections.abc import Iterator
 from typing import Any, Final
@@ -20,7 +20,7 @@ from pyetcd.v3.messages.kv import KeyValue
 _OVERWRITE: Final = switch("--overwrite", text="also replace existing keys")
 _LITERAL: Final = switch("--literal", text="use both names exactly as typed, not as folders")
 _WRONG: Final = "{} command needs the old and the new name"
-# With the two conditions on ranges, so many keys fill a transaction without nested ones.
+# Together with the two range conditions, this many keys fill a transaction without nesting.
 _MAX_GUARDED_KEYS: Final = MAX_OPERATIONS - 2
 
 
@@ -92,12 +92,12 @@ async def _copy(
 
 
 def _target_key(source: bytes, target: bytes) -> bytes:
-    """Return the new name of a key. As with files, a key that goes to a folder keeps its name."""
+    """Return a key's new name. As with files, a key copied into a folder keeps its base name."""
     return target + source.rpartition(b"/")[2] if target.endswith(b"/") else target
 
 
 def _target_prefix(source: bytes, target: bytes, kvs: list[KeyValue]) -> bytes:
-    """Return what replaces the prefix, so that a folder becomes a folder. Raises Failed."""
+    """Return the replacement prefix, such that a folder maps to a folder. Raises Failed."""
     if source.endswith(b"/"):
         return as_folder(target)
     folder = as_folder(source)
@@ -105,7 +105,7 @@ def _target_prefix(source: bytes, target: bytes, kvs: list[KeyValue]) -> bytes:
         return target
     neighbors = [kv.key for kv in kvs if kv.key != source and not kv.key.startswith(folder)]
     if not neighbors:
-        # The rest of each name brings its own slash.
+        # The remainder of each key already starts with a slash.
         return target.removesuffix(b"/") if kvs[-1].key != source else _target_key(source, target)
     example = f"{quoted(neighbors[0])} to {quoted(target + neighbors[0][len(source) :])}"
     if len(neighbors) < len(kvs):
@@ -140,7 +140,7 @@ def _exists(key: bytes) -> rpc.Compare:
 
 
 def _unchanged(first: bytes, last: bytes, revision: int) -> rpc.Compare:
-    """Return the condition that no key from the first to the last is newer than a revision."""
+    """Return a condition that no key from `first` to `last` changed after a revision."""
     return rpc.Compare(
         rpc.CompareResult.LESS,
         rpc.CompareTarget.MOD,

@@ -1,4 +1,4 @@
-"""The command diff, which etcdctl does not have."""
+"""The `diff` command, which etcdctl does not have."""
 
 import sys
 from collections.abc import Iterator
@@ -69,7 +69,7 @@ def _changed(difference: Difference, as_hex: bool) -> Iterator[str]:
     key = key_text((before or after or KeyValue()).key, as_hex)
     change = difference.change or HistoryEvent()
     yield f"{key}  ({origin_text(change)}, revision {change.kv.mod_revision})"
-    # Scripts get the lines of a value as they are stored.
+    # When the output is not a terminal, compare the lines exactly as they are stored.
     yield from value_diff(before, after, as_hex=as_hex, splits_json=sys.stdout.isatty())
 
 

@@ -13,7 +13,7 @@ def value_diff(
 ) -> Iterator[str]:
     """Yield the changed lines of a value with their context. None stands for a missing key.
 
-    With `splits_json`, JSON on one line is compared field by field.
+    With `splits_json`, single-line JSON is compared field by field.
     """
     if before and after and before.value == after.value:
         if before.lease != after.lease:
@@ -26,5 +26,5 @@ def value_diff(
     old, new = ([] if it is None else it.splitlines() or [""] for it in values)
     if old == new:
         yield "  only its line ends have changed"
-    # The first lines would name files, and the place of the first change.
+    # Skip the file headers and the first hunk header.
     yield from [*unified_diff(old, new, lineterm="")][3:]

@@ -1,4 +1,4 @@
-"""The command edit, which etcdctl does not have."""
+"""The `edit` command, which etcdctl does not have."""
 
 import os
 import tempfile
@@ -33,7 +33,7 @@ class Version:
 
     @staticmethod
     def of(name: str, found: list[KeyValue]) -> "Version":
-        """Raises Failed if the value is not text."""
+        """Return the version of a key that was read. Raises Failed unless its value is text."""
         if not found:
             return Version("")
         try:
@@ -60,7 +60,7 @@ def edit(settings: Settings, args: tuple[str, ...]) -> None:
         raise bad_arguments("edit command needs one key")
     name = args[0]
     user, password = find_now(settings)[1]
-    if user:  # Each request has a connection of its own. Ask for a password only once.
+    if user:  # Each request opens a new connection, so prompt for the password only once.
         settings = settings._replace(user=f"{user}:{password}", password="")
     base = _read(settings, name)
     form = format_of(name, base.text)
@@ -95,7 +95,7 @@ def _read(settings: Settings, name: str) -> Version:
 
 
 def _write(settings: Settings, name: str, revision: int, value: str) -> rpc.TxnResponse:
-    """Write a value unless the key was changed after a revision; return the current one then."""
+    """Write a value, or read the current one if the key has changed since `revision`."""
     key = encoded(name)
     unchanged = rpc.Compare(target=rpc.CompareTarget.MOD, key=key, mod_revision=revision)
     put = rpc.PutRequest(key, encoded(value), ignore_lease=revision > 0)
@@ -114,7 +114,7 @@ def _found(answer: rpc.TxnResponse) -> list[KeyValue]:
 
 @contextmanager
 def _file(form: str, shown: str) -> Iterator[Path]:
-    """Create a file for the editor. A changed text stays after an error or Ctrl-C."""
+    """Create a temporary file for the editor. Edits are kept after an error or Ctrl-C."""
     descriptor, name = tempfile.mkstemp(f".{form or 'txt'}", "pyetcdctl-edit-")
     os.close(descriptor)
     path = Path(name)
@@ -134,14 +134,14 @@ def _file(form: str, shown: str) -> Iterator[Path]:
 
 
 def _write_file(path: Path, shown: str) -> None:
-    """Write a text with a last line end, which most editors add."""
+    """Write the text with a trailing newline, since most editors would add one."""
     path.write_bytes(encoded(shown if shown.endswith("\n") or not shown else f"{shown}\n"))
 
 
 def _edited(path: Path, before: str, form: str) -> str:
-    """Open the editor until the text has no mistake, or the user wants to keep it.
+    """Reopen the editor until the text is valid or the user chooses to keep it.
 
-    The result has the line breaks of the text `before`.
+    The result uses the same line endings as `before`.
     """
     while True:
         try:
@@ -169,7 +169,7 @@ def _show_difference(name: str, before: str, after: str) -> None:
 
 
 def _merged(path: Path, name: str, form: str, base: str, mine: str, now: Version) -> str:
-    """Return a text with the changes of the user and of somebody else, who was faster."""
+    """Merge the user's changes with a concurrent change to the key, and return the result."""
     sides = [with_line_breaks(side) or side for side in (base, mine, now.text)]
     if not now.revision:
         click.echo(f"Somebody has deleted {name} meanwhile. Your text would create it.", err=True)

@@ -1,4 +1,4 @@
-"""The commands endpoint status, health, hashkv and slow, and defrag.
+"""The `endpoint status`, `health`, `hashkv` and `slow` commands, and `defrag`.
 
 Each of them sends a request to every endpoint.
 """
@@ -47,10 +47,10 @@ from pyetcd.v3.messages.slow_requests import SlowRequest, SlowRequestsRequest
 T = TypeVar("T")
 
 _CLUSTER: Final = switch("--cluster", text="use the endpoints that the members advertise")
-# Reading this key needs a majority of the members.
+# Reading this key requires a quorum.
 _HEALTH_KEY: Final = b"health"
 _NO_PERMISSION: Final = "etcdserver: permission denied"
-# At the same time
+# The maximum number of concurrent health checks
 _MAX_CHECKS: Final = 16
 
 
@@ -77,7 +77,7 @@ def status(settings: Settings, args: tuple[str, ...], cluster: bool) -> None:
 
 
 def _status_columns(url: str, answer: StatusResponse) -> dict[str, str]:
-    """Return the titles and values of a row. Scripts cut them by position."""
+    """Return the column titles and values of a row. Scripts rely on the column order."""
     member_id = answer.header.member_id if answer.header else 0
     downgrade = answer.downgradeInfo or DowngradeInfo()
     used = answer.dbSizeInUse * 100 // answer.dbSize if answer.dbSize else 100
@@ -159,7 +159,7 @@ def slow(settings: Settings, args: tuple[str, ...], cluster: bool) -> None:
         SlowRequestsRequest(),
         ("Slow", "get the slow requests of endpoint {}"),
         ("ENDED AT", "TOOK", "KIND", "KEYS", "WAITED FOR", "CLIENT", "ENDPOINT"),
-        # The newest request of all members comes first.
+        # Sort the requests of all members together, newest first.
         lambda found: sorted(
             (_slow_row(url, each) for url, it in found for each in it.requests), reverse=True
         ),
@@ -182,7 +182,7 @@ def health(settings: Settings, args: tuple[str, ...], cluster: bool) -> None:
     urls, user = endpoint_urls(settings, cluster)
 
     def check(url: str) -> tuple[str, str, str]:
-        """Return the URL, the time that it took, and an error or nothing."""
+        """Return the URL, the elapsed time and the error message, which is empty on success."""
         start = time.monotonic_ns()
         problem, error = ask_endpoint(settings, url, user, _problem)
         return url, to_text(time.monotonic_ns() - start), problem or error
@@ -192,7 +192,7 @@ def health(settings: Settings, args: tuple[str, ...], cluster: bool) -> None:
 
 
 async def _problem(member: ClusterClient) -> str:
-    """Return the reason why a member cannot commit, or nothing."""
+    """Return the reason why a member cannot commit, or ""."""
     try:
         await member.execute(RangeRequest(_HEALTH_KEY))
     except Refused as error:
@@ -262,7 +262,7 @@ def defrag(settings: Settings, args: tuple[str, ...], cluster: bool, data_dir: s
 
 
 def check_data_dir(path: Path) -> None:
-    """Raise Failed if this is not a data directory of pyetcd."""
+    """Raise Failed unless `path` is a pyetcd data directory."""
     if (path / "member" / "snap" / "db").exists():
         raise bad_arguments(f"{path} belongs to etcd; use its program etcdutl")
     if not (path / "member").is_dir():
@@ -281,9 +281,9 @@ def _report(
     rows: Callable[[list[tuple[str, Any]]], list[list[str]]],
     fields: Callable[[str, Any], list[tuple[str, object]]] | None = None,
 ) -> None:
-    """Send a request to each endpoint, and print the answers. Raises Failed if one is missing.
+    """Send a request to each endpoint and print the responses. Raises Failed if any fails.
 
-    `purpose` has the name of the answers in JSON, and what has failed if one is missing.
+    `purpose` holds the JSON field name for a response, and the action to name in error messages.
     """
     found: list[tuple[str, Any]] = []
     urls, user = endpoint_urls(settings, is_cluster)
@@ -306,7 +306,7 @@ def ask_endpoint(
     user: tuple[str, str],
     ask: Callable[[ClusterClient], Awaitable[T]],
 ) -> tuple[T | None, str]:
-    """Return the answer of an endpoint, or None with the error."""
+    """Return an endpoint's response, or None and an error message."""
 
     async def action() -> T:
         async with connect_directly(settings, [url], user) as member:
@@ -319,7 +319,7 @@ def ask_endpoint(
 
 
 def endpoint_urls(settings: Settings, is_cluster: bool) -> tuple[Sequence[str], tuple[str, str]]:
-    """Return the endpoints to ask, and the user."""
+    """Return the endpoints to query and the credentials."""
     urls, user = find_now(settings)
     if not is_cluster:
         return urls, user

@@ -1,4 +1,4 @@
-"""Checks JSON and YAML, and gives JSON lines that people can edit."""
+"""Validates JSON and YAML, and reformats single-line JSON for editing."""
 
 import json
 import re
@@ -20,7 +20,7 @@ def format_of(name: str, text: str) -> str:
 
 
 def problem(text: str, form: str) -> str:
-    """Return the first mistake with its line, or "". No text has a mistake in the format ""."""
+    """Return the first syntax error with its line number, or "". The format "" always passes."""
     if form == "json":
         try:
             json.loads(text.removeprefix("\ufeff"))
@@ -43,9 +43,9 @@ def problem(text: str, form: str) -> str:
 
 
 def with_line_breaks(text: str) -> str:
-    """Return JSON on one line with line breaks, if `on_one_line` restores it; otherwise "".
+    """Pretty-print single-line JSON, or return "" if `on_one_line` could not reverse that.
 
-    Only blanks change, because a parser could round numbers and drop fields.
+    Only whitespace is changed, because parsing could round numbers and drop fields.
     """
     if "\n" in text.removesuffix("\n") or not _START.match(text):
         return ""
@@ -69,7 +69,7 @@ def with_line_breaks(text: str) -> str:
 
 
 def on_one_line(text: str, like: str) -> str:
-    """Return JSON without line breaks, and with the blanks between fields that `like` has."""
+    """Collapse JSON onto one line, with the same spacing between fields as `like`."""
     blank = " " if re.search(r'": ', like) else ""
 
     def joined(token: re.Match[str]) -> str:
@@ -81,7 +81,7 @@ def on_one_line(text: str, like: str) -> str:
 
 
 def _is_yaml(text: str) -> bool:
-    """Return whether a text is a list or has fields. Every line of text alone is YAML, too."""
+    """Return whether `text` is a YAML list or mapping; plain text alone is also valid YAML."""
     if not re.search(r"^\s*(- |[\w\"'][^#\n]*:(\s|$))", text, re.MULTILINE):
         return False
     import yaml

@@ -1,4 +1,4 @@
-"""The commands history and undelete, which etcdctl does not have."""
+"""The `history` and `undelete` commands, which etcdctl does not have."""
 
 from collections.abc import AsyncIterator
 from typing import Final
@@ -69,7 +69,7 @@ async def history(
 async def _newest_changes(
     cluster: ClusterClient, request: ChangesRequest
 ) -> AsyncIterator[HistoryEvent]:
-    """Yield changes, the newest first. The server returns a part of them at a time."""
+    """Yield changes, newest first, fetching them one page at a time."""
     left = request.limit
     while True:
         answer = await cluster.call(request, ChangesResponse)
@@ -86,7 +86,7 @@ async def _newest_changes(
 
 
 async def _diff_lines(cluster: ClusterClient, found: list[HistoryEvent]) -> AsyncIterator[str]:
-    """Yield each change, followed by its differences from the previous value of its key."""
+    """Yield each change, followed by a diff against the key's previous value."""
     as_hex = cluster.settings.hex
     previous: dict[bytes, KeyValue | None] = {}
     for change in found:
@@ -145,7 +145,7 @@ COMMANDS: Final = (history, undelete)
 
 
 async def changes(cluster: ClusterClient, key: bytes) -> list[Event]:
-    """Return all changes of a key that the cluster has kept, the oldest first."""
+    """Return all retained changes to a key, oldest first."""
     now = await cluster.call(rpc.RangeRequest(key), rpc.RangeResponse)
     if now.kvs:
         watched, last = rpc.WatchCreateRequest(key), now.kvs[0].mod_revision
@@ -153,8 +153,8 @@ async def changes(cluster: ClusterClient, key: bytes) -> list[Event]:
         newest = (now.header or rpc.ResponseHeader()).revision
         watched, last = rpc.WatchCreateRequest(key), await _deletion(cluster, key, newest)
         if last == 0:
-            # Every revision changes some key, so a watch of all keys shows when the newest one is
-            # reached. On a large cluster, this takes long.
+            # Every revision changes some key, so watching all keys reveals when the newest revision
+            # is reached. This is slow on a large cluster.
             watched, last = rpc.WatchCreateRequest(b"\0", b"\0"), newest
     watched.start_revision = 1
     events: list[Event] = []
@@ -166,9 +166,9 @@ async def changes(cluster: ClusterClient, key: bytes) -> list[Event]:
 
 
 async def _deletion(cluster: ClusterClient, key: bytes, newest: int) -> int:
-    """Return the revision that has deleted a key, or 1 if the cluster has kept no change of it.
+    """Return the revision that deleted a key, or 1 if the key has no retained history.
 
-    Return 0 if the server does not know: etcd has no such method, and a member can be behind.
+    Return 0 if the server cannot tell, because it is etcd or because the member is lagging.
     """
     try:
         found = await cluster.call(
@@ -188,11 +188,11 @@ async def _collect(
     last: int,
     events: list[Event],
 ) -> int:
-    """Add the events of a key up to a revision.
+    """Append a key's events, up to the revision `last`, to `events`.
 
-    Return the compacted revision if some are missing, or 0.
+    Return the compaction revision if some of them were compacted, or else 0.
     """
-    if watched.start_revision > last or last == 1:  # The first revision is that of an empty store.
+    if watched.start_revision > last or last == 1:  # Revision 1 is the empty store.
         return 0
     lines = await cluster.open(rpc.WatchRequest(watched))
     try:

@@ -1,4 +1,4 @@
-"""The command export, which etcdctl does not have."""
+"""The `export` command, which etcdctl does not have."""
 
 import os
 import tempfile
@@ -48,12 +48,12 @@ def export(settings: Settings, /, args: tuple[str, ...], prefix: bool) -> None:
 
 
 def _write(name: str, content: str) -> None:
-    """Write a file, which is private if it is new. After an error, the old one is intact."""
+    """Write a file, leaving the old one intact on failure. A new file is private to the user."""
     path = Path(name)
     if name == "-":
         click.echo(content, nl=False)
         return
-    # /dev/stdout is a link, too, and may stand for a file to which a shell appends.
+    # /dev/stdout is also a symlink, and may refer to a file that the shell is appending to.
     if path.is_symlink() or (path.exists() and not path.is_file()):
         with open(name, "w", encoding="utf-8", opener=_open_private) as file:
             file.write(content)

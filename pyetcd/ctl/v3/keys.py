@@ -1,4 +1,4 @@
-"""The commands get, put, del and compaction."""
+"""The `get`, `put`, `del` and `compaction` commands."""
 
 import sys
 import time
@@ -50,7 +50,7 @@ CONSISTENCY: Final = click.option(
     default="l",
     help="l (linearizable, the default) or s (serializable)",
 )
-# How long the user can interrupt a deletion that may be a mistake
+# How long the user has to interrupt a deletion that may be a mistake
 _DELAY_SECONDS: Final = 2
 _ORDERS: Final = {"": rpc.SortOrder.NONE, **{each.name: each for each in rpc.SortOrder if each}}
 _TARGETS: Final = {
@@ -130,7 +130,7 @@ def get(
 
 
 async def _note_folder(cluster: ClusterClient, key: bytes) -> None:
-    """Say on stderr if a missing key is a folder."""
+    """Print a note on stderr if a missing key is actually a folder."""
     folder = key.removesuffix(b"/") + b"/"
     request = rpc.RangeRequest(*selected(folder, b"", True, False), limit=1, keys_only=True)
     with suppress(ClientError):
@@ -140,11 +140,11 @@ async def _note_folder(cluster: ClusterClient, key: bytes) -> None:
 
 
 async def read_ttls(cluster: ClusterClient, kvs: Iterable[KeyValue]) -> dict[int, int]:
-    """Return the remaining seconds of the leases of some keys; -1 for keys without one."""
+    """Return the remaining TTL of each lease on these keys. Lease 0 (no lease) maps to -1."""
     ttls = {0: -1}
     for lease in {kv.lease for kv in kvs} - {0}:
         answer = await cluster.call(LeaseTimeToLiveRequest(lease), LeaseTimeToLiveResponse)
-        # The lease can have ended since the keys were read.
+        # The lease may have expired since the keys were read.
         ttls[lease] = max(answer.TTL, 0)
     return ttls
 
@@ -166,7 +166,7 @@ def range_request(
     min_mod_rev: int,
     max_mod_rev: int,
 ) -> rpc.RangeRequest:
-    """Return the request of a get. Raises Failed."""
+    """Build the request for `get`. Raises Failed."""
     key, end = key_range("get", args, prefix=prefix, from_key=from_key)
     if keys_only and count_only:
         raise bad_arguments(
@@ -202,7 +202,7 @@ def range_request(
 
 
 def is_serializable(consistency: str) -> bool:
-    """Return whether one member may answer alone. Raises Failed."""
+    """Return whether the flag selects serializable reads. Raises Failed if it is invalid."""
     if consistency not in ("l", "s"):
         raise failure(f'unknown consistency flag "{consistency}"', Exit.BAD_FEATURE)
     return consistency == "s"
@@ -252,11 +252,11 @@ def put_request(
     ignore_lease: bool,
     has_stdin: bool = True,
 ) -> rpc.PutRequest:
-    """Return the request of a put. A missing value comes from stdin. Raises Failed."""
+    """Build the request for `put`, reading a missing value from stdin. Raises Failed."""
     if ignore_value and len(args) > 1:
         raise bad_arguments("put command needs only 1 argument when 'ignore-value' is set")
     if len(args) > 2:
-        # etcdctl ignores the other words, and stores a part of the value.
+        # etcdctl would ignore the extra words and store a truncated value.
         raise bad_arguments(
             f"put takes a key and a value; quote the value: {in_quotes(' '.join(args[1:]))}"
         )
@@ -300,7 +300,7 @@ def delete(
     """
     key, end = key_range("del", args, prefix=prefix, from_key=from_key)
     if len(args) == 2 and not is_range:
-        # People who want to delete two keys write the same.
+        # The user may have meant to delete just these two keys.
         click.echo(
             f"Warning: Keys between {quoted(args[0])} and {quoted(args[1])} will be deleted."
             f" Please interrupt the command within next {_DELAY_SECONDS} seconds to cancel."
@@ -327,7 +327,7 @@ def delete(
 async def note_missing(
     cluster: ClusterClient, key: bytes, command: str, args: tuple[str, ...] = ()
 ) -> None:
-    """Say on stderr if the v2 API has a missing key, or if it was typed without quotes."""
+    """Print a note if a missing key exists in the v2 API or seems to need quoting."""
     if len(args) == 2:
         note = "Note: two arguments select the range of keys from the first up to the second."
         click.echo(

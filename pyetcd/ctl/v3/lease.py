@@ -1,4 +1,4 @@
-"""The commands lease grant, revoke, timetolive, list and keep-alive."""
+"""The `lease grant`, `revoke`, `timetolive`, `list` and `keep-alive` commands."""
 
 from collections.abc import Mapping, Sequence
 from time import monotonic
@@ -38,7 +38,7 @@ from pyetcd.v3.messages.rpc import (
     ResponseHeader,
 )
 
-# The client renews a lease so many times before it ends.
+# How many times a lease is renewed within its TTL
 _RENEWALS_PER_TTL: Final = 3
 _RETRY_SECONDS: Final = 1.0
 _ID_TEXT: Final = "<leaseID>"
@@ -129,7 +129,7 @@ def keep_alive(settings: Settings, args: tuple[str, ...], once: bool) -> None:
     lease_id = _lease_id(args[0])
 
     async def action(cluster: ClusterClient) -> None:
-        # When the lease is over, unless it is renewed
+        # When the lease expires unless it is renewed
         ends_at = 0.0
         while True:
             try:
@@ -161,7 +161,7 @@ COMMANDS: Final = (lease,)
 
 
 async def _renew(cluster: ClusterClient, lease_id: int) -> LeaseKeepAliveResponse:
-    """Renew a lease. The TTL of the answer is 0 if the lease has ended."""
+    """Renew a lease. The response has a TTL of 0 if the lease has expired."""
     lines = await cluster.open(LeaseKeepAliveRequest(lease_id))
     try:
         answer = await receive(lines, LeaseKeepAliveResponse)
@@ -187,7 +187,7 @@ def _show(
     fields: Mapping[str, int],
     listed: Sequence[tuple[str, object]] = (),
 ) -> None:
-    """Print an answer. For leases, etcdctl has JSON of its own; `listed` are repeated fields."""
+    """Print a response in etcdctl's special format for leases. `listed` holds repeated fields."""
     if cluster.settings.output == "json":
         show_json({**go_fields(answer.header or ResponseHeader()), **json})
         return

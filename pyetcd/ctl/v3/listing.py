@@ -1,4 +1,4 @@
-"""The command list, which etcdctl does not have, and the search by level that completion shares."""
+"""The `list` command, which etcdctl does not have. Completion shares its folder listing."""
 
 from collections.abc import AsyncGenerator
 from typing import Final
@@ -15,7 +15,7 @@ from pyetcd.step_size import StepSize
 from pyetcd.v3.messages.kv import KeyValue
 from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse
 
-# The keys in one response, all of which can be in the same subfolder
+# The page size. In the worst case, all keys of a page are in the same subfolder.
 _PAGE_KEYS: Final[StepSize] = 200
 
 

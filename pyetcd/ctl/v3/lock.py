@@ -1,4 +1,4 @@
-"""The commands lock and elect."""
+"""The `lock` and `elect` commands."""
 
 import asyncio
 import signal
@@ -20,7 +20,7 @@ from pyetcd.v3.messages.election import LeaderRequest, LeaderResponse
 from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse
 
 _TTL_SECONDS: Final = 60
-# The exit code of etcdctl if a signal has ended the program
+# etcdctl's exit code when the program was killed by a signal
 _SIGNALED: Final = 255
 
 
@@ -91,13 +91,13 @@ async def _own(
     ttl: int,
     run: Callable[[Lock], Awaitable[int]] | None = None,
 ) -> None:
-    """Wait for a lock or a leadership, and own it until a signal, or while `run` works.
+    """Acquire a lock or leadership, and hold it until a signal arrives or `run` finishes.
 
-    Raises Failed for an exit code of `run`, and if the lock was lost or is not released: a script
-    that sees the exit code 0 relies on it.
+    Raises Failed if `run` returns a nonzero exit code, or if the lock was lost or not released,
+    because scripts rely on exit code 0 meaning that it was held throughout.
     """
     code = 0
-    # What to say if the key of this program disappears
+    # The message to print if our key disappears
     loss = f"{name} was not acquired"
     try:
         async with hold(cluster.gateway, ttl) as lease:
@@ -137,7 +137,7 @@ async def _wait_for_signal(lease: Lease) -> None:
 
 
 def _go_on() -> None:
-    """Let the present task continue although it was cancelled."""
+    """Clear the current task's cancellation so that it can continue."""
     task = asyncio.current_task()
     assert task is not None, "no task"
     task.uncancel()
@@ -150,7 +150,7 @@ async def _run(program: list[str], variables: dict[str, str], lease: Lease) -> i
         try:
             await asyncio.wait([running])
         except asyncio.CancelledError:
-            # A signal does not end the program, so the program still needs the lock.
+            # The program keeps running after a signal, so it still needs the lock.
             _go_on()
             if not lease.is_held:
                 click.echo("Warning: the lock is lost, but the program still runs", err=True)
@@ -167,11 +167,11 @@ def _with_signals(
 
 
 async def _until_signal(work: Coroutine[None, None, None]) -> None:
-    """Wait for the end of some work. A signal cancels it, so that it ends its lease."""
+    """Run `work` to completion. A signal cancels it, which lets it revoke its lease."""
     task = asyncio.create_task(work)
-    if sys.platform != "win32":  # There, asyncio cancels the task itself after Ctrl-C.
+    if sys.platform != "win32":  # On Windows, asyncio itself cancels the task on Ctrl-C.
         signals = [signal.SIGINT, signal.SIGTERM]
-        # A terminal that is closed sends SIGHUP. `nohup` lets programs ignore it.
+        # Closing the terminal sends SIGHUP, unless `nohup` has set it to be ignored.
         if signal.getsignal(signal.SIGHUP) is signal.SIG_DFL:
             signals.append(signal.SIGHUP)
         for number_ in signals:

@@ -1,15 +1,15 @@
-"""Merges the changes that two people have made to one text."""
+"""Three-way merge of concurrent edits to a text."""
 
 from collections.abc import Sequence
 from difflib import SequenceMatcher
 from typing import Final, NamedTuple
 
-# Lines around two versions of a part; the third one follows the second version.
+# The conflict markers that go before, between and after the two versions
 MARKS: Final = ("<<<<<<< yours", "=======", ">>>>>>> theirs")
 
 
 class Hunk(NamedTuple):
-    """New lines instead of those from `start` to `end`."""
+    """A replacement for the lines from `start` to `end`."""
 
     start: int
     end: int
@@ -17,9 +17,9 @@ class Hunk(NamedTuple):
 
 
 def merge(base: str, mine: str, theirs: str) -> tuple[str, bool]:
-    """Return a text with both changes, and whether they do not overlap.
+    """Return the merged text and whether the merge was clean.
 
-    Where they overlap, the text has both versions between `MARKS`.
+    At each conflict, the text contains both versions, delimited by `MARKS`.
     """
     original = base.splitlines(keepends=True)
     queues = [_changes(original, text.splitlines(keepends=True)) for text in (mine, theirs)]
@@ -28,8 +28,8 @@ def merge(base: str, mine: str, theirs: str) -> tuple[str, bool]:
     while any(queues):
         start = end = min(queue[0].start for queue in queues if queue)
         taken: list[list[Hunk]] = [[], []]
-        # Two insertions at one place overlap as well, because their order is unknown. So do lines
-        # after one that has lost its end.
+        # Two insertions at the same position also conflict, because their order is ambiguous. So do
+        # lines that follow one whose newline was removed.
         while more := [
             (queue, changes)
             for queue, changes in zip(queues, taken, strict=True)
@@ -54,7 +54,7 @@ def merge(base: str, mine: str, theirs: str) -> tuple[str, bool]:
 
 
 def has_marks(text: str) -> bool:
-    """Return whether two versions of a part are still there."""
+    """Return whether the text still contains conflict markers."""
     return any(line.rstrip() in (MARKS[0], MARKS[2]) for line in text.splitlines())
 
 
@@ -67,7 +67,7 @@ def _changes(before: Sequence[str], after: Sequence[str]) -> list[Hunk]:
             continue
         lines = list(after[new_start:new_end])
         if end - start == len(lines):
-            # Each line has a new one in its place, so these are changes of their own.
+            # The lines are replaced one for one, so treat each as a separate change.
             changes += [Hunk(start + n, start + n + 1, [line]) for n, line in enumerate(lines)]
         else:
             changes.append(Hunk(start, end, lines))
@@ -75,12 +75,12 @@ def _changes(before: Sequence[str], after: Sequence[str]) -> list[Hunk]:
 
 
 def _is_open(*changes: Hunk) -> bool:
-    """Return whether the text after one of the changes continues its last line."""
+    """Return whether any of the changes ends without a newline."""
     return any(each.lines and not each.lines[-1].endswith(("\n", "\r")) for each in changes)
 
 
 def _applied(original: list[str], start: int, end: int, changes: list[Hunk]) -> list[str]:
-    """Return the lines from `start` to `end` after some changes."""
+    """Return the lines from `start` to `end` with the changes applied."""
     lines: list[str] = []
     for change in changes:
         lines += original[start : change.start] + change.lines

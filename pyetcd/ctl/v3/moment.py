@@ -1,4 +1,4 @@
-"""Reads moments such as "14:30" and "4 seconds ago", and finds their revisions."""
+"""Parses times such as "14:30" and "4 seconds ago", and resolves them to revisions."""
 
 import re
 import time
@@ -28,7 +28,7 @@ class Moment(NamedTuple):
 
 
 def parse(typed: str, now: float) -> Moment:
-    """Return the moment that the user means. Raises Failed."""
+    """Parse a time or revision entered by the user. Raises Failed."""
     text = typed.strip().lower()
     if text == "now":
         return Moment()
@@ -38,13 +38,13 @@ def parse(typed: str, now: float) -> Moment:
         moment = parse_moment(typed, now)
     except ValueError as error:
         raise bad_arguments(f"{error}, or a revision") from None
-    # The clock of the cluster can differ from that of this computer.
+    # Keep relative times relative, because the cluster's clock may differ from ours.
     ago = seconds_ago(typed)
     return Moment(time=int(moment)) if ago is None else Moment(seconds_ago=round(ago))
 
 
 async def find_revision(cluster: ClusterClient, typed: str, *, is_reported: bool = False) -> int:
-    """Return the newest revision at a time that the user has typed; 0 for now. Raises Failed.
+    """Resolve a time entered by the user to a revision, or to 0 for now. Raises Failed.
 
     With `is_reported`, the resolved time and revision are printed on stderr.
     """
@@ -77,18 +77,18 @@ async def find_revision(cluster: ClusterClient, typed: str, *, is_reported: bool
 
 
 def not_offered(error: Refused | NotEtcd, problem: str, hint: str) -> Failed:
-    """Return the failure if a server lacks a method, or else that of the error."""
+    """Convert an error to Failed, using `problem` and `hint` if the server lacks the method."""
     is_missing = not isinstance(error, Refused) or error.status in (404, 405)
     return failure(f"the server {problem}", hint=hint) if is_missing else failure(error)
 
 
 def show_time(seconds: int) -> str:
-    """Return a time in the time zone of this computer; "unknown time" for 0."""
+    """Format a Unix time in the local time zone, or return "unknown time" for 0."""
     return show_moment(seconds) if seconds else "unknown time"
 
 
 def origin_text(change: HistoryEvent) -> str:
-    """Return the time of a change, and who has made it."""
+    """Describe when a change was made and by whom."""
     if change.lease_ended:
         return f"{show_time(change.time)}, lease ended"
     return f"{show_time(change.time)}{f', {change.user}' if change.user else ''}"

@@ -26,7 +26,7 @@ def neighbor_ranges(prefix: bytes) -> list[tuple[bytes, bytes]]:
 
 
 def warn_about(prefix: bytes, verb: str, keys: Sequence[bytes], count: int) -> None:
-    """Name the first of `count` neighbors on stderr."""
+    """Print a warning that lists the first few of `count` neighbors."""
     names = ", ".join(map(quoted, keys[:_SHOWN_KEYS])) + (", ..." if count > _SHOWN_KEYS else "")
     outside = f"{counted(count)} outside the folder {quoted(as_folder(prefix))}"
     click.echo(f"Warning: the prefix {quoted(prefix)} {verb} {outside}: {names}", err=True)
@@ -35,9 +35,9 @@ def warn_about(prefix: bytes, verb: str, keys: Sequence[bytes], count: int) -> N
 async def warn_about_neighbors(
     cluster: ClusterClient, prefix: bytes, verb: str, *, needs_folder: bool = True
 ) -> None:
-    """Name the existing neighbors of a prefix, if the user may read them.
+    """Warn about existing neighbors of a prefix, if the user may read them.
 
-    With `needs_folder`, a prefix that is not the name of a folder is taken to be meant literally.
+    With `needs_folder`, there is no warning unless a folder of that name exists.
     """
 
     async def read(key: bytes, end: bytes) -> RangeResponse:

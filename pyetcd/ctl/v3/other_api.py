@@ -1,4 +1,4 @@
-"""Tells users of a v3 command that the key they mean is in the v2 API, which has separate keys."""
+"""Tells the user of a v3 command when the key they want is in the separate v2 keyspace."""
 
 from urllib.parse import quote
 
@@ -9,14 +9,15 @@ from pyetcd.ctl.v3.connection import ClusterClient
 
 
 async def note_on_v2(cluster: ClusterClient, key: bytes, command: str) -> str:
-    """Return a note if the v2 API has a key, or a directory with keys; otherwise "".
+    """Return a note if the key exists in the v2 API, as a key or nonempty directory, or "".
 
-    `command` is what to type there.
+    `command` is the v2 command to suggest.
     """
     path = "/" + key.decode(errors="surrogateescape").strip("/\0")
     request = EndpointRequest("GET", f"/v2/keys{quote(path, errors='surrogateescape')}")
     user = cluster.endpoints.credentials
-    # The v2 API takes passwords instead of tokens. This is the last request of the command.
+    # The v2 API takes passwords, not tokens. This is the command's last request, so the header need
+    # not be restored.
     cluster.endpoints.authorization = user.header() if user else ""
     try:
         answer = await cluster.endpoints.send(request)

@@ -1,7 +1,7 @@
-"""Prints answers in the formats of etcdctl 3.
+"""Prints responses in the output formats of etcdctl 3.
 
-A command passes the lines and the fields of its answer to `show`. The JSON and binary forms follow
-from the message.
+A command passes its response's lines and fields to `show`. The JSON and protobuf forms are derived
+from the message itself.
 """
 
 import binascii
@@ -21,7 +21,7 @@ from pyetcd.errors import go_json
 from pyetcd.v3.messages import Message, rpc
 from pyetcd.v3.messages.kv import KeyValue
 
-# Names and values of the format `fields`
+# The names and values printed in the `fields` format
 Fields: TypeAlias = Iterable[tuple[str, object]]
 KeysAnswer: TypeAlias = (
     rpc.RangeResponse | rpc.PutResponse | rpc.DeleteRangeResponse | rpc.TxnResponse
@@ -29,13 +29,13 @@ KeysAnswer: TypeAlias = (
 
 
 class Plain(str):
-    """A value of the format `fields` without quotation marks."""
+    """A value that the `fields` format prints without quotes."""
 
     __slots__ = ()
 
 
 class Id(int):
-    """The ID of a cluster or member, which the flag --hex changes in the format `fields`."""
+    """A cluster or member ID, which the `fields` format prints in hexadecimal with --hex."""
 
     __slots__ = ()
     digits = 0
@@ -71,9 +71,9 @@ def show(
     fields: Fields | None = None,
     table: tuple[Sequence[str], Sequence[Sequence[str]]] | None = None,
 ) -> None:
-    """Print an answer: `lines` in the format `simple`, `fields` and `table` in those formats.
+    """Print a response as `lines`, `fields` or `table`, depending on the output format.
 
-    Raises Failed for a format that the answer does not have.
+    Raises Failed if the response does not support the selected format.
     """
     match settings.output:
         case "simple":
@@ -104,20 +104,20 @@ def show_fields(fields: Fields, as_hex: bool = False) -> None:
 
 
 def _width(text: str) -> int:
-    """Return how many columns of a terminal a text takes."""
+    """Return the display width of a string in terminal columns."""
     marks = sum(unicodedata.category(it) in ("Mn", "Me", "Cf") for it in text)
     wide = sum(unicodedata.east_asian_width(it) in ("W", "F") for it in text)
     return len(text) - marks + wide
 
 
 def show_table(titles: Sequence[str], rows: Sequence[Sequence[str]]) -> None:
-    """Print a table with centered titles, and cells that are aligned to the right.
+    """Print a table with centered titles and right-aligned cells.
 
-    If it is too wide for the terminal, rows become columns, as many side by side as fit.
+    If it is too wide for the terminal, it is transposed, with as many columns side by side as fit.
     """
     widths = [max(map(_width, column)) for column in zip(titles, *rows, strict=True)]
     line = "+".join(["", *("-" * (width + 2) for width in widths), ""])
-    # Some terminals do not tell their size.
+    # Some terminals don't report their size.
     if sys.stdout.isatty() and 0 < get_terminal_size().columns < len(line):
         click.echo(_transposed(titles, rows, get_terminal_size().columns))
         return
@@ -149,7 +149,7 @@ def _transposed(titles: Sequence[str], rows: Sequence[Sequence[str]], columns: i
 
 
 def show_rows(form: str, titles: Sequence[str], rows: Sequence[Sequence[str]]) -> None:
-    """Print the formats `simple` and `table`. Raises Failed for others."""
+    """Print rows in the `simple` or `table` format. Raises Failed for any other format."""
     if form == "table":
         show_table(titles, rows)
     elif form == "simple":
@@ -166,7 +166,7 @@ def show_report(
     titles: Sequence[str],
     rows: Sequence[Sequence[str]],
 ) -> None:
-    """Print values that are not one message. Raises Failed for a format that they do not have."""
+    """Print output that is not a single message. Raises Failed for an unsupported format."""
     if settings.output == "json":
         show_json(json)
     elif settings.output == "fields" and fields is not None:
@@ -183,12 +183,12 @@ def _row(cells: Iterable[str]) -> str:
 
 
 def show_keys(settings: Settings, answer: KeysAnswer) -> None:
-    """Print the answer to a get, a put, a deletion or a transaction."""
+    """Print the response to a get, put, delete or transaction."""
     show(settings, answer, answer_lines(answer, settings.hex), fields=answer_fields(answer))
 
 
 def answer_lines(answer: KeysAnswer, as_hex: bool) -> list[str]:
-    """Return the format `simple`."""
+    """Render a response in the `simple` format."""
     match answer:
         case rpc.RangeResponse():
             return [line for kv in answer.kvs for line in kv_lines(kv, as_hex)]
@@ -207,7 +207,7 @@ def answer_lines(answer: KeysAnswer, as_hex: bool) -> list[str]:
 def answer_fields(
     answer: KeysAnswer, ttls: Mapping[int, int] | None = None
 ) -> list[tuple[str, object]]:
-    """Return the format `fields`; `ttls` has the remaining seconds of the leases to show."""
+    """Render a response in the `fields` format. `ttls` maps leases to their remaining TTLs."""
     fields = header_fields(answer.header)
     match answer:
         case rpc.RangeResponse():
@@ -228,7 +228,7 @@ def answer_fields(
 
 
 def chosen(operation: rpc.ResponseOp) -> KeysAnswer:
-    """Return the answer to one operation of a transaction."""
+    """Return the response to one operation of a transaction."""
     answer = (
         operation.response_range
         or operation.response_put
@@ -273,7 +273,7 @@ def kv_fields(kv: KeyValue, prefix: str = "") -> list[tuple[str, object]]:
 
 def header_fields(header: rpc.ResponseHeader | None) -> list[tuple[str, object]]:
     header = header or rpc.ResponseHeader()
-    # The answers of some services have no revision.
+    # Some services omit the revision from their responses.
     revision = [("Revision", header.revision)] if header.revision else []
     return [
         ("ClusterID", Id(header.cluster_id)),
@@ -287,7 +287,7 @@ def header_fields(header: rpc.ResponseHeader | None) -> list[tuple[str, object]]
 
 
 def field_text(value: object) -> str:
-    """Return a value as Go prints it; quote texts."""
+    """Format a value as Go does, with strings quoted."""
     match value:
         case bool():
             return "true" if value else "false"
@@ -302,7 +302,7 @@ def field_text(value: object) -> str:
 
 
 def quoted(value: bytes | str) -> str:
-    """Return a text with quotation marks and the escapes of Go."""
+    """Return a string in double quotes with Go's escape sequences."""
     characters = value if isinstance(value, str) else value.decode(errors="surrogateescape")
     return f'"{"".join(map(_escaped, characters))}"'
 

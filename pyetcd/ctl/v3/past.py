@@ -1,4 +1,4 @@
-"""The command revert, which etcdctl does not have."""
+"""The `revert` command, which etcdctl does not have."""
 
 import sys
 from collections.abc import Iterator
@@ -112,7 +112,7 @@ async def revert(
 
 
 async def _check_neighbors(cluster: ClusterClient, prefix: bytes, request: RevertRequest) -> None:
-    """Name the keys outside the folder that would change, and ask on a terminal. Raises Failed."""
+    """Warn about changes outside the folder, and confirm them on a terminal. Raises Failed."""
     keys, count = [], 0
     for key_range in neighbor_ranges(prefix):
         part = RevertRequest.decode(request.encode())
@@ -145,7 +145,7 @@ async def _is_folder(cluster: ClusterClient, key: bytes) -> bool:
 async def _diffs(
     cluster: ClusterClient, request: RevertRequest, response: RevertResponse
 ) -> dict[bytes, list[str]]:
-    """Return the differences for each key that a dry run would change."""
+    """Return a diff for each key that a dry run reports as changed."""
     keys = [it.key for it in response.keys if it.outcome not in _REASONS]
     now = (response.header or ResponseHeader()).revision
     current = await read_each(cluster, keys, now)

@@ -1,4 +1,4 @@
-"""Runs a program of the user for a lock or an event."""
+"""Runs a user-supplied program for `lock` or `watch`."""
 
 import os
 import signal
@@ -10,10 +10,10 @@ from collections.abc import Mapping, Sequence
 async def run_program(
     program: Sequence[str], variables: Mapping[str, str], *, has_loop: bool = True
 ) -> int:
-    """Run a program with more variables, and return its exit code. Raises OSError.
+    """Run a program with extra environment variables, and return its exit code.
 
-    Its standard input is empty. Otherwise it would read that of the script around pyetcdctl, such
-    as the list of a `while read` loop.
+    Its stdin is empty, so that it cannot consume the calling script's input, for example in a
+    `while read` loop. Raises OSError.
     """
     sys.stdout.flush()
     environment = {**os.environ, **variables}
@@ -36,7 +36,7 @@ async def run_program(
 
 
 def describe_end(code: int) -> str:
-    """Return how a program has failed, in the words of Go. A signal has a negative code."""
+    """Describe a program's failure in Go's wording. A negative code is a signal."""
     if code < 0:
         return f"signal: {(signal.strsignal(-code) or str(-code)).lower()}"
     return f"exit status {code}"

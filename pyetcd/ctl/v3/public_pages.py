@@ -1,4 +1,4 @@
-"""Requests a public JSON page from the members, which needs neither a login nor a quorum."""
+"""Fetches public JSON endpoints from members, which need neither authentication nor a quorum."""
 
 import json
 from collections.abc import Callable, Iterable
@@ -31,7 +31,7 @@ def ask_members(
     if reached and not any(map(is_enough, pages)):
         members = _advertised_urls(settings, reached[0])
         for url, it in _ask_all(settings, members.keys() - found.keys(), path, field).items():
-            # From here, a URL such as localhost may lead to another cluster.
+            # Seen from this machine, a URL such as localhost may point to a different cluster.
             if isinstance(it, dict) and it["member_id"] == members[url]:
                 pages.append(it)
     return pages, {url: it for url, it in found.items() if isinstance(it, Exception)}
@@ -52,7 +52,7 @@ def _ask_all(
 
 
 def _advertised_urls(settings: Settings, url: str) -> dict[str, str]:
-    """Return the member ID of each client URL, from a list that needs neither login nor quorum."""
+    """Map each client URL to its member ID, using the public `/members` list."""
     with suppress(ClientError, TimeoutError, KeyError, TypeError, ValueError):
         members = _get(settings, url, "/members")
         return {

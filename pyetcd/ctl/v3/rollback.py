@@ -1,4 +1,4 @@
-"""The command `downgrade status`, which prints the page of `pyetcd/monitoring/rollback.py`."""
+"""The `downgrade status` command, which prints the report of `pyetcd/monitoring/rollback.py`."""
 
 from collections.abc import Iterator
 from typing import Final
@@ -12,7 +12,7 @@ from pyetcd.ctl.v3.connection import Exit, bad_arguments, describe, failure
 from pyetcd.ctl.v3.output import show_json
 from pyetcd.ctl.v3.public_pages import Page, ask_members
 
-# As in the command health
+# These match the exit codes of the `health` command.
 _EXIT_CODES: Final = {"possible": 0, "impossible": 2}
 _UNKNOWN: Final = 3
 _NO_RECORD: Final = (

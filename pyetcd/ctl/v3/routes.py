@@ -10,7 +10,7 @@ class Route(NamedTuple):
 
     path: str
     response: type[Message]
-    # If so, the client may send the request twice.
+    # If true, the client can safely retry the request.
     only_reads: bool
 
 

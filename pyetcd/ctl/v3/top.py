@@ -1,4 +1,4 @@
-"""The command top, which shows who causes the load on a cluster."""
+"""The `top` command, which shows where the load on a cluster comes from."""
 
 from collections.abc import Callable, Iterable
 from operator import attrgetter
@@ -14,7 +14,7 @@ from pyetcd.ctl.v3.output import go_fields, quoted, show_json, show_table
 from pyetcd.parsers.sizes import size_text
 from pyetcd.v3.messages.top import FIGURES, TopRequest, TopResponse, TopRow
 
-# By the values of --sort-by
+# Maps each --sort-by value to its field.
 _ORDERS: Final = {name.removesuffix("_bytes"): name for name in FIGURES}
 _TITLES: Final = [name.upper() for name in _ORDERS]
 
@@ -40,7 +40,7 @@ def top(
     if settings.output not in ("simple", "table", "json"):
         raise failure(f"{settings.output} not supported as output format", Exit.BAD_FEATURE)
 
-    # By member, which can have several endpoints
+    # Keyed by member ID, because a member can have several endpoints
     found: dict[int, TopResponse] = {}
     urls, user = endpoint_urls(settings, cluster)
     is_complete = True
@@ -75,7 +75,7 @@ COMMANDS: Final = (top,)
 
 
 def _merged(rows: Iterable[TopRow], name: Callable[[TopRow], object], order: str) -> list[TopRow]:
-    """Add up the rows of several members. A client keeps the prefix from its busiest one."""
+    """Sum the rows from several members. A client's prefix is taken from its busiest row."""
     totals: dict[object, TopRow] = {}
     for row in sorted(rows, key=attrgetter("requests"), reverse=True):
         total = totals.setdefault(name(row), TopRow(row.user, row.host, row.prefix))
@@ -96,7 +96,7 @@ def _show(settings: Settings, clients: list[TopRow], prefixes: list[TopRow]) -> 
 
 
 def _name(name: str | bytes) -> str:
-    """Escape a name that a client has chosen, so that it stays in its cell."""
+    """Escape a client-supplied name so that it cannot break the table layout."""
     return quoted(name)[1:-1] or "-"
 
 

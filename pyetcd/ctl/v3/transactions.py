@@ -1,4 +1,4 @@
-"""Reads and changes many keys with few transactions."""
+"""Reads and writes many keys in as few transactions as possible."""
 
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
@@ -17,18 +17,18 @@ from pyetcd.v3.messages.rpc import (
     TxnResponse,
 )
 
-# The default of the flag --max-txn-ops of etcd
+# etcd's default for --max-txn-ops
 MAX_OPERATIONS: Final = 128
 # Below the default of --max-request-bytes, which is 1.5 MiB
 MAX_BYTES: Final = 1024**2
-# So many operations fit into one transaction, if they are nested.
+# This many operations fit in one transaction if they are nested.
 _MAX_NESTED: Final = 4000
-# The keys that one request reads. Each can have more than 1 MB.
+# Keys per read request. Each value can exceed 1 MB.
 _PAGE_KEYS: Final[StepSize] = 100
 
 
 def nested(operations: Sequence[RequestOp], max_operations: int) -> list[RequestOp] | None:
-    """Return the operations with one to spare in a transaction; None if there are too many.
+    """Nest operations to fit a transaction with one slot to spare, or return None if too many.
 
     A transaction with N operations can contain transactions with `max_operations` - N operations.
     """
@@ -43,7 +43,7 @@ def nested(operations: Sequence[RequestOp], max_operations: int) -> list[Request
 
 
 def parts(kvs: Iterable[KeyValue]) -> Iterator[list[KeyValue]]:
-    """Divide keys into lists that one transaction can put."""
+    """Split keys into batches that each fit in one transaction."""
     part: list[KeyValue] = []
     size = 0
     for kv in kvs:
@@ -85,7 +85,7 @@ async def read_keys(cluster: ClusterClient, key: bytes, *, prefix: bool) -> Rang
 async def read_each(
     cluster: ClusterClient, keys: Sequence[bytes], revision: int = 0
 ) -> dict[bytes, KeyValue]:
-    """Return those keys that exist, now or at a revision."""
+    """Read the given keys, now or at a revision, and return those that exist."""
     found: dict[bytes, KeyValue] = {}
     for at in range(0, len(keys), _PAGE_KEYS):
         page = keys[at : at + _PAGE_KEYS]

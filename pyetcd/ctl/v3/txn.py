@@ -1,4 +1,4 @@
-"""The command txn, and the language of its input."""
+"""The `txn` command and the parser for its input."""
 
 import re
 import sys
@@ -25,7 +25,7 @@ _RESULTS: Final = {
     "<": rpc.CompareResult.LESS,
     ">": rpc.CompareResult.GREATER,
 }
-# Shorter names of etcdctl, and the fields of the message
+# Maps etcdctl's target names and abbreviations to compare targets and message fields.
 _TARGETS: Final = {
     **dict.fromkeys(("ver", "version"), (rpc.CompareTarget.VERSION, "version")),
     **dict.fromkeys(("c", "create"), (rpc.CompareTarget.CREATE, "create_revision")),
@@ -112,7 +112,7 @@ def comparison(line: str) -> rpc.Compare:
 
 
 def operation(line: str) -> rpc.RequestOp:
-    """Parse a get, a put or a deletion. Raises Failed."""
+    """Parse a `get`, `put` or `del` line. Raises Failed."""
     try:
         name, *words = split_words(line)
         command = next(each for each in (get, put, delete) if (each.name or "").startswith(name))
@@ -139,7 +139,6 @@ def operation(line: str) -> rpc.RequestOp:
 
 
 def _parsed(command: click.Command, words: list[str]) -> tuple[tuple[str, ...], dict[str, Any]]:
-    """Return the arguments and flags of a command."""
     ctx = command.make_context(command.name, words, click.get_current_context())
     return ctx.params.pop("args"), ctx.params
 

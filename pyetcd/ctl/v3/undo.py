@@ -15,7 +15,7 @@ from pyetcd.parsers.folder import as_folder
 from pyetcd.v3.messages.history import MAX_UNDONE_REVISIONS
 
 _RANGE: Final = re.compile(r" *([1-9][0-9]{,17})(?:-([1-9][0-9]{,17}))? *")
-# In a list of endpoints, whose schemes are optional
+# Matches credentials in a list of endpoints, where the scheme is optional.
 _CREDENTIALS: Final = re.compile(r"(^|,|https?://)[^/,]*@", re.IGNORECASE)
 
 
@@ -39,7 +39,7 @@ def lacks_undo(error: Refused | NotEtcd) -> bool:
 
 
 def _connection(settings: Settings) -> Iterator[str]:
-    """Yield the flags without which a command would reach another cluster, except passwords."""
+    """Yield the flags needed to reach the same cluster, leaving out passwords."""
     for name in (
         "endpoints",
         "discovery_srv",

@@ -1,4 +1,4 @@
-"""The command watch."""
+"""The `watch` command."""
 
 import os
 import sys
@@ -35,9 +35,9 @@ from pyetcd.ctl.v3.words import split_words
 from pyetcd.v3.messages import rpc
 from pyetcd.v3.messages.kv import Event, EventType, KeyValue
 
-# The pause before a watch connects again
+# The delay before a watch reconnects
 _RETRY_SECONDS: Final = 0.1
-# How long the line `progress` waits for a watch
+# How long the interactive `progress` command waits for a watch
 _PROGRESS_SECONDS: Final = 5.0
 _PROGRAM: Final = "program"
 
@@ -94,7 +94,7 @@ COMMANDS: Final = (watch,)
 def watch_request(
     args: tuple[str, ...], *, prefix: bool, rev: int, prev_kv: bool, progress_notify: bool
 ) -> rpc.WatchCreateRequest:
-    """Return the request of a watch. Raises Failed."""
+    """Build the request for a watch. Raises Failed."""
     if not 1 <= len(args) <= 2:
         raise bad_arguments("bad number of arguments", "write: watch KEY")
     if prefix and len(args) == 2:
@@ -116,7 +116,7 @@ def _watched(args: tuple[str, ...]) -> tuple[str, ...]:
 
 
 async def _interactive(cluster: ClusterClient, settings: Settings) -> None:
-    """Execute the lines of stdin: start watches, and show their progress."""
+    """Run the `watch` and `progress` commands read from stdin."""
     import asyncio
 
     followed: list[rpc.WatchCreateRequest] = []
@@ -128,7 +128,7 @@ async def _interactive(cluster: ClusterClient, settings: Settings) -> None:
             loop.call_soon_threadsafe(lines.put_nowait, line.strip())
         loop.call_soon_threadsafe(lines.put_nowait, None)
 
-    # A thread of the event loop would delay the end of the command until the next line.
+    # Use a daemon thread, since an executor thread would block the exit until the next line.
     threading.Thread(target=read, daemon=True).start()
     async with asyncio.TaskGroup() as watches:
         while (line := await lines.get()) is not None:
@@ -136,7 +136,7 @@ async def _interactive(cluster: ClusterClient, settings: Settings) -> None:
                 watches.create_task(_show_progress(cluster, followed))
             else:
                 watches.create_task(_follow_line(cluster, settings, line, followed))
-    # The input has ended, and so has each watch.
+    # The input is exhausted and all watches have finished.
     raise failure("error reading watch request line: EOF", Exit.INVALID_INPUT)
 
 
@@ -154,9 +154,9 @@ async def _show_progress(cluster: ClusterClient, followed: list[rpc.WatchCreateR
 
 
 async def _reached(cluster: ClusterClient, request: rpc.WatchCreateRequest) -> int:
-    """Return the current revision, as soon as a watch has printed the newest values before it.
+    """Wait until a watch has printed all current values, and return the current revision.
 
-    Its connection takes no further requests, so another one asks for values that are missing.
+    The watch's connection accepts no further requests, so this polls for newer values on another.
     """
     while True:
         begin = request.start_revision
@@ -172,7 +172,7 @@ async def _reached(cluster: ClusterClient, request: rpc.WatchCreateRequest) -> i
 async def _follow_line(
     cluster: ClusterClient, settings: Settings, line: str, followed: list[rpc.WatchCreateRequest]
 ) -> None:
-    """Follow the watch of a line, which is in `followed` meanwhile; print its errors."""
+    """Run the watch on an input line, listing it in `followed` meanwhile. Print any errors."""
     request = None
     try:
         name, *words = split_words(line) or [""]
@@ -201,7 +201,7 @@ async def _follow_line(
 async def follow(
     cluster: ClusterClient, settings: Settings, request: rpc.WatchCreateRequest, program: list[str]
 ) -> None:
-    """Print all events of a watch, also after the loss of a member. Raises Failed."""
+    """Print all events of a watch, reconnecting if a member fails. Raises Failed."""
     lines = await cluster.open(rpc.WatchRequest(request))
     while True:
         try:
@@ -223,9 +223,9 @@ async def follow(
 
 
 def _next_revision(answer: rpc.WatchResponse, start_revision: int) -> int:
-    """Return the revision where a watch continues after an answer."""
+    """Return the revision from which a watch resumes after a response."""
     if answer.events:
-        # The header can be ahead of past events that are sent in several messages.
+        # When past events span several messages, the header's revision can be ahead of them.
         return (answer.events[-1].kv or KeyValue()).mod_revision + 1
     if answer.created and start_revision:
         return start_revision
@@ -233,7 +233,7 @@ def _next_revision(answer: rpc.WatchResponse, start_revision: int) -> int:
 
 
 async def _reconnect(cluster: ClusterClient, request: rpc.WatchCreateRequest) -> Lines:
-    """Continue a watch at the next member that answers."""
+    """Resume a watch on the next member that responds."""
     while True:
         await cluster.sleep(_RETRY_SECONDS)
         try:
@@ -255,7 +255,7 @@ def _canceled(answer: rpc.WatchResponse) -> Failed:
 def _show(answer: rpc.WatchResponse, settings: Settings) -> None:
     header = answer.header or rpc.ResponseHeader()
     if settings.output == "json":
-        # etcdctl prints a type of its own instead of the message.
+        # etcdctl prints its own response type rather than the protobuf message.
         ends = {"CompactRevision": answer.compact_revision, "Canceled": answer.canceled}
         events = [go_fields(event) for event in answer.events]
         show_json({"Header": go_fields(header), "Events": events, **ends, "Created": False})
@@ -275,7 +275,7 @@ def _show(answer: rpc.WatchResponse, settings: Settings) -> None:
 
 
 def event_variables(event: Event, answer: rpc.WatchResponse) -> dict[str, str]:
-    """Return the variables with an event for a program."""
+    """Return the environment variables that describe an event to a program."""
     kv = event.kv or KeyValue()
     return {
         "ETCD_WATCH_REVISION": str(answer.header.revision if answer.header else 0),

@@ -7,10 +7,10 @@ from typing import Final, Self, TypeAlias
 
 from pyetcd.ctl.v3.transactions import MAX_BYTES
 
-# The new values of keys, or None for a deletion. The names are the keys without the prefix.
+# Maps key names, without the prefix, to their new values, or to None for a deletion.
 Changes: TypeAlias = dict[bytes, bytes | None]
 
-# A destination keeps the progress of each mirror in a key with this prefix. They are not copied.
+# The prefix of the destination keys that store each mirror's progress. They are never copied.
 PROGRESS_KEYS: Final = b"pyetcdctl/mirror/"
 
 
@@ -18,13 +18,13 @@ PROGRESS_KEYS: Final = b"pyetcdctl/mirror/"
 class Progress:
     """What a mirror has copied."""
 
-    # The ID of the source
+    # The source cluster's ID
     cluster_id: int
     # The prefix of the copied keys in the source
     prefix: bytes
-    # The destination has the keys as they were at this revision of the source
+    # The source revision that the destination reflects
     revision: int
-    # ... but only those before this name; None if it has all
+    # During the initial copy, only keys before this name are done. None once it is complete.
     copied_to: bytes | None = None
 
     def encode(self) -> bytes:
@@ -39,7 +39,7 @@ class Progress:
 
     @classmethod
     def decode(cls, data: bytes) -> Self:
-        """Raise ValueError if this is not the progress of a mirror."""
+        """Decode a stored progress record. Raises ValueError if it is invalid."""
         try:
             fields = json.loads(data)
             copied_to = fields.get("copied_to")
@@ -53,7 +53,7 @@ class Progress:
             raise ValueError(f"not the progress of a mirror: {data!r}") from error
 
     def is_of(self, cluster_id: int, prefix: bytes) -> bool:
-        """Return whether it belongs to a mirror of these keys."""
+        """Return whether this progress belongs to a mirror of the given cluster and prefix."""
         return (self.cluster_id, self.prefix) == (cluster_id, prefix)
 
 
@@ -70,11 +70,11 @@ class Step:
 
 
 def joined(steps: Iterable[Step], max_operations: int) -> Iterator[Step]:
-    """Join consecutive steps, as far as each result fits into one transaction."""
+    """Merge consecutive steps for as long as the result fits in one transaction."""
     ready: Step | None = None
     for step in steps:
         if ready is not None and (
-            # One more operation saves the progress.
+            # Reserve one operation for saving the progress.
             len(ready.changes) + len(step.changes) >= max_operations
             or ready.size_bytes + step.size_bytes > MAX_BYTES
             # A transaction can change a key only once.

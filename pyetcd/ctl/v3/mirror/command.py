@@ -1,4 +1,4 @@
-"""The flags of mirror, which are those of `etcdctl make-mirror`, and some more."""
+"""The flags of `mirror`, a superset of those of `etcdctl make-mirror`."""
 
 from typing import Final
 
@@ -11,7 +11,7 @@ from pyetcd.ctl.v3.connection import ClusterClient, bad_arguments, connect, find
 from pyetcd.ctl.v3.mirror.mirror import Keys, Mirror
 from pyetcd.ctl.v3.transactions import MAX_OPERATIONS
 
-# With fewer, there is no place for the progress.
+# A transaction needs one operation for a change and one for the progress.
 _MIN_TXN_OPS: Final = 2
 _DESTINATION_HINT: Final = "this error comes from the destination; check --dest-user"
 

@@ -27,11 +27,11 @@ from pyetcd.v3.messages.lease import (
     LeaseTimeToLiveResponse,
 )
 
-# The keys that one request reads. Each can have more than 1 MB.
+# Keys per read request. Each value can exceed 1 MB.
 _PAGE_KEYS: Final[StepSize] = 100
-# The pause before the mirror connects again
+# The delay before reconnecting
 _RETRY_SECONDS: Final = 1.0
-# The TTL of the lease that shows whether both clusters are the same
+# The TTL of the probe lease that detects whether source and destination are the same cluster
 _LEASE_SECONDS: Final = 10
 _COMPACTED: Final = "etcdserver: mvcc: required revision has been compacted"
 # The status of errors such as "too many requests" and "database space exceeded"
@@ -43,20 +43,20 @@ class _Compacted(Exception):
 
 
 class _Overtaken(Exception):
-    """Another process, or an earlier attempt of this one, has saved other progress."""
+    """The saved progress was changed by another process or by an earlier attempt of this one."""
 
 
 @dataclass(frozen=True, slots=True)
 class Keys:
-    """The keys of a cluster that start with a prefix. Their names are without the prefix."""
+    """The keys under a prefix in one cluster. A key's *name* is the part after the prefix."""
 
     cluster: ClusterClient
     prefix: bytes
-    # The line after an error with which the cluster refuses to be read
+    # The hint to print if the cluster rejects a read
     hint: str = ""
 
     def range_from(self, name: bytes) -> tuple[bytes, bytes]:
-        """Return the range of the keys from a name on."""
+        """Return the key range from `name` to the end of the prefix."""
         # There is no empty key, so the range of all keys starts at a zero byte.
         return self.prefix + name or b"\0", prefix_end(self.prefix)
 
@@ -64,7 +64,7 @@ class Keys:
         return key[len(self.prefix) :]
 
     async def read(self, name: bytes, revision: int = 0) -> tuple[dict[bytes, bytes], bytes | None]:
-        """Return the next values from a name on, and the name after them if there are more.
+        """Return a page of values starting at `name`, and the next page's start, if any.
 
         Raises _Compacted.
         """
@@ -80,7 +80,7 @@ class Keys:
         return bool((await self.ask(request)).kvs)
 
     async def ask(self, request: rpc.RangeRequest) -> rpc.RangeResponse:
-        """Return the answer to a request. Raises _Compacted, and Failed with the hint."""
+        """Send a range request. Raises _Compacted, or Failed with the hint."""
         try:
             return await self.cluster.call(request, rpc.RangeResponse)
         except Refused as error:
@@ -103,9 +103,9 @@ class Mirror:
         overwrite: bool,
         once: bool,
     ) -> None:
-        """`overwrite` lets the mirror replace keys of the destination that it did not copy.
+        """`overwrite` lets the mirror replace destination keys that it did not copy.
 
-        With `once`, it ends when the destination has all keys.
+        With `once`, it stops as soon as the destination has all keys.
         """
         self._source = source
         self._destination = destination
@@ -115,10 +115,10 @@ class Mirror:
         # Whether to compare all keys, instead of following the changes
         self._starts_over = once
         self._progress_key = PROGRESS_KEYS + destination.prefix
-        # The revision at which the destination has saved the progress; 0 for none
+        # The destination revision at which the progress was last saved, or 0
         self._saved_at = 0
         self._has_saved = False
-        # The error that was reported last; None while the mirror works
+        # The last error reported, or None while the mirror is healthy
         self._problem: str | None = ""
 
     async def run(self) -> None:
@@ -138,7 +138,7 @@ class Mirror:
                 pass  # Continue from the saved progress.
             except Unavailable as error:
                 if self._once and self._problem == "":
-                    raise  # A cluster has never answered, so its address may be wrong.
+                    raise  # The cluster has never responded, so its address may be wrong.
                 self._report(error)
             except Refused as error:
                 if not _is_temporary(error):
@@ -154,7 +154,7 @@ class Mirror:
     # ------------------------------------------------------------------------------------- progress
 
     async def _resume(self) -> Progress:
-        """Return the saved progress, or begin to copy all keys. Raises Failed."""
+        """Return the saved progress, or start a full copy. Raises Failed."""
         saved = await self._destination.ask(rpc.RangeRequest(self._progress_key))
         progress = _progress_in(saved.kvs[0]) if saved.kvs else None
         self._saved_at = saved.kvs[0].mod_revision if saved.kvs else 0
@@ -203,10 +203,10 @@ class Mirror:
         return answer.header or rpc.ResponseHeader()
 
     async def _check_clusters(self) -> None:
-        """Raise Failed if the mirror would copy its own copies.
+        """Raise Failed if the mirror would copy its own output.
 
-        Two clusters can have the same ID, if their members have the same URLs on different
-        machines. So this looks for a new lease of the destination in the source.
+        Two distinct clusters can have the same ID if their members use the same URLs on different
+        machines, so this grants a lease on the destination and checks whether the source sees it.
         """
         if not _overlap(self._source.prefix, self._destination.prefix):
             return
@@ -221,7 +221,7 @@ class Mirror:
             )
 
     async def _check_destination(self) -> None:
-        """Raise Failed if the mirror was ended, or would replace other keys."""
+        """Raise Failed if the progress key was deleted, or existing keys would be overwritten."""
         if self._has_saved:
             raise failure(f"the mirror has stopped because {text(self._progress_key)} was deleted")
         found, _ = await self._destination.read(b"")
@@ -236,9 +236,9 @@ class Mirror:
             await warn_about_neighbors(cluster, prefix, verb, needs_folder=False)
 
     async def _save(self, step: Step) -> None:
-        """Change the destination, and save the progress in the same transaction.
+        """Apply a step to the destination, and save the progress in the same transaction.
 
-        Raises _Overtaken if the destination has other progress than this process knows.
+        Raises _Overtaken if the saved progress has changed since this process last saw it.
         """
         is_unchanged = rpc.Compare(
             target=rpc.CompareTarget.MOD, key=self._progress_key, mod_revision=self._saved_at
@@ -282,7 +282,7 @@ class Mirror:
         return rpc.RequestOp(request_put=rpc.PutRequest(key, value))
 
     async def _deleted_ranges(self, names: list[bytes], revision: int) -> list[rpc.RequestOp]:
-        """Return few operations that delete these keys, and none that exists at the revision."""
+        """Cover these keys with few range deletions, sparing keys that exist at `revision`."""
         if not names:
             return []
         first, last = names[0], names[-1]
@@ -321,7 +321,7 @@ class Mirror:
         return progress
 
     async def _follow(self, progress: Progress) -> None:
-        """Copy all changes until the connection ends. Raises _Compacted."""
+        """Copy changes until the watch stream closes. Raises _Compacted."""
         keys = self._source.range_from(b"")
         # Progress notifications keep the progress of an idle mirror newer than the compaction.
         request = rpc.WatchCreateRequest(*keys, progress.revision + 1, progress_notify=True)
@@ -329,7 +329,7 @@ class Mirror:
         try:
             while answer := await receive(lines, rpc.WatchResponse):
                 steps = [*self._steps(answer, progress)]
-                # After a pause, join the changes that have arrived.
+                # Batch any changes that have queued up in the meantime.
                 while lines.has_next and (answer := await receive(lines, rpc.WatchResponse)):
                     steps += self._steps(answer, progress)
                 for step in joined(steps, self._max_operations):
@@ -338,7 +338,7 @@ class Mirror:
             lines.close()
 
     def _steps(self, answer: rpc.WatchResponse, progress: Progress) -> Iterator[Step]:
-        """Return the changes of each revision. Raises _Compacted."""
+        """Yield one step for each revision in a watch response. Raises _Compacted."""
         if answer.compact_revision:
             raise _Compacted
         if answer.canceled:
@@ -357,7 +357,7 @@ class Mirror:
 
 
 def _progress_in(kv: KeyValue) -> Progress:
-    """Raise Failed if a user has changed the key."""
+    """Decode the progress key. Raises Failed if its value is invalid."""
     try:
         return Progress.decode(kv.value)
     except ValueError as error:

@@ -39,23 +39,23 @@ key-file TEXT
 
 
 class Options(NamedTuple):
-    """The command line of the service."""
+    """The service's parsed command-line options."""
 
     listen: str
     # URL of an etcd v2 store; "" starts one in `data_dir`.
     etcd: str
     data_dir: Path
-    # Beginning of the URLs of new tokens; "" takes it from the Host header.
+    # The base URL for new tokens; "" derives it from the Host header.
     public_url: str
     ttl_seconds: int
     max_size: int
-    # New tokens of one client.
+    # The number of tokens that one client may create per minute.
     per_minute: int
     tls: TlsFiles
 
 
 def read_options(argv: Sequence[str]) -> Options:
-    """Read the words after `discovery`. Raises ConfigError, and ShowAndExit for the help."""
+    """Parse the arguments after `discovery`. Raises ConfigError, or ShowAndExit for --help."""
     settings = read_command(argv, DISCOVERY, verb="")
     text, number = settings.text, settings.number
     try:
@@ -77,9 +77,9 @@ def read_options(argv: Sequence[str]) -> Options:
 
 
 def store_config(options: Options) -> Config:
-    """Return the configuration of the store that the service starts itself.
+    """Return the configuration of the service's embedded store.
 
-    It has no ports, because every user of the machine could use them to change the tokens.
+    It opens no ports, because any local user could use them to tamper with the tokens.
     """
     url = "http://127.0.0.1:1"
     flags = ["-name", "discovery", "-data-dir", str(options.data_dir)]

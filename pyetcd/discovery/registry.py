@@ -1,4 +1,4 @@
-"""The requests with tokens, which are directories in an etcd v2 store."""
+"""Handles requests for tokens, which are directories in an etcd v2 store."""
 
 import base64
 import json
@@ -19,21 +19,21 @@ from pyetcd.proxy.forwarding import Relay, Relayed, RelayError, answer
 
 log = logging.getLogger(__name__)
 
-# Directory of the tokens in the store, the same as that of discovery.etcd.io.
+# The store directory that holds the tokens, as on discovery.etcd.io.
 REGISTRY: Final = "/v2/keys/_etcd/registry"
 DEFAULT_SIZE: Final = 3
 # A registration is a name and some URLs.
 MAX_VALUE_BYTES: Final = 4096
 # There may be more registrations than members if many start at the same moment.
 MAX_EXTRA_REGISTRATIONS: Final = 10
-# Limit for one client; a waiting member sends one request a minute.
+# The per-client rate limit. A waiting member sends one request a minute.
 REQUESTS_PER_MINUTE: Final = 1200
 MAX_WAITING: Final = 64
-# Clients whose rates are remembered.
+# The maximum number of clients that the rate limiter tracks.
 MAX_CLIENTS: Final = 10_000
 
-# A token, a member that has registered for it, and the size of its cluster. Nothing else is passed
-# to the store, where `..` would lead to the tokens of others.
+# Matches a token, one of its registrations or its cluster size. No other path is passed to the
+# store, where `..` could reach other users' tokens.
 _PAGE: Final = re.compile(r"([0-9a-f]{32})(/[0-9a-f]{1,16}|/_config/size)?")
 _HOST: Final = re.compile(rb"[A-Za-z0-9.:\[\]-]{1,255}")
 _FORM_HEADERS: Final = (("Content-Type", "application/x-www-form-urlencoded"),)
@@ -47,7 +47,7 @@ GET /TOKEN       lists the registered members
 
 
 class Refusal(Exception):
-    """A request that is refused with a status and one line."""
+    """Rejects a request with an HTTP status and a one-line message."""
 
     def __init__(self, status: int, text: str, head: bytes = b"") -> None:
         super().__init__(text)
@@ -87,7 +87,7 @@ class Rate:
 
 
 class Registry:
-    """Handles requests with the tokens in an etcd v2 store."""
+    """Serves token requests from an etcd v2 store."""
 
     def __init__(
         self,
@@ -112,7 +112,7 @@ class Registry:
         self._waiting: Counter[str] = Counter()
 
     def handle(self, request: Request) -> None:
-        """Answer a request, usually in a later event-loop iteration."""
+        """Respond to a request, usually in a later event-loop iteration."""
         _ = self._relay.start(request, self._handle(request))  # the relay keeps the task
 
     async def _handle(self, request: Request) -> None:
@@ -179,7 +179,7 @@ class Registry:
                 raise Refusal(405, "discovery: method not allowed", b"Allow: GET,PUT,DELETE\r\n")
 
     async def _check_room(self, token: str) -> None:
-        """Refuse a registration if the token does not exist or has too many."""
+        """Reject a registration if the token does not exist or is full."""
         node = await self._read(token)
         config = await self._read(f"{token}/_config/size")
         if node is None or config is None:
@@ -191,7 +191,7 @@ class Registry:
             raise Refusal(403, "discovery: cluster is full")
 
     async def _health(self, request: Request) -> None:
-        """Answer whether the store works."""
+        """Respond with the health of the store."""
         response = await self._relay.send("GET", self._base, self._authorization)
         response.close()
         if response.status not in (200, 404):

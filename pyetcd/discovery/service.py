@@ -1,4 +1,4 @@
-"""One running discovery service: its port and its connections to the store."""
+"""A running discovery service, with its listener and its connections to the store."""
 
 import asyncio
 import logging
@@ -21,13 +21,13 @@ _LIMITS: Final = TimeLimits(connect_seconds=2, write_seconds=5, read_seconds=0)
 
 
 class DiscoveryService:
-    """One running service."""
+    """A running discovery service."""
 
     def __init__(self, listener: Listener, relay: Relay, certificates: Certificates) -> None:
         self._listener = listener
         self._relay = relay
         self._certificates = certificates
-        # Closed at the end, if the service has a store of its own
+        # Shuts down the embedded store, if there is one, when the service stops.
         self.store = AsyncExitStack()
 
     @classmethod
@@ -50,7 +50,7 @@ class DiscoveryService:
         return cls(listener, relay, certificates)
 
     async def stop(self) -> None:
-        """Answer the requests in flight, and close everything."""
+        """Let in-flight requests finish, and close everything."""
         self._certificates.stop()
         await self._listener.close(grace_seconds=GRACE_SECONDS)
         await self._relay.close()

@@ -1,11 +1,11 @@
-"""The proxy: a process that forwards requests of clients to the members of a cluster.
+"""The proxy, a process that forwards client requests to the members of a cluster.
 
-Begin with `proxy.py`, which handles each request. `endpoints.py` knows the members and which of
-them answer, and `forwarding.py` sends one request to one member. `cluster_file.py` stores the
-addresses of the members, so that the next start needs no discovery. `tunnels.py` carries gRPC
-connections, and `commands.py` runs the proxies of etcd 3: `gateway` and `grpc-proxy`.
+Start with `proxy.py`, which handles each request. `endpoints.py` tracks the members and their
+availability, and `forwarding.py` sends one request to one member. `cluster_file.py` stores the
+members' addresses so that a restart needs no discovery. `tunnels.py` relays gRPC connections, and
+`commands.py` runs etcd 3's proxies, `gateway` and `grpc-proxy`.
 
-The package relies on `pyetcd.http` for its own port, and on `pyetcd.bootstrap` to find the members.
+The package uses `pyetcd.http` to serve its own port and `pyetcd.bootstrap` to find the members.
 """
 
 from pyetcd.proxy.proxy import Proxy

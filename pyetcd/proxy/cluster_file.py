@@ -20,7 +20,7 @@ _FIELD: Final = "PeerURLs"
 
 
 class ClusterFile:
-    """The file in one data directory."""
+    """The cluster file of a proxy's data directory."""
 
     def __init__(self, data_dir: Path) -> None:
         self.path = data_dir / DIRECTORY / _FILE

@@ -27,12 +27,12 @@ from raft.transport.dialing import open_stream
 log = logging.getLogger(__name__)
 
 CONNECT_SECONDS: Final = 5.0
-# For which a member that has failed gets no requests from `grpc-proxy` while others work.
+# How long `grpc-proxy` avoids a failed member, as long as others are available.
 FAILURE_WAIT_SECONDS: Final = 5.0
 
 
 class TcpGateway:
-    """One running `pyetcd gateway start`."""
+    """A running `pyetcd gateway`."""
 
     def __init__(self, server: asyncio.Server, tunnels: Tunnels) -> None:
         self._server = server
@@ -106,7 +106,7 @@ async def _client_urls(listed: Urls, discovery: Discovery | None) -> Sequence[st
 
 
 async def _list_members(certificates: Certificates, urls: Sequence[str]) -> Sequence[str]:
-    """Return the client URLs of all members; none if no member answers."""
+    """Return the client URLs of all members, or an empty list if no member responds."""
     tls: ssl.SSLContext | None = certificates.client() if any(map(is_secure, urls)) else None
     try:
         async with AsyncClient(urls, tls=tls, timeout_seconds=CONNECT_SECONDS) as client:

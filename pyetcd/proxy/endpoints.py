@@ -1,6 +1,6 @@
 """The client URLs to which a proxy forwards requests.
 
-A member that fails gets no requests for a while. The order is random, so that not all proxies use
+A member that fails is skipped for a while. The order is randomized so that proxies don't all use
 the same member.
 """
 
@@ -19,11 +19,11 @@ from pyetcd.system.logs import NOTICE
 
 log = logging.getLogger(__name__)
 
-# Longest interval between two updates while no endpoint is available, as in etcd.
+# The maximum refresh interval while no endpoint is available, as in etcd.
 MAX_REFRESH_SECONDS_WITHOUT_ENDPOINTS: Final = 1.0
-# For `-proxy-refresh-interval 0`, which would otherwise keep the members busy.
+# A lower bound, so that `--proxy-refresh-interval=0` doesn't flood the members.
 MIN_REFRESH_SECONDS: Final = 0.1
-# Time limit for the member list.
+# Timeout for fetching the member list.
 LIST_SECONDS: Final = 5.0
 
 Sleep: TypeAlias = Callable[[float], Awaitable[None]]
@@ -34,18 +34,18 @@ class Endpoint:
     """One client URL of a member."""
 
     url: str
-    # It gets no requests before this time of the event loop.
+    # The event-loop time until which this endpoint is skipped.
     retry_at: float = 0.0
     # Whether its last request failed. Only changes are logged.
     failing: bool = False
 
 
 class Options(TypedDict):
-    """The arguments of all kinds of `Endpoints`."""
+    """The arguments common to all `Endpoints` subclasses."""
 
-    # For which a member that has failed gets no requests.
+    # How long a failed member is skipped.
     failure_wait_seconds: float
-    # Between two updates of the list.
+    # The interval between refreshes of the list.
     refresh_seconds: float
     clock: Callable[[], float]
     rng: Random
@@ -63,7 +63,7 @@ class Endpoints(ABC):
 
     @abstractmethod
     async def refresh(self) -> None:
-        """Get the list once, and call `update`."""
+        """Fetch the endpoint list once, and pass it to `update`."""
 
     @property
     def count(self) -> int:
@@ -76,7 +76,7 @@ class Endpoints(ABC):
         return [endpoint for endpoint in self._endpoints if endpoint.retry_at <= now]
 
     def failed(self, endpoint: Endpoint, reason: str) -> None:
-        """Make an endpoint unavailable for a while, because it did not answer."""
+        """Mark an endpoint as temporarily unavailable after it failed to respond."""
         endpoint.retry_at = self._clock() + self._failure_wait_seconds
         if not endpoint.failing:
             endpoint.failing = True
@@ -84,14 +84,14 @@ class Endpoints(ABC):
             log.warning("marked endpoint %s unavailable", endpoint.url)
 
     def succeeded(self, endpoint: Endpoint) -> None:
-        """Note that an endpoint has answered."""
+        """Record a successful response from an endpoint."""
         endpoint.retry_at = 0
         if endpoint.failing:
             endpoint.failing = False
             log.info("marked endpoint %s available", endpoint.url)
 
     async def run(self, sleep: Sleep = asyncio.sleep) -> None:
-        """Update the list regularly until cancelled. Call `refresh` once before."""
+        """Refresh the list periodically until cancelled. Call `refresh` once first."""
         while True:
             seconds = max(self._refresh_seconds, MIN_REFRESH_SECONDS)
             if not self.available():
@@ -112,7 +112,7 @@ class Endpoints(ABC):
         endpoints: dict[str, Endpoint] = {}
         for url in _usable(client_urls):
             endpoints[url] = known.get(url) or Endpoint(url)
-        # The members of a new cluster publish their client URLs only after a moment.
+        # Ignore an empty list: a new cluster's members take a moment to publish their URLs.
         if endpoints and endpoints.keys() != known.keys():
             self._endpoints = list(endpoints.values())
             self._rng.shuffle(self._endpoints)
@@ -121,9 +121,9 @@ class Endpoints(ABC):
 
 
 class MemberEndpoints(Endpoints):
-    """Gets the list from the peer URLs, and stores them for the next start.
+    """Fetches the member list from the peer URLs, and saves those URLs for the next start.
 
-    If no member answers, it keeps the last list, because the client ports may still work.
+    If no member responds, the last list is kept, because the client ports may still work.
     """
 
     def __init__(
@@ -173,7 +173,7 @@ class MemberEndpoints(Endpoints):
 
 
 class ListedEndpoints(Endpoints):
-    """The endpoints that a command line names, or the members that they list."""
+    """The endpoints given on the command line, or the members that they report."""
 
     def __init__(
         self,
@@ -187,17 +187,16 @@ class ListedEndpoints(Endpoints):
         self.update(client_urls)
 
     def available(self) -> list[Endpoint]:
-        """Return the available endpoints, or all if none is, because one may work again."""
+        """Return the available endpoints, or all of them if none is, in case one has recovered."""
         return super().available() or self._endpoints
 
     async def refresh(self) -> None:
-        """Get the member list once, if there is a way to get it."""
+        """Fetch the member list once, if `list_members` was given."""
         if self._list_members is not None:
             self.update(await self._list_members([endpoint.url for endpoint in self._endpoints]))
 
 
 def _usable(texts: Sequence[str]) -> list[str]:
-    """Return the valid URLs."""
     urls: list[str] = []
     for text in texts:
         try:

@@ -1,12 +1,12 @@
-"""Forwards one request to another HTTP server, and its answer to the client.
+"""Forwards a request to another HTTP server and relays the response to the client.
 
-An answer with a known length is forwarded at once, and a stream such as a watch in pieces. If a
-request fails, the exception says whether the server may have received it. A retry of such a write
-could apply it twice.
+A response of known length is forwarded whole, and a stream such as a watch chunk by chunk. If a
+request fails, the exception type tells whether the server may have received it, in which case
+retrying a write could apply it twice.
 
-This is the only module that sends requests with aiohttp. `pyetcd.client.http` reads just what
-etcd's APIs need, whereas a proxy has to pass on any request: repeated headers in their original
-spelling and order, HEAD, and bodies with a time limit on each piece.
+This is the only module that sends requests with aiohttp. `pyetcd.client.http` supports only what
+etcd's APIs need, whereas a proxy must pass on any request: repeated headers in their original
+spelling and order, HEAD, and bodies with a per-chunk timeout.
 """
 
 import asyncio
@@ -27,7 +27,7 @@ from pyetcd.http.response import BODYLESS
 from pyetcd.parsers.urls import with_plain_zone
 from pyetcd.step_size import StepSize
 
-# Headers that are only for one connection: those of RFC 9110 7.6.1 and of etcd 2.3.8.
+# Hop-by-hop headers, as defined by RFC 9110 7.6.1 and etcd 2.3.8.
 HOP_HEADERS: Final = frozenset(
     (
         b"connection",
@@ -48,14 +48,14 @@ _NOT_SENT_ON: Final = HOP_HEADERS | {b"host", b"content-length", b"expect"}
 _NOT_SENT_BACK: Final = HOP_HEADERS | {b"content-length", b"date"}
 # Headers that aiohttp must not add to a request.
 _NOT_ADDED: Final = ("Accept", "Accept-Encoding", "Content-Type", "User-Agent")
-# A request body is sent in pieces of this size. `write_seconds` is the limit for each piece.
+# Request bodies are sent in chunks of this size. `write_seconds` applies to each chunk.
 PIECE_BYTES: Final[StepSize] = 64 << 10
-# Interval for checking whether the client has read enough.
+# How often to check whether a slow client has drained its buffer.
 BUFFER_CHECK_SECONDS: Final = 0.02
 
-# The parameter of the v2 API for watches, as Go reads it
+# The v2 API's watch parameter, in every spelling that Go parses as true
 _WAITS: Final = re.compile(rb"(?:^|&)wait=(?:1|t|T|true|True|TRUE)(?:&|$)")
-# Other paths whose answers need events or much work, which ends if the client leaves
+# Other paths that wait for events or do heavy work, and are cancelled if the client disconnects
 _CANCELED: Final = re.compile(
     rb"/ui/live|/v3(?:beta)?/(?:watch|lock/lock|election/(?:campaign|observe)|auth/authenticate)"
 )
@@ -66,11 +66,11 @@ Relayed: TypeAlias = ClientResponse
 
 
 class RelayError(Exception):
-    """The server did not answer. The text is the reason."""
+    """The server did not respond. The message gives the reason."""
 
 
 class NotSent(RelayError):
-    """There was no connection, so the server did not receive the request."""
+    """The connection failed, so the server did not receive the request."""
 
 
 class MaybeSent(RelayError):
@@ -79,17 +79,17 @@ class MaybeSent(RelayError):
 
 @dataclass(frozen=True, slots=True)
 class TimeLimits:
-    """Time limits in seconds; 0 is no limit."""
+    """Timeouts in seconds, where 0 means no limit."""
 
     connect_seconds: float
-    # For each piece of a body.
+    # Applies to each chunk of a request body.
     write_seconds: float
-    # For each piece of an answer.
+    # Applies to each chunk of a response.
     read_seconds: float
 
 
 class Relay:
-    """An HTTP client that sends each request once, and the tasks of the requests in flight."""
+    """An HTTP client that never retries, and that owns the tasks of in-flight requests."""
 
     def __init__(
         self, limits: TimeLimits, certificates: Certificates | None = None, *, unix_socket: str = ""
@@ -116,14 +116,15 @@ class Relay:
         self._tasks: set[asyncio.Task[None]] = set()
 
     def start(self, request: Request, answering: Coroutine[None, None, None]) -> asyncio.Task[None]:
-        """Answer a request in a task, which is cancelled if the client disconnects.
+        """Handle a request in a task that is cancelled if the client disconnects.
 
-        A client that has closed only its side still receives answers that need no event.
+        A client that has half-closed its connection still gets responses that don't wait for an
+        event.
         """
         task = asyncio.get_running_loop().create_task(answering)
         self._tasks.add(task)
         task.add_done_callback(partial(self._done, request))
-        # A streamed answer replaces this callback.
+        # A streamed response replaces this callback.
         request.on_disconnect = task.cancel
         request.is_finite = not (_WAITS.search(request.query) or _CANCELED.fullmatch(request.path))
         return task
@@ -155,7 +156,7 @@ class Relay:
                     ssl=context_for(url) if certificates is None else certificates.client(),
                 )
         except (aiohttp.ClientError, ValueError) as error:
-            # aiohttp refuses the URL or a header, so nothing was sent.
+            # aiohttp rejected the URL or a header, so nothing was sent.
             raise NotSent(_reason(error)) from error
         except TimeoutError:
             raise MaybeSent(f"write took more than {self._limits.write_seconds:g} s") from None
@@ -172,7 +173,7 @@ class Relay:
         await self._session.close()
 
     async def _pieces(self, body: bytes, limit: asyncio.Timeout) -> AsyncIterator[bytes]:
-        """Yield the body in pieces, and extend the time limit for each."""
+        """Yield the body in chunks, resetting the timeout for each."""
         time = asyncio.get_running_loop().time
         seconds = self._limits.write_seconds
         for start in range(0, len(body), PIECE_BYTES):
@@ -183,16 +184,16 @@ class Relay:
 
 
 async def answer(request: Request, response: ClientResponse, *, drops_cors: bool = False) -> None:
-    """Forward an answer to the client; `drops_cors` removes its CORS headers.
+    """Forward a response to the client. `drops_cors` strips its CORS headers.
 
-    Raises MaybeSent if the answer is incomplete and nothing was forwarded yet. If a stream breaks
-    off, the client's connection is closed, so that the client notices it.
+    Raises MaybeSent if the response is truncated before anything was forwarded. If a stream breaks
+    midway, the client's connection is closed so that the client notices.
     """
     head = response_head(response, drops_cors=drops_cors)
     status = response.status
     length = response.content_length
     if request.method == b"HEAD" or status in BODYLESS:
-        # An answer to HEAD has a length, but no body.
+        # A response to HEAD has a length but no body.
         request.respond(status, head, bytes(length or 0) if request.method == b"HEAD" else b"")
     elif length is not None:
         try:
@@ -242,10 +243,10 @@ def response_head(response: ClientResponse, *, drops_cors: bool) -> bytes:
 
 
 async def _once(request: ClientRequest, handler: ClientHandlerType) -> ClientResponse:
-    """Middleware that keeps aiohttp from retrying requests, by raising other exceptions.
+    """Middleware that prevents aiohttp's retries by raising different exception types.
 
-    If a connection breaks, aiohttp retries idempotent methods. In etcd, the second PUT can have
-    another result, for example with prevExist, or after a write of another client.
+    aiohttp retries idempotent methods when a connection breaks, but in etcd a repeated PUT can have
+    a different result, for example with prevExist or after another client's write.
     """
     try:
         return await handler(request)
@@ -273,7 +274,7 @@ async def _stream(request: Request, response: ClientResponse, head: bytes) -> No
 
 async def _wait_for_client(stream: StreamedResponse) -> None:
     """Wait until the client has read most of the stream."""
-    # A stream has no event for this.
+    # Poll, because the stream offers no event to wait on.
     while stream.is_backlogged:  # noqa: ASYNC110
         await asyncio.sleep(BUFFER_CHECK_SECONDS)
 
@@ -282,7 +283,7 @@ def _reschedule(limit: asyncio.Timeout, when: float | None) -> None:
     try:
         limit.reschedule(when)
     except RuntimeError:
-        pass  # the answer has begun before the end of the body, so there is no limit any more
+        pass  # The response arrived before the body was fully sent, so the timeout is gone.
 
 
 def _named_by_connection(headers: Iterable[tuple[bytes, bytes]]) -> frozenset[bytes]:

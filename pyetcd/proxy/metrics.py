@@ -1,7 +1,7 @@
-"""The page `/metrics` of a proxy: its requests, their failures, and its endpoints.
+"""A proxy's `/metrics` endpoint, which covers its requests, failures and endpoints.
 
-The metrics have the names of etcd 2.3. The page is not forwarded, because the metrics of a random
-member would be useless.
+The metric names match etcd 2.3. Requests for this path are not forwarded, because the metrics of a
+random member would be useless.
 """
 
 from collections import Counter
@@ -13,7 +13,7 @@ from pyetcd.http import Request
 from pyetcd.monitoring.metric import Metric, counters, gauges
 from pyetcd.proxy.endpoints import Endpoints
 
-# The second one is that of `etcd grpc-proxy`.
+# The second path is the one that `etcd grpc-proxy` uses.
 METRICS_PATHS: Final = (b"/metrics", b"/proxy/metrics")
 
 # Reasons for dropped requests, with etcd's names except for the last one.
@@ -28,12 +28,12 @@ _METHODS: Final = frozenset(("GET", "HEAD", "OPTIONS", "PUT", "POST", "DELETE"))
 
 @dataclass(slots=True)
 class Counts:
-    """Numbers of requests by method."""
+    """Request counts by method."""
 
     received: Counter[str] = field(default_factory=Counter)
-    # Answered by a member.
+    # Requests that a member responded to.
     handled: Counter[str] = field(default_factory=Counter)
-    # Answered by the proxy with an error, by method and reason.
+    # Requests that the proxy failed with an error, by method and reason.
     dropped: Counter[tuple[str, str]] = field(default_factory=Counter)
 
 

@@ -1,10 +1,10 @@
-"""Forwards requests to the members, and retries them with the next member if one fails.
+"""Forwards requests to the members, failing over to the next member on errors.
 
-A read is always retried. A write is only retried if there was no connection to the member, because
-the member could otherwise apply it twice. A header lists the IDs of all proxies that a request has
-passed, so that a proxy can refuse its own requests if proxies point to each other.
+Reads are always retried. A write is retried only if the connection could not be established, since
+it might otherwise be applied twice. A header lists the IDs of all proxies that a request has passed
+through, which lets a proxy detect loops.
 
-HTTP/2 connections, such as those of gRPC clients, go to one member as a whole (see `tunnels.py`).
+HTTP/2 connections, such as those of gRPC clients, are tunneled to one member; see `tunnels.py`.
 """
 
 import asyncio
@@ -45,16 +45,16 @@ from raft.transport.dialing import open_stream
 log = logging.getLogger(__name__)
 
 CONFIG_PATH: Final = b"/v2/config/local/proxy"
-# Whether the members are healthy, through this proxy
+# Reports the members' health as seen through this proxy.
 HEALTH_PATH: Final = b"/proxy/health"
-# The pages of `Proxy.serve` for metrics
+# The paths served on the metrics ports
 PAGES: Final = (*metrics.METRICS_PATHS, HEALTH_PATH, b"/health")
-# Time limit for requests in flight when the proxy stops.
+# How long in-flight requests may take to finish when the proxy stops.
 GRACE_SECONDS: Final = 1.0
 
 
 class Forwarder:
-    """Handles the requests of clients."""
+    """Handles client requests."""
 
     def __init__(
         self,
@@ -83,7 +83,7 @@ class Forwarder:
         self._writes: set[asyncio.Task[None]] = set()
 
     def handle(self, request: Request) -> None:
-        """Answer a request, usually in a later event-loop iteration."""
+        """Respond to a request, usually in a later event-loop iteration."""
         if request.path in metrics.METRICS_PATHS:
             self._metrics.get(request)
         elif self._readonly and request.method != b"GET":
@@ -105,19 +105,19 @@ class Forwarder:
                 task.add_done_callback(self._writes.discard)
 
     async def leads_back(self, endpoint: Endpoint) -> bool:
-        """Return whether an endpoint forwards to this proxy. Raises OSError without an answer."""
+        """Return whether an endpoint loops back to this proxy. Raises OSError if unreachable."""
         headers = [(PROXY_HEADER.decode(), self._proxy_id)]
         try:
             response = await self._relay.send("GET", f"{endpoint.url}/version", headers)
         except NotSent as error:
             raise OSError(str(error)) from error
         except MaybeSent:
-            return False  # some ports of etcd only speak gRPC
+            return False  # Some etcd ports only speak gRPC.
         response.close()
         return _is_from_loop(response)
 
     async def drain(self, seconds: float) -> None:
-        """Wait for the answers of writes in flight, with a time limit."""
+        """Wait up to `seconds` for in-flight writes to complete."""
         if self._writes:
             await asyncio.wait(self._writes, timeout=seconds)
 
@@ -177,7 +177,7 @@ class Forwarder:
             response.close()
 
     def _refuse_loop(self, request: Request, text: str) -> None:
-        """Refuse a request with the header by which the proxy before this one recognizes a loop."""
+        """Reject a request, adding the header that lets the previous proxy detect the loop."""
         head = b"%b: %b\r\n" % (PROXY_HEADER, self._proxy_id.encode())
         answer_message(request, 508, text, head)
 
@@ -194,7 +194,7 @@ class Forwarder:
 
 
 class Proxy:
-    """One running proxy."""
+    """A running proxy."""
 
     def __init__(
         self,
@@ -207,14 +207,14 @@ class Proxy:
         cors_origins: frozenset[str] = frozenset(),
         host_whitelist: frozenset[str] = frozenset(),
     ) -> None:
-        """`clients` are the certificates for clients, and `members` those for members."""
+        """`clients` and `members` are the certificates for each side of the proxy."""
         self._endpoints = endpoints
         self._certificates = clients, members
         self._relay = Relay(limits, members)
         self._forwarder = Forwarder(
             endpoints,
             self._relay,
-            # From the system, because two proxies must never have the same ID.
+            # Use the system's randomness, because two proxies must never share an ID.
             proxy_id=f"{random.SystemRandom().getrandbits(64):016x}",
             readonly=readonly,
             drops_cors=bool(cors_origins),
@@ -235,7 +235,7 @@ class Proxy:
     async def start(cls, config: Config) -> "Proxy":
         """Start a proxy. With discovery, this waits until all members have registered.
 
-        Raises BootstrapError, TlsError, ListenError or OSError, and then closes everything.
+        On failure, closes everything and raises BootstrapError, TlsError, ListenError or OSError.
         """
         clients = Certificates(config.client_tls._replace(prefers_http1=True))
         peers = Certificates(config.peer_tls)
@@ -262,9 +262,9 @@ class Proxy:
         return proxy
 
     async def serve(self, ports: Iterable[Port], metrics_ports: Iterable[Port] = ()) -> None:
-        """Accept clients, and keep the list of endpoints current.
+        """Accept clients, and keep the endpoint list up to date.
 
-        Raises TlsError or ListenError, and then closes everything.
+        On failure, closes everything and raises TlsError or ListenError.
         """
         clients, members = self._certificates
         try:
@@ -278,7 +278,7 @@ class Proxy:
         self._refreshing = asyncio.create_task(self._endpoints.run())
 
     async def stop(self) -> None:
-        """Answer the writes in flight, and close everything."""
+        """Let in-flight writes finish, and close everything."""
         for certificates in self._certificates:
             certificates.stop()
         if self._refreshing is not None:
@@ -299,14 +299,14 @@ class Proxy:
 
 
 async def _find_endpoints(config: Config, peers: Certificates) -> Endpoints:
-    """Find the members through the file of the last run, or else through the flags."""
+    """Find the members from the previous run's cluster file, or else from the flags."""
     network = real_network(peers.client)
     file = ClusterFile(config.data_dir)
     peer_urls = file.read()
     if peer_urls is None:
         peer_urls = await find_peer_urls(config, network)
         log.info("using peer urls [%s]", " ".join(peer_urls))
-        # Written at once, because the discovery token may have expired at the next start.
+        # Save them now, because the discovery token may have expired by the next start.
         file.write(peer_urls)
     else:
         _log_cluster_file(config, file, peer_urls)
@@ -350,9 +350,9 @@ def _passed(request: Request) -> list[str]:
 
 
 def _target(request: Request) -> str:
-    """Return the path and the query as the client wrote them.
+    """Return the path and query exactly as the client sent them.
 
-    Clients that use this as a forward proxy send a whole URL.
+    Clients that treat this as a forward proxy send an absolute URL.
     """
     target = request.target.decode("ascii", "replace")
     if request.path == HEALTH_PATH:

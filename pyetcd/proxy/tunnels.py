@@ -1,7 +1,7 @@
-"""Carries whole connections between clients and members, so that every protocol works.
+"""Relays whole connections between clients and members, regardless of protocol.
 
-The requests of a gRPC connection share its flow control and its keepalive, so both ends must see
-each other's bytes.
+The requests on a gRPC connection share its flow control and keepalive, so the bytes must pass
+through unchanged in both directions.
 """
 
 import asyncio
@@ -17,7 +17,7 @@ from pyetcd.step_size import StepSize
 
 log = logging.getLogger(__name__)
 
-# The largest part that is read and written at once.
+# The maximum size of a single read or write.
 PIECE_BYTES: Final[StepSize] = 64 << 10
 
 Connection: TypeAlias = tuple[StreamReader, StreamWriter]
@@ -26,25 +26,25 @@ Connect: TypeAlias = Callable[[Endpoint], Awaitable[Connection]]
 
 
 class Tunnels:
-    """The open connections of clients, each with its own connection to a member."""
+    """The open client connections, each paired with its own connection to a member."""
 
     def __init__(self, endpoints: Endpoints, connect: Connect, *, connect_seconds: float) -> None:
-        """`connect_seconds` is the time limit for each endpoint; 0 is no limit."""
+        """`connect_seconds` is the connect timeout per endpoint, or 0 for no limit."""
         self._endpoints = endpoints
         self._connect = connect
         self._connect_seconds = connect_seconds or None
-        # The number of connections, so that each one begins with the next endpoint.
+        # The connection count, used to rotate through the endpoints round-robin.
         self._count = 0
         self._tasks: set[asyncio.Task[None]] = set()
 
     def start(self, reader: StreamReader, writer: StreamWriter) -> None:
-        """Carry the connection of a client."""
+        """Start relaying a client connection."""
         task = asyncio.get_running_loop().create_task(self._carry(reader, writer))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
     def take_over(self, transport: asyncio.Transport, received: bytes) -> None:
-        """Carry a connection whose first bytes were read already."""
+        """Start relaying a connection whose first bytes have already been read."""
         loop = asyncio.get_running_loop()
         reader = StreamReader(loop=loop)
         protocol = asyncio.StreamReaderProtocol(reader, loop=loop)
@@ -74,8 +74,8 @@ class Tunnels:
                     directions.create_task(_copy(reader, to_member))
                     directions.create_task(_copy(from_member, writer))
             except* (OSError, RuntimeError):
-                # One side has gone, so the other one is closed, too. For a write to a closed
-                # connection, uvloop raises a RuntimeError.
+                # One side disconnected, so close the other. uvloop raises RuntimeError on a write
+                # to a closed connection.
                 pass
             finally:
                 to_member.close()
@@ -91,7 +91,7 @@ class Tunnels:
             try:
                 async with asyncio.timeout(self._connect_seconds):
                     reader, writer = await self._connect(endpoint)
-            except OSError as error:  # TimeoutError is one
+            except OSError as error:  # includes TimeoutError
                 self._endpoints.failed(endpoint, str(error) or "timeout")
             else:
                 self._endpoints.succeeded(endpoint)
@@ -102,11 +102,11 @@ class Tunnels:
 
 
 async def _copy(reader: StreamReader, writer: StreamWriter) -> None:
-    """Copy until the reader's side has sent everything."""
+    """Copy data until the reader reaches EOF."""
     while piece := await reader.read(PIECE_BYTES):
         writer.write(piece)
         await writer.drain()
     if writer.can_write_eof():
         writer.write_eof()
     else:
-        writer.close()  # TLS cannot end only one direction
+        writer.close()  # TLS does not support half-close.

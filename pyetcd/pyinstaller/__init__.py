@@ -1,4 +1,4 @@
-"""Names the parts of pyetcd that PyInstaller does not find by itself: see hook-pyetcd.py."""
+"""Tells PyInstaller about the files that it cannot detect automatically; see hook-pyetcd.py."""
 
 import os
 

@@ -19,7 +19,7 @@ from pyetcd.client.lines import keep_alive
 from pyetcd.client.transport import Address
 from pyetcd.system.socket_options import try_options
 
-# Reading pauses above this, so a watch that the program neglects does not fill its memory.
+# Reading pauses above this limit, so that an unconsumed watch cannot exhaust memory.
 _MAX_BUFFERED_BYTES: Final = 1 << 18
 
 
@@ -29,7 +29,7 @@ class AsyncStream(asyncio.Protocol):
     _transport: asyncio.Transport
 
     def __init__(self, sock: socket.socket | None = None) -> None:
-        """Without its socket, the stream is good for only one request."""
+        """Without `sock`, the stream cannot be reused after its first request."""
         self._socket = sock
         self._loop = asyncio.get_running_loop()
         self._pieces: deque[bytes] = deque()
@@ -74,7 +74,7 @@ class AsyncStream(asyncio.Protocol):
         self._transport = secure
 
     async def send(self, data: bytes) -> None:
-        """Queue the data. Not waiting for it to drain lets an early refusal be received."""
+        """Queue data without waiting for it to drain, so that an early rejection can be read."""
         if not self._is_lost and not self._transport.is_closing():
             self._transport.write(data)
 
@@ -94,7 +94,7 @@ class AsyncStream(asyncio.Protocol):
         return self._pieces.popleft()
 
     def is_idle(self) -> bool:
-        # Asks the socket as well, because a blocked event loop has not noticed a close yet.
+        # Check the socket too, because a blocked event loop may not have noticed a close yet.
         sock = self._socket
         return not (self._is_lost or self._pieces) and sock is not None and is_silent(sock)
 
@@ -121,7 +121,7 @@ class Resolver:
         self._lookups: dict[Address, asyncio.Future[list[Any]]] = {}
 
     async def resolve(self, address: Address) -> list[Any]:
-        """Return results of `getaddrinfo`. Raises OSError."""
+        """Resolve an address, and return the results of `getaddrinfo`. Raises OSError."""
         with suppress(ValueError):
             place = (str(IPv4Address(address.host)), address.port)
             return [(socket.AF_INET, socket.SOCK_STREAM, socket.IPPROTO_TCP, "", place)]

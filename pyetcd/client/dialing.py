@@ -49,7 +49,7 @@ def connect_tcp(name: bytes, port: int, seconds: float | None) -> socket.socket:
 
 
 def look_up(name: bytes, port: int) -> list[Any]:
-    """Resolve a name. One with a dot at its end is also found without it, as in Go."""
+    """Resolve a host name, retrying without a trailing dot as Go does."""
     try:
         return list(socket.getaddrinfo(name, port, type=socket.SOCK_STREAM))
     except socket.gaierror:

@@ -1,8 +1,8 @@
-"""Sends a request to one endpoint of the cluster, or to the next one if that cannot execute it.
+"""Sends each request to one of a cluster's endpoints, failing over to the next on errors.
 
-A GET may be retried on any endpoint. A write is retried only if no member has begun with it.
-Otherwise it could be applied twice, or overwrite a newer write of another client. So if there are
-several endpoints, a member must ask for the body of a write before it is sent.
+A GET may be retried on any endpoint. A write is retried only if no member has started executing it;
+otherwise it could be applied twice, or overwrite another client's newer write. With several
+endpoints, the body of a write is therefore withheld until a member asks for it (100 Continue).
 """
 
 import base64
@@ -36,11 +36,11 @@ if TYPE_CHECKING:
 # Receives each request as a curl command.
 Trace: TypeAlias = Callable[[str], None]
 
-# Of an endpoint without a scheme, such as localhost.
+# The port for an endpoint that has no scheme, such as localhost.
 DEFAULT_PORT: Final = 2379
 MAX_REDIRECTS: Final = 10
 _NO_USER: Final = "there is a password without a user name"
-# etcd refuses requests with these errors, whose status is that of a failure. All members agree.
+# Errors that etcd reports with a 5xx status although they are final: every member would agree.
 _REFUSALS: Final = (
     b"etcdserver: re-configuration failed due to not enough started members",
     b"etcdserver: unhealthy cluster",
@@ -48,7 +48,7 @@ _REFUSALS: Final = (
     b"auth: authentication failed, password was given for no password user",
     b"bcrypt: password length exceeds",
 )
-# In the answers of members that have not begun with the request, although others may execute it
+# Errors showing that this member did not start the request, which another member may execute
 _NOT_BEGUN: Final = (
     b"etcdserver: rpc not supported for learner",
     b"etcdserver: no space left on the disk of ",
@@ -59,7 +59,7 @@ _NOT_BEGUN: Final = (
     b"etcdserver: too many requests",
     b"raft proposal dropped",
 )
-# Lets a member without a leader refuse a request of the v3 API, which otherwise waits for one
+# Makes a leaderless member reject a v3 request instead of waiting for an election.
 NEEDS_LEADER: Final = {"Grpc-Metadata-hasleader": "true"}
 
 
@@ -68,21 +68,21 @@ class Credentials(NamedTuple):
     password: str
 
     def __repr__(self) -> str:
-        """Hide the password from tracebacks with variables."""
+        """Hide the password from tracebacks that show local variables."""
         return f"Credentials({self.username!r}, ...)"
 
     def header(self) -> str:
-        """Return the value of Authorization."""
+        """Return the value of the Authorization header."""
         pair = f"{self.username}:{self.password}".encode(errors="surrogateescape")
         return "Basic " + base64.b64encode(pair).decode()
 
 
 class Ranked(tuple[str, ...]):
-    """Endpoints that clients try in this order. They try others in a random one."""
+    """A list of endpoints to try in the given order. Other lists are shuffled."""
 
 
 class Endpoints:
-    """The endpoints of a cluster. Each request goes first to the endpoint that answered last."""
+    """A cluster's endpoints. Each request first tries the one that responded last."""
 
     def __init__(
         self,
@@ -98,22 +98,22 @@ class Endpoints:
         rng: "random.Random | None" = None,
         transport: Transport | None = None,
     ) -> None:
-        """Raise BadSetting for an invalid URL or a contradiction, and NoEndpoints.
+        """Raises BadSetting for an invalid URL or conflicting settings, or NoEndpoints.
 
-        `timeout_seconds` limits the wait for the header of an answer, except for watches, and
+        `timeout_seconds` limits the wait for response headers, except for watches, and
         `connect_seconds` the wait for a connection; 0 means no limit. `transport` replaces the
         asyncio connections, to which these two limits and `tls` apply.
 
-        Endpoints without a scheme get `default_scheme`, or https if there is `tls`. A client that
-        has `tls` sends its password to https endpoints only.
+        Endpoints without a scheme use `default_scheme`, or https if `tls` is set. A client with
+        `tls` only sends its password to https endpoints.
         """
         _check_types(username, password, tls, timeout_seconds)
         if password and not username:
             warn(_NO_USER)
         self._rng = rng
-        # Given by the caller, or in a URL
+        # Passed by the caller or taken from a URL
         self.credentials = Credentials(username, password) if username else None
-        # The header Authorization of all requests to the endpoints
+        # The Authorization header sent with every request to the endpoints
         self.authorization = ""
         self._tls = tls or None  # `uses_tls and tls_context()` can be False.
         self._default_scheme = default_scheme or ("http" if self._tls is None else "https")
@@ -122,7 +122,7 @@ class Endpoints:
         self._trace = trace
         self.transport = transport
         self._pinned = 0
-        # Endpoints whose last request had an answer
+        # Endpoints that responded to their last request
         self._alive: set[str] = set()
         self._urls: tuple[str, ...] = ()
         self.replace(_listed(urls))
@@ -148,7 +148,7 @@ class Endpoints:
         parsed = [self._parse(url) for url in urls]
         if not parsed:
             raise NoEndpoints
-        # The user has typed none of those that come from DNS or from the members.
+        # URLs that come from DNS or from the members were not typed by the user.
         parsed = self._encrypted(parsed, is_found=isinstance(urls, Ranked) or bool(self._urls))
         if sorted(parsed) != sorted(self._urls):
             if not isinstance(urls, Ranked) and len(parsed) > 1:
@@ -159,13 +159,13 @@ class Endpoints:
             self._urls, self._pinned = tuple(parsed), 0
 
     def _encrypted(self, urls: list[str], *, is_found: bool) -> list[str]:
-        """Return the URLs, without those that would get the password in plain text.
+        """Filter out the URLs that would receive the password in plain text.
 
-        Raises BadSetting for such a URL, unless it `is_found`.
+        Raises BadSetting for such a URL, unless it was discovered (`is_found`).
         """
         secure = [url for url in urls if url.startswith("https:")]
         needs_tls = self._tls is not None or (
-            # These are replaced.
+            # Never downgrade if the endpoints being replaced are all https.
             bool(self._urls) and all(url.startswith("https:") for url in self._urls)
         )
         plain = next((url for url in urls if url.startswith("http:")), "")
@@ -174,7 +174,7 @@ class Endpoints:
                 return secure
             raise BadSetting(f"endpoint {plain} would get the password in plain text; use https://")
         if self._tls is not None and not secure:
-            # As in etcd's own clients, the scheme is stronger than the settings.
+            # As in etcd's own clients, the URL scheme overrides the TLS settings.
             warn(
                 f"endpoint {urls[0]} does not use TLS, but TLS settings were given; use https://,"
                 " or remove those settings"
@@ -187,16 +187,16 @@ class Endpoints:
             await self.transport.close()
 
     async def send(self, request: EndpointRequest, on_header: OnHeader | None = None) -> Answer:
-        """Return the first answer of an endpoint that can execute the request.
+        """Return the response of the first endpoint that can execute the request.
 
-        A member that cannot do so at the moment refuses it, and the next one is asked. If all do,
-        they are asked once more, and then wait for a leader. Raises Unavailable if all endpoints
-        fail, or after the first failure of a write that may have been applied.
+        A member that is temporarily unable to execute it rejects it, and the next one is tried. If
+        all do, each is tried again and allowed to wait for a leader. Raises Unavailable if all
+        endpoints fail, or as soon as a write that may have been applied fails.
         """
         attempts: dict[str, Attempt] = {}
         urls, pinned = self._urls, self._pinned
         first = [*urls[pinned:], *urls[:pinned]]
-        # For the second attempts. Some proxies never ask for a body.
+        # Endpoints to try a second time. Some proxies never send 100 Continue.
         refusing: list[str] = []
         silent: list[str] = []
         for url in chain(first, refusing, silent):
@@ -220,14 +220,14 @@ class Endpoints:
                 if is_careful and not has_begun:
                     refusing.append(url)
             if not request.repeatable and not attempts[url].unsent:
-                # The next request should not have to find out again.
+                # Start the next request at another endpoint, so that it doesn't fail too.
                 if urls is self._urls:
                     self._pinned = (urls.index(url) + 1) % len(urls)
                 raise Unavailable(tuple(attempts.values()), maybe_done=True)
         raise Unavailable(tuple(attempts.values()))
 
     async def ask(self, url: str, request: EndpointRequest) -> Answer:
-        """Return the answer of one server, also a 5xx; raises Unavailable."""
+        """Return one specific server's response, even a 5xx. Raises Unavailable."""
         try:
             return await self._send_to(self._parse(url), request)
         except NoAnswer as none:
@@ -246,9 +246,9 @@ class Endpoints:
         *,
         is_careful: bool = False,
     ) -> Answer:
-        """Return the answer of one endpoint after following redirects; raises NoAnswer.
+        """Return one endpoint's response, following redirects. Raises NoAnswer.
 
-        If `is_careful`, an endpoint that hangs or has no leader does not begin with the request.
+        With `is_careful`, an endpoint that is hung or has no leader never starts the request.
         """
         if is_careful and not request.body and not request.repeatable:
             await self._check(endpoint)
@@ -278,7 +278,7 @@ class Endpoints:
         raise NoAnswer(Attempt(endpoint, "client: too many redirects", unreachable=False))
 
     async def _check(self, endpoint: str) -> None:
-        """Raise NoSignOfLife if an endpoint does not answer."""
+        """Raise NoSignOfLife if an endpoint does not respond."""
         try:
             await self._send_to(
                 endpoint, EndpointRequest("GET", "/version", timeout_seconds=CONTINUE_SECONDS)
@@ -306,7 +306,7 @@ class Endpoints:
         return self.transport
 
     def _parse(self, text: object) -> str:
-        """Return the URL of an endpoint; a user and password in it become the credentials."""
+        """Normalize an endpoint to a URL, and adopt any credentials that it contains."""
         if not isinstance(text, str):
             raise BadSetting(
                 f'endpoint {text!r} is not a string such as "127.0.0.1:{DEFAULT_PORT}"'
@@ -348,18 +348,18 @@ class Endpoints:
 
 
 def warn(text: str) -> None:
-    """Issue a warning that names the line of the program which has called this package."""
+    """Issue a warning attributed to the first caller outside this package."""
     level, frame = 1, sys._getframe()
-    # Code that a program runs with `exec` can have no name.
+    # Code run with `exec` may have no `__name__`.
     while frame.f_back and frame.f_globals.get("__name__", "").startswith("pyetcd.client."):
         level, frame = level + 1, frame.f_back
     warnings.warn(text, RuntimeWarning, stacklevel=level)
 
 
 def _listed(urls: Any) -> Iterable[Any]:
-    """Return the endpoints one by one, also those that `_parse` refuses."""
+    """Split the argument into individual endpoints, leaving validation to `_parse`."""
     if isinstance(urls, str):
-        # As in the variable ETCDCTL_ENDPOINTS
+        # A comma-separated list, as in ETCDCTL_ENDPOINTS
         return [url for url in urls.split(",") if url.strip()]
     return [urls] if isinstance(urls, bytes) or not isinstance(urls, Iterable) else urls
 
@@ -382,7 +382,7 @@ def _check_types(
 
 
 def check_wait(seconds: float | None) -> float | None:
-    """Return a valid `wait_seconds`. A negative one is a deadline that has passed, and means 0."""
+    """Validate `wait_seconds`. A negative value is an expired deadline, and becomes 0."""
     _check_number("wait_seconds", seconds)
     return None if seconds is None else max(seconds, 0)
 
@@ -395,7 +395,7 @@ def _check_number(name: str, seconds: object) -> None:
 
 
 def _parse_socket(url: str) -> str:
-    """Return the URL of a unix socket with two slashes before its path. Raises BadSetting."""
+    """Normalize a unix socket URL to the form `unix://PATH`. Raises BadSetting."""
     path = url.removeprefix("unix:").removeprefix("//")
     if sys.platform == "win32":
         raise BadSetting(f"endpoint {url}: Windows has no unix sockets")
@@ -407,7 +407,7 @@ def _parse_socket(url: str) -> str:
 
 
 def _server_error(endpoint: str, answer: Answer, *, unsent: bool) -> Attempt:
-    """Return an attempt with the cause that the server names, or the words of etcd's client."""
+    """Describe a failed attempt, using the server's reason or else etcd's client wording."""
     try:
         cause = reason_in(answer)
     except NotEtcd:

@@ -1,7 +1,7 @@
-"""Errors of the client that have no etcd error code.
+"""Client errors that have no etcd error code.
 
-Errors with a code are subclasses of `pyetcd.errors.EtcdError`. The texts are those of etcd's own
-client, because people search for them.
+Errors with a code are subclasses of `pyetcd.errors.EtcdError`. The messages match those of etcd's
+own client, because people search for them.
 """
 
 from dataclasses import dataclass
@@ -79,7 +79,7 @@ class Attempt:
 
     endpoint: str
     reason: str
-    # The request was never sent, or the member refused it before it began, so it was not applied.
+    # True if the request was never sent or was rejected up front, so it cannot have been applied.
     unsent: bool = False
     # The client could not connect.
     unreachable: bool = True

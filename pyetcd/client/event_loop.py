@@ -1,4 +1,4 @@
-"""Creates the event loops of threads."""
+"""Creates event loops for background threads."""
 
 import asyncio
 import selectors
@@ -10,10 +10,10 @@ from pyetcd.system import real_time
 
 
 def new_event_loop() -> asyncio.AbstractEventLoop:
-    """Return an event loop that can run beside others in one thread.
+    """Return an event loop that can share an OS thread with other loops.
 
-    gevent and eventlet replace threads by greenlets, which take turns while they wait. asyncio
-    remembers only one running loop for each thread, so a loop must not be that one while it waits.
+    gevent and eventlet replace threads with greenlets, which switch whenever one blocks. asyncio
+    tracks only one running loop per thread, so this loop unregisters itself while it is blocked.
     """
     selector = selectors.DefaultSelector()
     select: Callable[[float | None], Any] = selector.select

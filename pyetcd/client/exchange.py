@@ -24,7 +24,7 @@ _RECEIVE_BYTES: Final = 1 << 16
 
 
 def complete(action: Coroutine[object, None, T]) -> T:
-    """Return the result of an action that waits for blocking calls only."""
+    """Run a coroutine that never suspends, and return its result."""
     try:
         action.send(None)
     except StopIteration as ended:
@@ -68,7 +68,7 @@ class _SocketStream:
 class BlockingTransport(Pool[_SocketStream]):
     """The connections of one command or client; see `pyetcd.client.transport.Transport`.
 
-    Several threads can send requests at the same time.
+    It is safe to send requests from several threads at once.
     """
 
     def __init__(
@@ -79,7 +79,7 @@ class BlockingTransport(Pool[_SocketStream]):
         total_seconds: float,
         answer_seconds: float = 0,
     ) -> None:
-        """`answer_seconds` limits each request, and `total_seconds` all together; see `limit`."""
+        """`answer_seconds` limits each request and `total_seconds` their sum; see `limit`."""
         super().__init__(connect_seconds, answer_seconds)
         self._create_tls = create_tls
         self.limit(total_seconds)
@@ -96,7 +96,6 @@ class BlockingTransport(Pool[_SocketStream]):
 
 
 def _connect_to_file(path: str, seconds: float | None) -> socket.socket:
-    """Connect to a unix socket."""
     if sys.platform == "win32":
         raise AssertionError("endpoints have no unix sockets on Windows")
     opened = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)

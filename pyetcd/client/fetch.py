@@ -32,7 +32,7 @@ class Fetched(NamedTuple):
     """The response to `fetch`."""
 
     status: int
-    # With lower-case names
+    # Header names are in lower case.
     headers: Mapping[str, str]
     # Raises FetchError.
     body: AsyncIterator[bytes]
@@ -50,7 +50,7 @@ async def fetch(
     seconds: float | None = None,
     max_bytes: int = 0,
 ) -> AsyncIterator[Fetched]:
-    """Provide the response at the end of all redirects. Raises FetchError.
+    """Send a request, follow redirects and provide the final response. Raises FetchError.
 
     `url` and the URL of the HTTP `proxy` may contain a user and password. `tls` replaces the
     system's CAs, `seconds` limits each wait for the server, and `max_bytes` each response.
@@ -87,7 +87,7 @@ async def fetch(
 async def _open(
     address: Address, tls: ssl.SSLContext | None, proxy: str, cleanup: ExitStack
 ) -> AsyncStream:
-    """Connect to a server or to the proxy, which gets only encrypted data for an https URL."""
+    """Connect directly or through the proxy, using a CONNECT tunnel for an https URL."""
     first = _split(proxy)[0] if proxy else address
     try:
         stream = await open_stream(

@@ -27,7 +27,7 @@ class BadAnswer(Exception):
 
 
 class ByteStream(Protocol):
-    """The bytes of one connection. In the blocking transport, the coroutines never suspend."""
+    """The byte stream of a connection. In the blocking transport, its methods never suspend."""
 
     # Returns how long the next wait may take, or raises TimeoutError. Each request sets its own.
     remaining: Callable[[], float | None]
@@ -36,7 +36,7 @@ class ByteStream(Protocol):
         """Send or queue all of the data. Raises OSError."""
 
     async def receive(self) -> bytes:
-        """Return the next bytes, or none at the end. Raises OSError; safe to cancel."""
+        """Return the next bytes, or b"" at EOF. Raises OSError; safe to cancel."""
 
     def is_idle(self) -> bool:
         """Return whether the stream is open and has no unread data. If not, it must be closed."""
@@ -136,7 +136,7 @@ class Connection(Generic[S]):
         return status, fields
 
     async def read(self) -> bytes:
-        """Return the next piece of the body, or nothing at its end. Raises BadAnswer and OSError.
+        """Return the next chunk of the body, or b"" at its end. Raises BadAnswer or OSError.
 
         Safe to cancel, because the state only changes after each wait.
         """
@@ -200,7 +200,7 @@ class Connection(Generic[S]):
         raise BadAnswer("the HTTP response has too many headers")
 
     def _begin_body(self, status: int, fields: Mapping[str, str]) -> None:
-        # If the request body was never sent, the server would take the next request for it.
+        # If the request body was never sent, the server would mistake the next request for it.
         self._is_last |= not self.has_sent
         codings = [it for it in _tokens(fields, "transfer-encoding") if it != "identity"]
         if status in (204, 304):

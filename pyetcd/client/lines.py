@@ -1,4 +1,4 @@
-"""`Lines` reads an answer that has no end."""
+"""`Lines` reads a streaming response line by line."""
 
 import socket
 from collections.abc import Awaitable, Callable
@@ -6,8 +6,8 @@ from typing import Final
 
 from pyetcd.system.socket_options import try_options
 
-# A watch may be silent for hours, so keepalive probes check the connection. It ends after three
-# probes without an answer.
+# A watch may be silent for hours, so TCP keepalive checks the connection. It is closed after three
+# unacknowledged probes.
 _KEEPALIVE_OPTIONS: Final = {
     "SO_KEEPALIVE": 1,
     "TCP_KEEPIDLE": 10,
@@ -18,12 +18,12 @@ _KEEPALIVE_OPTIONS: Final = {
 
 
 class Lines:
-    """The lines of an answer that has no end, such as the events of a watch."""
+    """The lines of a streaming response, such as the events of a watch."""
 
     def __init__(
         self, read: Callable[[], Awaitable[bytes]], close: Callable[[], None], endpoint: str
     ) -> None:
-        """`read` returns the next bytes; none if the connection has ended."""
+        """`read` returns the next bytes, or b"" once the connection is closed."""
         self.endpoint = endpoint
         self.close = close
         self._read = read
@@ -35,9 +35,9 @@ class Lines:
         return b"\n" in self._received
 
     async def next(self) -> bytes | None:
-        """Return the next line; None if the connection has ended.
+        """Return the next line, or None once the connection is closed.
 
-        After a cancelled call, the next one returns the same line.
+        Safe to cancel: no line is lost.
         """
         searched = 0
         while (end := self._received.find(b"\n", searched)) < 0:
@@ -52,5 +52,5 @@ class Lines:
 
 
 def keep_alive(connection: socket.socket) -> None:
-    """Let the kernel detect that the member's machine is gone."""
+    """Enable TCP keepalive, so that the kernel detects a dead peer."""
     try_options(connection, _KEEPALIVE_OPTIONS)

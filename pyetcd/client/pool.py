@@ -73,7 +73,7 @@ class Pool(ABC, Generic[S]):
         self.abort()
 
     def abort(self) -> None:
-        """Do the same as `close`, for callers that are not coroutines."""
+        """Close all connections, like `close` but synchronously."""
         self._is_closed = True
         for connection in [*self._busy]:
             connection.stream.interrupt()
@@ -90,9 +90,9 @@ class Pool(ABC, Generic[S]):
         headers: Mapping[str, str],
         on_header: OnHeader | None,
     ) -> tuple[Answer, str]:
-        """Send once to one URL, and return the response and its Location header.
+        """Send one request to a URL, and return the response and its Location header.
 
-        Raises NoAnswer and Closed, and TimeoutError once the time set with `limit` has passed.
+        Raises NoAnswer or Closed, or TimeoutError once the time set with `limit` has passed.
         """
         address, target = split_url(endpoint, url)
         limit = 0 if request.waits else request.timeout_seconds or self._answer_seconds
@@ -126,7 +126,7 @@ class Pool(ABC, Generic[S]):
             on_progress()
             body = await (_event(connection) if request.waits else connection.read_all(on_progress))
         except BaseException as error:
-            # The response to an abandoned request must not become that of the next one.
+            # Discard the connection, or the next request would read this one's response.
             if connection is not None:
                 self._discard(connection)
             if isinstance(error, OSError | BadAnswer | ValueError):
@@ -161,11 +161,11 @@ class Pool(ABC, Generic[S]):
         connection.close()
 
     async def _next(self, connection: Connection[S]) -> bytes:
-        """Return the next bytes of a stream, or none at its end. Raises Closed and TimeoutError."""
+        """Return the next bytes of a stream, or b"" at its end. Raises Closed or TimeoutError."""
         try:
             data = await connection.read()
         except (OSError, BadAnswer) as error:
-            # With an error number, it is the kernel that has given up on the server.
+            # A TimeoutError with an errno comes from the kernel, and means a lost connection.
             if isinstance(error, TimeoutError) and error.errno is None:
                 raise
             data = b""
@@ -188,13 +188,13 @@ class Pool(ABC, Generic[S]):
             return kind(Attempt(endpoint, reason, unsent, unreachable=False))
         if connection is None and isinstance(error, OSError):
             return address.failure(endpoint, error)
-        # Without an error number, the server has closed the connection in an orderly way.
+        # An error without an errno means that the server closed the connection cleanly.
         unreachable = isinstance(error, OSError) and bool(error.errno) and not is_tls_error(error)
         return NoAnswer(Attempt(endpoint, reason_of(error, endpoint), unsent, unreachable))
 
 
 async def _event(connection: Connection[S]) -> bytes:
-    """Return the body of a long poll, or nothing if its connection breaks."""
+    """Return the body of a long poll, or b"" if its connection breaks."""
     connection.stream.keep_alive()
     try:
         return await connection.read_all()

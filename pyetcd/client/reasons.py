@@ -1,23 +1,23 @@
-"""Says in one line why a server gave no answer, in the words of etcd's own client."""
+"""One-line explanations of connection failures, worded like those of etcd's own client."""
 
 import sys
 from typing import Final
 
-# Codes of OpenSSL: the certificate is self-signed, or its issuer is unknown.
+# OpenSSL's verification codes for a self-signed certificate or an unknown issuer.
 _UNKNOWN_AUTHORITY: Final = (18, 19, 20, 21)
 
 
 def is_tls_error(error: OSError) -> bool:
     """Return whether an error is an `ssl.SSLError`.
 
-    Without TLS there is none, and a command starts faster if it does not import `ssl`.
+    This avoids importing `ssl`, which slows down commands that don't use TLS.
     """
     ssl = sys.modules.get("ssl")
     return ssl is not None and isinstance(error, ssl.SSLError)
 
 
 def not_connected(error: Exception, address: tuple[str, int] | str, endpoint: str) -> str:
-    """Return why there is no connection to a host and port, or to the path of a unix socket."""
+    """Explain a failure to connect to a host and port, or to a unix socket."""
     if isinstance(address, str):
         place = f"unix {address}"
     else:
@@ -31,7 +31,7 @@ def not_connected(error: Exception, address: tuple[str, int] | str, endpoint: st
 
 
 def untrusted(error: Exception) -> str:
-    """Return why the certificate of the server is refused; "" for another error."""
+    """Explain why the server's certificate was rejected, or return "" for other errors."""
     if getattr(error, "verify_code", 0) in _UNKNOWN_AUTHORITY:
         advice = "specify the CA with --cacert, or in Python with tls_context(ca_file=...)"
         return f"x509: certificate signed by unknown authority; {advice}"
@@ -39,7 +39,7 @@ def untrusted(error: Exception) -> str:
 
 
 def closed(endpoint: str) -> str:
-    """Return why a connection may have ended before the answer."""
+    """Suggest why the server may have closed the connection without responding."""
     if endpoint.startswith("https:"):
         advice = "it has stopped, or requires a client certificate"
     else:
@@ -48,9 +48,9 @@ def closed(endpoint: str) -> str:
 
 
 def refuses_certificate(error: Exception) -> bool:
-    """Return whether a server has refused the certificate of the client, and thus the request.
+    """Return whether the server rejected the client certificate, and with it the request.
 
-    Servers check it after the handshake, so this is the answer to the first request.
+    Servers verify it after the handshake, so the alert arrives in response to the first request.
     """
     text = str(error)
     return "_ALERT_" in text and ("CERTIFICATE" in text or "UNKNOWN_CA" in text)

@@ -1,4 +1,4 @@
-"""A request to any endpoint, and its answer."""
+"""Endpoint-independent HTTP requests and their responses."""
 
 import json
 import re
@@ -15,26 +15,25 @@ HIDDEN: Final = "..."
 
 
 class EndpointRequest(NamedTuple):
-    """An HTTP request to any endpoint."""
+    """An HTTP request that can be sent to any endpoint."""
 
     method: str
     # Path and query, percent-encoded.
     target: str
     body: bytes = b""
     content_type: str = ""
-    # Further headers
     headers: tuple[tuple[str, str], ...] = ()
-    # A long poll: the answer comes with the next event.
+    # A long poll, whose response arrives with the next event.
     waits: bool = False
-    # The answer has lines without an end.
+    # The response is an unbounded stream of lines.
     streams: bool = False
     # The body contains a password, which traces must not show.
     secret: bool = False
     # Executing it twice has the same effect as once.
     idempotent: bool = False
-    # How long an endpoint may take to answer; 0 for the client's own limit.
+    # The timeout per endpoint, or 0 for the client's default.
     timeout_seconds: float = 0
-    # If there are other endpoints, a member without a leader refuses the request at once.
+    # If there are other endpoints to try, ask a leaderless member to reject the request at once.
     prefers_leader: bool = False
 
     @property
@@ -58,13 +57,13 @@ class EndpointRequest(NamedTuple):
 
 
 class Answer(NamedTuple):
-    """The answer of an endpoint."""
+    """An endpoint's response."""
 
     status: int
     body: bytes
-    # The header X-Etcd-Index, or 0 if it is missing.
+    # The X-Etcd-Index header, or 0 if it is missing.
     etcd_index: int = 0
-    # Instead of the body, if the request `streams` and has succeeded. The caller closes it.
+    # Replaces the body for a successful streaming request. The caller must close it.
     lines: Lines | None = None
 
 
@@ -73,21 +72,21 @@ class ProxyRefusal(Refused, NotEtcd):
 
 
 def reason_in(answer: Answer) -> str:
-    """Return the server's reason for an error; "" if it gives none. Raises NotEtcd."""
+    """Return the server's error message, or "" if it gives none. Raises NotEtcd."""
     if reason := plain_reason(answer):
         return reason
     fields = error_object(answer)
-    if "errorCode" in fields:  # of the v2 API
+    if "errorCode" in fields:  # a v2 API error
         return text_of(fields, "cause")
-    # The error of a stream is inside another object.
+    # A stream wraps its error in another object.
     error = fields.get("error")
     return text_of(error if isinstance(error, dict) else fields, "message")
 
 
 def plain_reason(answer: Answer) -> str:
-    """Return the reason of an HTTP server that refused a request before etcd saw it, or "".
+    """Return why an HTTP server rejected a request before it reached etcd, or "".
 
-    For example, the request is too large, or the server has another name.
+    For example, the request may be too large or have the wrong Host header.
     """
     # JSON comes from etcd, HTML from another server, and 404 from both.
     line = re.match(rb"[^\n<{]{1,200}(?=\n|$)", answer.body.lstrip())
@@ -97,7 +96,7 @@ def plain_reason(answer: Answer) -> str:
 
 
 def error_object(answer: Answer) -> dict[str, Any]:
-    """Return etcd's description of an error. Raises NotEtcd, with the status, for another body."""
+    """Parse etcd's JSON error. Raises NotEtcd, with the status, for any other body."""
     try:
         return json_object(answer.body)
     except NotEtcd:
@@ -122,7 +121,7 @@ def json_object(body: bytes) -> dict[str, Any]:
 
 
 def text_of(fields: Mapping[str, Any], name: str) -> str:
-    """Return a string, which is "" if the field is missing."""
+    """Return a string field, or "" if it is missing."""
     value = fields.get(name, "")
     if not isinstance(value, str):
         raise NotEtcd
@@ -130,5 +129,5 @@ def text_of(fields: Mapping[str, Any], name: str) -> str:
 
 
 def listed(texts: str | Iterable[str]) -> list[str]:
-    """Return texts as a list. Without this, the characters of a single text would become items."""
+    """Return strings as a list, without splitting a single string into characters."""
     return [texts] if isinstance(texts, str) else [*texts]

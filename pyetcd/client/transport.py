@@ -1,7 +1,7 @@
-"""What `Endpoints` needs from the connections to the endpoints.
+"""The interface between `Endpoints` and its connections.
 
-`pool.py` implements `Transport`, on the streams of `connections.py` with asyncio and on those of
-`exchange.py` without it.
+`pool.py` implements `Transport`, using the asyncio streams of `connections.py` or the blocking ones
+of `exchange.py`.
 """
 
 from collections.abc import Callable, Mapping
@@ -13,21 +13,21 @@ from pyetcd.client.errors import Attempt
 from pyetcd.client.reasons import is_tls_error, not_connected
 from pyetcd.client.request import Answer, EndpointRequest
 
-# Receives X-Etcd-Index as soon as the header of an answer has arrived.
+# Called with X-Etcd-Index as soon as the response headers arrive.
 OnHeader: TypeAlias = Callable[[int], None]
 
 UNIX: Final = "unix://"
-# A process that hangs has connections, too, because the kernel accepts them. With this header, a
-# member first says that it will read the body (RFC 9110, section 10.1.1).
+# A hung process still appears to accept connections, because the kernel does so for it. This header
+# makes a member confirm that it is ready before we send the body (RFC 9110, section 10.1.1).
 EXPECT: Final = {"Expect": "100-continue"}
 CONTINUE_SECONDS: Final = 2.0
-# HTTP needs a host, also for a server behind a unix socket.
+# HTTP requires a host name, even over a unix socket.
 _URL_OF_SOCKETS: Final = "http://localhost"
 _PORTS: Final = {"http": 80, "https": 443}
 
 
 class NoAnswer(Exception):
-    """One endpoint gave no answer."""
+    """An endpoint did not respond."""
 
     def __init__(self, attempt: Attempt) -> None:
         super().__init__(attempt)
@@ -35,7 +35,7 @@ class NoAnswer(Exception):
 
 
 class NoSignOfLife(NoAnswer):
-    """One endpoint did not ask for the body of a request with `EXPECT`, so it has not begun."""
+    """An endpoint never sent 100 Continue, so it cannot have started the request."""
 
 
 class Transport(Protocol):
@@ -49,10 +49,10 @@ class Transport(Protocol):
         headers: Mapping[str, str],
         on_header: OnHeader | None,
     ) -> tuple[Answer, str]:
-        """Send once to one URL; return the answer and its Location. Raises NoAnswer.
+        """Send one request, and return the response and its Location header. Raises NoAnswer.
 
-        The connection goes through `socket_path`, if there is one. With `EXPECT` in the headers,
-        the body waits until the endpoint asks for it, for at most `CONTINUE_SECONDS`.
+        The connection uses `socket_path`, if there is one. With `EXPECT` in the headers, the body
+        is withheld until the endpoint asks for it, for at most `CONTINUE_SECONDS`.
         """
 
     async def close(self) -> None:
@@ -110,18 +110,18 @@ def split_url(endpoint: str, url: str) -> tuple[Address, str]:
         port = parts.port or _PORTS[parts.scheme]
     except ValueError as error:
         raise NoAnswer(Attempt(endpoint, f"parse {url}: {error}", True, False)) from error
-    # A URL has "%25" before an IPv6 zone.
+    # In a URL, the "%" before an IPv6 zone is escaped as "%25".
     host = unquote(parts.hostname or "")
     address = Address(host, port, parts.scheme == "https", socket_path(endpoint, url))
     return address, f"{parts.path or '/'}{f'?{parts.query}' if parts.query else ''}"
 
 
 def base_url(endpoint: str) -> str:
-    """Return the beginning of all URLs of an endpoint."""
+    """Return the base URL for requests to an endpoint."""
     return _URL_OF_SOCKETS if endpoint.startswith(UNIX) else endpoint
 
 
 def socket_path(endpoint: str, url: str) -> str:
-    """Return the path of the unix socket behind a URL of an endpoint; "" if there is none."""
+    """Return the unix socket path through which an endpoint serves a URL, or ""."""
     is_behind = endpoint.startswith(UNIX) and url.startswith(f"{_URL_OF_SOCKETS}/")
     return endpoint.removeprefix(UNIX) if is_behind else ""

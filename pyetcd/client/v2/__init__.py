@@ -49,7 +49,7 @@ __all__ = [
     "tls_context",
 ]
 
-# Name -> its module, which is imported on first use, because pyetcdctl starts faster without it.
+# Maps each name to its module, which is imported on first use so that pyetcdctl starts faster.
 _MODULES: Final = {
     "tls_context": "pyetcd.client.tls",
     "Election": "pyetcd.client.v2.election",

@@ -4,8 +4,8 @@
         await client.set("/greeting", "hello", ttl_seconds=60)
         print((await client.get("/greeting")).node.value)
 
-If an endpoint does not answer, the client tries the next one. It never retries a write that may
-have been applied, but raises `Unavailable`. Errors of the store are `pyetcd.errors.EtcdError`.
+If an endpoint does not respond, the client tries the next one. It never retries a write that may
+have been applied, and raises `Unavailable` instead. Store errors are `pyetcd.errors.EtcdError`.
 """
 
 from collections.abc import Iterable
@@ -102,7 +102,7 @@ class Client:
         """
         members = await self.members.list()
         urls = (url for member in members for url in member.client_urls)
-        # A unix socket can belong to another machine.
+        # Skip unix sockets, which may be on another machine.
         self._endpoints.replace(url for url in urls if url.startswith("http"))
 
     async def healthy(self, url: str) -> bool:

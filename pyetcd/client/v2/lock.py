@@ -1,11 +1,11 @@
 """A distributed lock for programs that use the same cluster.
 
-Each program creates a key with a TTL in the directory of the lock, and refreshes it. The oldest key
-holds the lock. Every other program watches the key before its own. The key of a crashed program
-expires.
+Each program creates a key with a TTL in the lock's directory and keeps refreshing it. The oldest
+key holds the lock, and every other program watches the key just before its own. If a program
+crashes, its key expires.
 
-A paused process can lose the lock without noticing. Watch `lost`, and pass `token` to the protected
-resource, so that it can refuse smaller tokens.
+A paused process can lose the lock without noticing. Monitor `lost`, and pass `token` to the
+protected resource as a fencing token, so that it can reject older ones.
 """
 
 import asyncio
@@ -54,7 +54,7 @@ class Lock:
         self._client = client
         self._value = value
         self._ttl_seconds = ttl_seconds
-        # A unique name shows whether the key was created, if the answer was lost.
+        # The unique name lets us check whether the key was created if the response is lost.
         self._key = f"{self.directory}/{uuid.uuid4().hex}"
         self._keeper: asyncio.Task[None] | None = None
         self._first = False
@@ -95,7 +95,7 @@ class Lock:
         try:
             await self._client.delete(self._key)
         except KeyNotFound:
-            pass  # the lock was lost before
+            pass  # The lock was already lost.
 
     async def _create(self) -> int:
         """Create the key and return its index."""
@@ -132,7 +132,7 @@ class Lock:
                 for node in listing.node.nodes
                 if node.created_index <= self.token
             }
-            # A key that was created again has lost its place.
+            # A key that was deleted and recreated has lost its place in the queue.
             if older.pop(self.token, "") != self._key or self.lost.is_set():
                 raise LockLost(f"{self._key} was removed")
             if not older:
@@ -141,9 +141,9 @@ class Lock:
             await _first_of(gone, self.lost.wait())
 
     async def _keep(self, asked: float) -> None:
-        """Refresh the key until it is gone, or may have expired.
+        """Refresh the key until it is deleted or may have expired.
 
-        `asked` is the time of the event loop before the key was created.
+        `asked` is the event-loop time just before the key was created.
         """
         loop = asyncio.get_running_loop()
         interval = self._ttl_seconds / REFRESHES_PER_TTL
@@ -155,7 +155,7 @@ class Lock:
                 async with asyncio.timeout(min(interval, ends_at - asked)):
                     event = await self._client.refresh(self._key, self._ttl_seconds)
                 if event.node.created_index != self.token:
-                    break  # somebody deleted the key, and created it again
+                    break  # The key was deleted and recreated.
                 ends_at = asked + self._ttl_seconds
             except KeyNotFound:
                 break
@@ -167,7 +167,7 @@ class Lock:
         try:
             await self.release()
         except (ClientError, EtcdError):
-            pass  # the key expires
+            pass  # The key will expire anyway.
 
     async def _stop_keeper(self) -> None:
         if self._keeper is not None:
@@ -177,7 +177,7 @@ class Lock:
 
 
 async def _first_of(*calls: Coroutine[Any, Any, object]) -> None:
-    """Wait until one of several calls has ended, and cancel the others."""
+    """Wait for the first of several calls to finish, and cancel the others."""
     tasks = [asyncio.create_task(call) for call in calls]
     try:
         done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)

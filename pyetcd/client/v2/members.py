@@ -48,7 +48,7 @@ class Members:
 
 
 def member_refusal(answer: Answer) -> Refused:
-    """Return the error; like etcd's own client, it shows the server's text for 404 and 409 only."""
+    """Build the error. As in etcd's client, only 404 and 409 show the server's message."""
     message = ""
     if answer.status in (404, 409):
         text = json_object(answer.body).get("message")

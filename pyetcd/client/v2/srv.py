@@ -1,4 +1,4 @@
-"""Finds the endpoints of a cluster by the DNS SRV records `_etcd-client(-ssl)._tcp`.
+"""Discovers a cluster's endpoints from the DNS SRV records `_etcd-client(-ssl)._tcp`.
 
 dnspython is imported on first use, because pyetcdctl starts faster without it.
 """

@@ -1,7 +1,7 @@
-"""`Watcher` returns all events of a key, also when the client has to change to another member.
+"""`Watcher` delivers all events for a key, even across failovers to another member.
 
-It sends a long poll for each event. It does not use streams (`stream=true`), because a stream whose
-first event comes from the history ends after that event.
+It sends one long poll per event. It does not use streams (`stream=true`), because a stream whose
+first event comes from the history is closed after that event.
 """
 
 from typing import Self
@@ -17,7 +17,7 @@ class Watcher:
         async for event in Watcher(client, "/jobs", recursive=True):
             ...
 
-    It returns every event exactly once.
+    Every event is delivered exactly once.
     """
 
     def __init__(
@@ -37,9 +37,9 @@ class Watcher:
     async def __anext__(self) -> Event:
         """Wait for the next event.
 
-        Raises EventIndexCleared if the server no longer has that event, because it keeps the last
-        1000, or because the cluster was restored from a backup. In this case, read the key again,
-        and start a new watcher after the index of that answer.
+        Raises EventIndexCleared if the server no longer has that event, either because it only
+        keeps the last 1000 or because the cluster was restored from a backup. In that case, read
+        the key again and start a new watcher after the index of that response.
         """
         while True:
             try:
@@ -61,10 +61,10 @@ class Watcher:
         return await anext(self)
 
     def _note_index(self, etcd_index: int) -> None:
-        """Remember where to continue if the first wait ends without an event.
+        """Remember where to resume if the first wait returns without an event.
 
-        Later waits have an index already. Their header may be ahead of an event that is still to
-        come from the history, so it must not replace that index.
+        Later waits already have an index. Their response header may be ahead of an event that is
+        still pending in the history, so it must not replace that index.
         """
         if etcd_index:
             if etcd_index < self._reached:
@@ -74,9 +74,9 @@ class Watcher:
             self._wait_index = etcd_index + 1
 
     async def _check_history(self) -> int:
-        """Raise EventIndexCleared if the cluster has lost what this watch has seen.
+        """Raise EventIndexCleared if the cluster has lost events that this watch has seen.
 
-        A single member can be late. Return 0, so that the next wait accepts it.
+        Otherwise the member is merely lagging, so return 0 to make the next wait accept it.
         """
         try:
             index = (await self._client.get(self._key, quorum=True)).etcd_index
@@ -88,4 +88,4 @@ class Watcher:
 
 
 class _Behind(Exception):
-    """A member has a lower index than the store had before."""
+    """A member reported a lower index than the watch has already seen."""

@@ -1,6 +1,6 @@
-"""Builds the requests of the v2 API and parses its answers, without I/O.
+"""Builds v2 API requests and parses their responses, without I/O.
 
-An answer that etcd would not send raises NotEtcd. Keys and values are `str`; bytes that are not
+A response that etcd would not send raises NotEtcd. Keys and values are `str`; bytes that are not
 UTF-8 become surrogates (surrogateescape).
 """
 
@@ -40,7 +40,7 @@ class Node:
     nodes: tuple["Node", ...] = ()
     created_index: int = 0
     modified_index: int = 0
-    # As RFC 3339, or "" if the key does not expire.
+    # An RFC 3339 timestamp, or "" if the key does not expire.
     expiration: str = ""
     # Seconds left, or 0 if the key does not expire.
     ttl: int = 0
@@ -53,7 +53,7 @@ class Event:
     action: str
     node: Node
     prev_node: Node | None = None
-    # The index of the store at the time of the answer.
+    # The store's index at the time of the response.
     etcd_index: int = 0
 
 
@@ -89,9 +89,9 @@ class User:
 def key_request(
     method: str, key: str, *, query: Fields = (), form: Fields | None = None, waits: bool = False
 ) -> EndpointRequest:
-    """Return a request on a key; the query is sorted, as etcd's own client sends it.
+    """Build a request for a key, with the query sorted as etcd's own client does.
 
-    Raises TypeError for a value that is no `str`, such as None.
+    Raises TypeError for a value that is not a `str`, such as None.
     """
     target = "/v2/keys" + quote_path(clean_key(key))
     if query:
@@ -120,8 +120,7 @@ def json_request(
 def clean_key(key: str) -> str:
     """Return the canonical form of a key: `a//b/../c` becomes `/a/c`.
 
-    This saves the redirect to that form, and `..` cannot leave the key space. A slash at the end
-    stays.
+    This avoids a redirect, and keeps `..` from escaping the keyspace. A trailing slash is kept.
     """
     path = posixpath.normpath("/" + key.lstrip("/"))
     return path + "/" if key.endswith("/") and path != "/" else path
@@ -133,7 +132,7 @@ def quote_path(path: str) -> str:
 
 
 def event_from(answer: Answer) -> Event:
-    """Parse the answer to a request on a key; raises EtcdError or Refused for an error."""
+    """Parse the response to a key request. Raises EtcdError or Refused for an error."""
     if answer.status not in (200, 201):
         raise refusal(answer)
     fields = json_object(answer.body)
@@ -166,7 +165,7 @@ def node_from(fields: Any) -> Node:
 
 
 def refusal(answer: Answer) -> EtcdError | Refused:
-    """Parse the error in an answer."""
+    """Parse an error response."""
     if reason := plain_reason(answer):
         return Refused(answer.status, reason)
     fields = error_object(answer)
@@ -208,7 +207,7 @@ def user_from(fields: Any) -> User:
 
 
 def list_of(fields: Mapping[str, Any], name: str) -> list[Any]:
-    """Return a list, which is empty if the field is null or missing."""
+    """Return a list field, or an empty list if it is null or missing."""
     value = fields.get(name) or []
     if not isinstance(value, list):
         raise NotEtcd
@@ -223,7 +222,7 @@ def texts_of(fields: Mapping[str, Any], name: str) -> tuple[str, ...]:
 
 
 def number_of(fields: Mapping[str, Any], name: str) -> int:
-    """Return a number, which is 0 if the field is missing."""
+    """Return an integer field, or 0 if it is missing."""
     value = fields.get(name, 0)
     if not isinstance(value, int):
         raise NotEtcd

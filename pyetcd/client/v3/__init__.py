@@ -63,7 +63,7 @@ __all__ = [
     "Compacted",
 ]
 
-# Name -> its module, which is imported on first use, because pyetcdctl starts faster without it.
+# Maps each name to its module, which is imported on first use so that pyetcdctl starts faster.
 _MODULES: Final = {
     **dict.fromkeys(("Alarm", "Member", "Permission", "Status"), "admin"),
     "Client": "blocking",

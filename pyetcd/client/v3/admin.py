@@ -238,7 +238,7 @@ class Admin:
         answer = await self._gateway.call("auth/role/get", {"role": name}, idempotent=True)
         return tuple(
             Permission(
-                # The gateway omits the first value.
+                # The gateway omits an enum's default value.
                 _ACCESS[text_of(fields, "permType") or "READ"],
                 bytes_of(fields, "key").decode(errors="surrogateescape"),
                 bytes_of(fields, "range_end").decode(errors="surrogateescape"),
@@ -254,7 +254,7 @@ class Admin:
         `access` is "read", "write" or "readwrite".
         """
         kind = access.upper()
-        if kind not in _ACCESS:  # The server would take it for READ.
+        if kind not in _ACCESS:  # The server would treat it as READ.
             raise ValueError(f"unknown access {access!r}; use {', '.join(_ACCESS.values())}")
         permission = {"permType": kind, **_key_range(key, prefix)}
         await self._gateway.call("auth/role/grant", {"name": name, "perm": permission})

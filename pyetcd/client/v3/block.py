@@ -1,7 +1,7 @@
-"""What `with` and `async with` enter, such as a lock or a watch.
+"""The context managers that the clients return for locks, watches and the like.
 
-Other clients return the lock or an iterator itself, so programs forget the block. Without these
-classes, a forgotten block would lock nothing, and say nothing.
+Other client libraries return the lock or iterator directly, so it is easy to forget the `with`.
+These classes report that mistake, which would otherwise silently lock nothing.
 """
 
 import warnings
@@ -18,15 +18,15 @@ T = TypeVar("T")
 
 
 class _Explained:
-    """Explains the block to programs that do without it."""
+    """Explains the correct usage when a context manager is used without `with`."""
 
     usage = "use a block: `with client.lock(…) as lock:` or `with client.watch(…) as events:`"
     is_used = False
-    # From `contextmanager` or `asynccontextmanager`, so it is also a decorator
+    # Created by `contextmanager` or `asynccontextmanager`, so it also works as a decorator
     _manager: object
 
     def __call__(self, function: F) -> F:
-        """Return a function that enters a new block at each call, as a decorator does."""
+        """Decorate a function so that each call runs inside a fresh context."""
         self.is_used = True
         return cast("Callable[[F], F]", self._manager)(function)
 
@@ -46,13 +46,13 @@ class _Explained:
 
 
 class Block(_Explained, AbstractContextManager[T]):
-    """A block of `Client`."""
+    """A context manager returned by `Client`."""
 
     def __init__(self, manager: AbstractContextManager[T]) -> None:
         self._manager: AbstractContextManager[T] = manager
 
     def __call__(self, function: F) -> F:
-        """See `_Explained`. Raises TypeError for a function whose call does not run its body."""
+        """Decorate a function. Raises TypeError for coroutine and generator functions."""
         self.is_used = True
         kinds = (iscoroutinefunction, isgeneratorfunction, isasyncgenfunction)
         if any(is_kind(function) for is_kind in kinds):
@@ -77,7 +77,7 @@ class Block(_Explained, AbstractContextManager[T]):
 
 
 class AsyncBlock(_Explained, AbstractAsyncContextManager[T]):
-    """A block of `AsyncClient`."""
+    """A context manager returned by `AsyncClient`."""
 
     usage = _Explained.usage.replace("with", "async with")
 
@@ -86,7 +86,7 @@ class AsyncBlock(_Explained, AbstractAsyncContextManager[T]):
         self._manager: AbstractAsyncContextManager[T] = create()
 
     def again(self) -> "AsyncBlock[T]":
-        """Return a block with the same arguments, because each one can be entered once."""
+        """Return a fresh context manager with the same arguments, since each is single-use."""
         self.is_used = True
         return AsyncBlock(self._create)
 
@@ -106,7 +106,7 @@ class AsyncBlock(_Explained, AbstractAsyncContextManager[T]):
 def async_block(
     function: Callable[P, AsyncIterator[T]],
 ) -> Callable[P, AbstractAsyncContextManager[T]]:
-    """Do the same as `asynccontextmanager`, with an `AsyncBlock`."""
+    """Like `asynccontextmanager`, but the decorated function returns an `AsyncBlock`."""
     create = asynccontextmanager(function)
 
     @wraps(function)

@@ -403,5 +403,5 @@ class Client(BlockingAdmin):
 
 
 def _in_thread(callback: OnChange) -> OnChange:
-    """Return a callback that does not block the event loop, so that it can use the client."""
+    """Wrap a callback to run in a thread, so that it can call the blocking client."""
     return lambda event: asyncio.to_thread(callback, event)

@@ -77,7 +77,7 @@ class BlockingAdmin(LoopThread):
 
     def status(self, endpoint: str = "") -> Status:
         """Return the status of the member at `endpoint`, or of any member that responds."""
-        # In the event loop, because resolving the name could take longer than the timeout.
+        # Use the event loop, because a blocking DNS lookup could exceed the timeout.
         return self._run(self._client.status(endpoint))
 
     def compact(self, revision: int) -> None:

@@ -90,7 +90,7 @@ class AsyncClient(LeaseCalls, Past, Admin):
                 " if a client certificate says who the user is"
             )
         super().__init__(GatewayClient(self._endpoints))
-        # Of the mappings that are not closed
+        # The tasks that update open mappings
         self._tasks: set[asyncio.Task[None]] = set()
         # For a namespace, the client that it came from
         self._owner: Self | None = None

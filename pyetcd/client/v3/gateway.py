@@ -1,6 +1,6 @@
-"""Calls the methods of the v3 API as JSON, which etcd serves on its client port since 3.4.
+"""Calls the v3 API through the JSON gateway, which etcd serves on its client port since 3.4.
 
-Not by gRPC, because that needs an HTTP/2 library, and because proxies often support only HTTP/1.1.
+gRPC is avoided because it needs an HTTP/2 library, and many proxies support only HTTP/1.1.
 """
 
 import json
@@ -21,21 +21,21 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-# The pause before a request that no member answered is repeated
+# The delay before retrying a request that no member responded to
 RETRY_SECONDS: Final = 0.1
-# A member must give a sign of life this often while a stream is silent, and has as long to do so.
+# The interval and timeout of the liveness probes sent to a member while its stream is idle
 CHECK_SECONDS: Final = 5.0
-# Refusals of a request whose token is missing, has expired, or is older than a change of the users
+# The errors for a token that is missing, expired or older than a change to the users
 USER_NAME_EMPTY: Final = "etcdserver: user name is empty"
 _LOGIN_NEEDED: Final = (
     "etcdserver: invalid auth token",
     USER_NAME_EMPTY,
     "etcdserver: revision of auth store is old",
 )
-# Without a token, the name in the certificate of the client decides.
+# Without a token, the client certificate determines the user, who may lack permission.
 _PERMISSION_DENIED: Final = "etcdserver: permission denied"
 _AUTH_NOT_ENABLED: Final = "etcdserver: authentication is not enabled"
-# A member without a leader ends the stream, so that the client continues at another one.
+# Makes a leaderless member close the stream, so that the client fails over.
 _NEEDS_LEADER: Final = tuple(NEEDS_LEADER.items())
 
 
@@ -44,9 +44,9 @@ class GatewayClient:
 
     def __init__(self, endpoints: Endpoints) -> None:
         self._endpoints = endpoints
-        # Of each endpoint with a stream: when it was checked, and whether it answered
+        # For each endpoint with a stream: when it was last probed, and whether it responded
         self._checks: dict[str, tuple[float, bool]] = {}
-        # Whether the cluster was asked for a token
+        # Whether a token has been requested yet
         self._has_asked = False
 
     @cached_property
@@ -66,9 +66,9 @@ class GatewayClient:
         timeout_seconds: float = 0,
         endpoint: str = "",
     ) -> "Json":
-        """Return the answer of a method, such as "kv/range", from one endpoint or from any.
+        """Call a method such as "kv/range" on `endpoint`, or else on any endpoint.
 
-        A request that is not `idempotent` is never executed twice. Raises Refused, Unavailable and
+        A request that is not `idempotent` is never executed twice. Raises Refused, Unavailable or
         NotEtcd.
         """
         request = _request(
@@ -78,7 +78,7 @@ class GatewayClient:
             timeout_seconds=timeout_seconds,
             prefers_leader=True,
         )
-        # Everybody can read the status, also without a majority, which a token needs.
+        # Reading the status needs no login, so it works without the quorum that a token requires.
         if (
             self.has_user
             and self._endpoints.has_tls
@@ -109,26 +109,26 @@ class GatewayClient:
 
     @property
     def has_user(self) -> bool:
-        """Whether the client needs a token. Otherwise, its certificate decides who the user is."""
+        """Whether the client needs a token, rather than being identified by its certificate."""
         credentials = self._endpoints.credentials
         return credentials is not None and (
             bool(credentials.password) or not self._endpoints.has_tls
         )
 
     async def read(self, path: str, fields: "Json") -> "Json":
-        """Return the answer to a read, however long no member answers. Raises Refused."""
+        """Perform a read, retrying indefinitely until a member responds. Raises Refused."""
         return await until_answered(lambda: self.call(path, fields, idempotent=True))
 
     async def open(
         self, path: str, fields: "Json", *, needs_leader: bool = True, timeout_seconds: float = 0
     ) -> Lines:
-        """Begin a stream of answers. Raises Refused and Unavailable.
+        """Open a response stream. Raises Refused or Unavailable.
 
-        With `needs_leader`, a member without a leader refuses it, and the next one is asked.
-        `timeout_seconds` replaces the timeout of the client for the beginning.
+        With `needs_leader`, a member without a leader rejects it and the next one is tried.
+        `timeout_seconds` overrides the client's timeout for opening the stream.
         """
         if self.has_user:
-            # etcd reports an old token of a stream as a lack of permission.
+            # Refresh the token, because on a stream etcd reports a stale one as permission denied.
             await self._log_in(self._endpoints.authorization)
         headers = _NEEDS_LEADER if needs_leader else ()
         request = _request(
@@ -144,7 +144,7 @@ class GatewayClient:
         return lines
 
     async def answers(self, endpoint: str) -> bool:
-        """Whether a server still answers. All streams of a client share one request."""
+        """Return whether a server still responds. A client's streams all share one probe."""
         async with self._check:
             checked_at, is_alive = self._checks.get(endpoint, (0.0, False))
             if not checked_at or time.monotonic() - checked_at > CHECK_SECONDS / 2:
@@ -159,7 +159,7 @@ class GatewayClient:
             return is_alive
 
     async def _log_in(self, old_token: str) -> None:
-        """Get a token, unless another request has done so since it used this one."""
+        """Get a new token, unless another request has already replaced `old_token`."""
         async with self._login:
             credentials = self._endpoints.credentials
             if credentials is None or self._endpoints.authorization != old_token:
@@ -182,7 +182,7 @@ def _new_lock() -> "asyncio.Lock":
 
 
 async def until_answered(attempt: Callable[[], Awaitable[T]]) -> T:
-    """Repeat an attempt until it raises no Unavailable, and return its result."""
+    """Retry an attempt for as long as it raises Unavailable, and return its result."""
     import asyncio
     import logging
 
@@ -199,13 +199,13 @@ async def until_answered(attempt: Callable[[], Awaitable[T]]) -> T:
 
 
 def _request(path: str, fields: "Json", **options: Any) -> EndpointRequest:
-    # Some methods of pyetcd are no part of etcd's API.
+    # An absolute path names a pyetcd method that is not part of etcd's API.
     path = path if path.startswith("/") else f"/v3/{path}"
     return EndpointRequest("POST", path, json.dumps(fields).encode(), JSON, **options)
 
 
 def _accepted(answer: Answer) -> Answer:
-    """Return the answer, unless it is an error. Raises Refused."""
+    """Return a successful response. Raises Refused for an error."""
     if answer.status != 200:
         raise Refused(answer.status, reason_in(answer))
     return answer

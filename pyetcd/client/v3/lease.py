@@ -1,4 +1,4 @@
-"""A lease that renews itself. Its keys are deleted with it, also if this program crashes."""
+"""A lease that is renewed automatically. Its keys are deleted with it, even after a crash."""
 
 import asyncio
 import logging
@@ -17,7 +17,7 @@ from pyetcd.system import real_time as time
 log = logging.getLogger(__name__)
 
 DEFAULT_TTL_SECONDS: Final = 10
-# The pause before a lost registration is repeated
+# The delay before a lost registration is retried
 _RETRY_SECONDS: Final = 1.0
 # A renewal may fail at two endpoints without losing the lease.
 RENEWALS_PER_TTL: Final = 4
@@ -45,17 +45,17 @@ class Lease:
     """
 
     def __init__(self, gateway: GatewayClient, ttl_seconds: int) -> None:
-        # The client chooses the ID, so that it can repeat the request. It must not use `random`,
+        # The client chooses the ID so that the grant can be retried. It must not use `random`,
         # because programs with the same seed would share their leases and locks.
         self.id = secrets.randbits(62) + 1
         # `grant` can change it, because the server raises a short TTL to its minimum.
         self.ttl_seconds = int(counted("ttl_seconds", ttl_seconds))
-        # Without it, the lease is of no use: each renewal checks that the key of a lock exists.
+        # Checked at each renewal. If it fails, as when a lock's key is gone, the lease is lost.
         self.condition: Compare | None = None
-        # Whether the keys may stay until the TTL has passed, because `revoke` has failed
+        # True if `revoke` failed, so that the keys may linger until the TTL expires
         self.is_left = False
         self._gateway = gateway
-        # By the monotonic clock
+        # The expiry time on the monotonic clock
         self._ends_at = 0.0
 
     def __repr__(self) -> str:
@@ -73,7 +73,7 @@ class Lease:
         try:
             answer = await self._gateway.call("lease/grant", fields, idempotent=True)
         except Refused as error:
-            # An earlier attempt has created it, although its answer was lost.
+            # An earlier attempt created the lease, but its response was lost.
             if error.message != _EXISTS:
                 raise
         else:
@@ -96,10 +96,10 @@ class Lease:
         """Return the seconds that are left, or 0 if the lease or the key it guards is gone."""
         limit = self.ttl_seconds / RENEWALS_PER_TTL
         if self.condition is not None:
-            with suppress(Refused):  # The user may write the key, but not read it.
+            with suppress(Refused):  # The user may have write-only access to the key.
                 txn = Txn([self.condition], [])
                 result = await execute(self._gateway, txn, timeout_seconds=limit)
-                # The key can have been released meanwhile.
+                # The lock may have been released in the meantime.
                 if not result.succeeded and self.condition is not None:
                     return 0
         return await keep_alive(self._gateway, self.id, limit)
@@ -121,7 +121,8 @@ class Lease:
                         return False
                     raise
                 except Unavailable:
-                    # The first attempt may have revoked the lease, so "not found" is no loss here.
+                    # The first attempt may have succeeded, so "not found" doesn't mean a lost
+                    # lease.
                     await self._gateway.call("lease/revoke", fields, idempotent=True)
         except (ClientError, TimeoutError) as error:
             self.is_left = seconds_left > 0 and str(error) != NOT_FOUND
@@ -144,9 +145,9 @@ async def keep_alive(gateway: GatewayClient, lease_id: int, timeout_seconds: flo
 
 @async_block
 async def hold(gateway: GatewayClient, ttl_seconds: int) -> AsyncIterator[Lease]:
-    """Hold a new lease during a block.
+    """Grant a lease and keep it alive for the duration of an `async with` block.
 
-    If the lease is lost, the block is cancelled, and LeaseLost is raised after it.
+    If the lease is lost, the block is cancelled and LeaseLost is raised.
     """
     lease = Lease(gateway, ttl_seconds)
     await lease.grant()
@@ -158,7 +159,7 @@ async def hold(gateway: GatewayClient, ttl_seconds: int) -> AsyncIterator[Lease]
         yield lease
     except BaseException as error:
         is_canceled = isinstance(error, asyncio.CancelledError)
-        # As in `asyncio.timeout`: somebody else can have cancelled the block, too.
+        # As in `asyncio.timeout`, check whether something else cancelled the task too.
         if renewal.done() and user.uncancel() <= cancellations and is_canceled:
             raise LeaseLost(lease.id) from None
         raise
@@ -170,7 +171,7 @@ async def hold(gateway: GatewayClient, ttl_seconds: int) -> AsyncIterator[Lease]
 
 
 async def _renew(lease: Lease, user: asyncio.Task[Any]) -> None:
-    """Renew a lease, and cancel its user when it is lost."""
+    """Keep a lease alive, and cancel the task that uses it when it is lost."""
     await lease.renew()
     user.cancel()
 
@@ -182,9 +183,9 @@ async def stay_registered(
     ttl_seconds: int,
     registered: asyncio.Future[None],
 ) -> None:
-    """Keep a key with a lease until cancelled, also if somebody deletes the key.
+    """Keep a leased key set until cancelled, recreating it if it is deleted.
 
-    `registered` receives the result of the first attempt. This function ends if that has failed.
+    `registered` receives the result of the first attempt. If that fails, this function returns.
     """
     while True:
         try:
@@ -195,7 +196,7 @@ async def stay_registered(
                     registered.set_result(None)
                 await asyncio.Event().wait()
         except Exception as error:
-            # Any error, such as a value of the wrong type, because `register` waits for the result.
+            # Pass on any error, even a TypeError, because `register` is waiting for the result.
             if not registered.done():
                 registered.set_exception(error)
                 return

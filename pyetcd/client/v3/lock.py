@@ -1,10 +1,10 @@
-"""Locks and elections, with the same keys as etcd's Go package `concurrency`.
+"""Locks and elections, using the same keys as etcd's Go package `concurrency`.
 
-Each candidate has the key NAME/LEASE. The oldest key owns the lock, or leads. Every other candidate
-waits until the next older key is deleted. As in Go, the lock `a` also waits for the keys of `a/b`.
+Each candidate creates the key NAME/LEASE. The oldest key holds the lock or the leadership, and
+every other candidate waits for the next older key to be deleted. As in Go, the lock `a` also waits
+for the keys of `a/b`.
 
-Somebody can delete the key of a candidate, or create it again. Then it has lost its place, also if
-it owned the lock already.
+A candidate whose key is deleted or recreated loses its place, even if it already held the lock.
 """
 
 import asyncio
@@ -59,7 +59,7 @@ def check_name(name: object) -> None:
 
 
 def oldest_candidate(name: str) -> Get:
-    """Return the read of the key that owns a lock or leads an election."""
+    """Return the `Get` that finds the holder of a lock or the leader of an election."""
     return Get(f"{name}/", prefix=True, limit=1, sort_by="create_revision")
 
 
@@ -71,12 +71,12 @@ async def acquire(
     *,
     can_wait: bool = True,
 ) -> Lock:
-    """Wait for a lock. Raises LeaseLost if the key of this program is deleted meanwhile.
+    """Wait for a lock. Raises LeaseLost if this program's key is deleted in the meantime.
 
-    Unless it `can_wait`, it raises TimeoutError if another program owns the lock.
+    If `can_wait` is false, raises TimeoutError when another program holds the lock.
 
-    The lock ends with the lease, also if this call is cancelled. Without a value, the key has the
-    name of this machine and the ID of this process.
+    The key is deleted along with the lease, even if this call is cancelled. Its value defaults to
+    this process's host name and PID.
     """
     if value is None:
         value = f"{socket.gethostname()}:{os.getpid()}"
@@ -84,11 +84,11 @@ async def acquire(
     is_missing = Compare(key, "create_revision", "==", 0)
     txn = Txn([is_missing], [Put(key, value, lease)], [Get(key)])
     result = await execute(gateway, txn, idempotent=True)
-    # The key exists already if the answer to an earlier attempt was lost.
+    # The key already exists if the response to an earlier attempt was lost.
     existing = next(iter(result.found), None)
     lock = Lock(key, result.revision if existing is None else existing.create_revision, lease)
     lease.condition = lock.condition
-    # Both in one revision, because a candidate without a key has no place among the others.
+    # Check our key and its predecessor atomically, because a deleted key has no queue position.
     older = replace(oldest_candidate(name), descending=True, max_create_revision=lock.token - 1)
     while True:
         result = await until_answered(lambda: execute(gateway, Txn([lock.condition], [older])))
@@ -104,7 +104,7 @@ async def acquire(
 
 @asynccontextmanager
 async def owned(gateway: GatewayClient, lock: Lock) -> AsyncIterator[Lock]:
-    """Release a lock after a block. Raises LeaseLost if this program did not own it any more."""
+    """Release a lock when the block exits. Raises LeaseLost if it was no longer held."""
     was_owner = False
     try:
         yield lock
@@ -115,9 +115,9 @@ async def owned(gateway: GatewayClient, lock: Lock) -> AsyncIterator[Lock]:
 
 
 async def release(gateway: GatewayClient, lock: Lock) -> bool:
-    """Delete the key of a lock. Return False if this program did not own the lock any more.
+    """Delete a lock's key. Return False if this program no longer held the lock.
 
-    The end of the lease is not enough, because a later `put` can have taken the key from the lease.
+    Revoking the lease is not enough, because a later `put` may have detached the key from it.
     """
     if not lock.is_held:
         return False
@@ -127,11 +127,11 @@ async def release(gateway: GatewayClient, lock: Lock) -> bool:
     try:
         return (await execute(gateway, txn, timeout_seconds=seconds)).succeeded
     except ClientError:
-        return True  # The end of the lease deletes the key.
+        return True  # The key will be deleted along with the lease.
 
 
 class Leaders(AsyncIterator[KeyValue | None]):
-    """The leader of an election, and then each change; short terms can be missing."""
+    """Yields an election's leader and then each change. Short terms may be skipped."""
 
     def __init__(self, candidates: Mirror, wait_seconds: float | None) -> None:
         """`wait_seconds` limits the wait for a change."""

@@ -34,12 +34,12 @@ P = ParamSpec("P")
 T = TypeVar("T")
 U = TypeVar("U")
 
-# The lookup of another name could take longer than the timeout of a call.
+# Endpoints that need no DNS lookup, which could block for longer than a call's timeout
 _WITHOUT_LOOKUP: Final = re.compile(r"unix:|http://(localhost|[\d.]+|\[[^]%]*\])(:|/|$)")
 
-# How long garbage collection and the end of the program wait for a client to close
+# How long garbage collection and interpreter exit wait for a client to close
 _CLOSE_SECONDS: Final = 1.0
-# No iterator returns this.
+# A sentinel that no iterator returns
 _NEVER: Final = object()
 
 
@@ -89,7 +89,7 @@ class LoopThread:
             raise RuntimeError(FORKED)
 
     def _start(self, call: Coroutine[Any, Any, T]) -> Future[T]:
-        """Begin a call. Raises RuntimeError if the client is closed."""
+        """Start a call on the event loop. Raises RuntimeError if the client is closed."""
         try:
             self._check_open()
             future = asyncio.run_coroutine_threadsafe(call, self._loop)
@@ -97,7 +97,7 @@ class LoopThread:
             call.close()
             raise
         if not self._finalizer.alive:
-            # Another thread closes the client, and the event loop may end before the call begins.
+            # Another thread is closing the client, so the loop may stop before the call starts.
             self._thread.join()
             if future.cancel():
                 call.close()
@@ -110,9 +110,9 @@ class LoopThread:
         *args: P.args,
         **options: P.kwargs,
     ) -> T:
-        """Return the result of one request, if possible without the event loop.
+        """Make one request and return its result, bypassing the event loop if possible.
 
-        To wake up another thread, and to be woken up, takes as long as the request itself.
+        A round trip to the loop's thread takes as long as the request itself.
         """
         if self._direct is None:
             return self._run(method(self._client, *args, **options))
@@ -146,7 +146,7 @@ class LoopThread:
             future.cancel()
 
     def _enter(self, manager: AbstractAsyncContextManager[T]) -> AbstractContextManager[T]:
-        """Enter and leave an asynchronous context manager in one task, as it requires."""
+        """Wrap an async context manager, which must be entered and exited in the same task."""
         return self._enter_as(lambda value: value, manager)
 
     @contextmanager
@@ -155,14 +155,14 @@ class LoopThread:
         left = asyncio.Event()
 
         async def hold() -> None:
-            # A decorated function enters a new one at each call.
+            # A decorated function needs a fresh context manager for each call.
             block = manager.again() if isinstance(manager, AsyncBlock) else manager
             async with block as value:
                 entered.set_result(value)
                 await left.wait()
 
         held = self._start(hold())
-        # Has no effect if the block has begun.
+        # This has no effect once the context has been entered.
         held.add_done_callback(lambda _: entered.cancel())
         try:
             value = entered.result()
@@ -176,14 +176,14 @@ class LoopThread:
         try:
             yield value
         finally:
-            # A forked process has no thread that could end `hold`.
+            # After a fork, the loop's thread no longer exists to finish `hold`.
             if os.getpid() == self._process:
-                with suppress(RuntimeError):  # The block has closed the client and ended `hold`.
+                with suppress(RuntimeError):  # The block closed the client, which cancelled `hold`.
                     self._loop.call_soon_threadsafe(left.set)
                 wait([held])
         if os.getpid() != self._process:
             raise RuntimeError(FORKED)
-        # Only now, because LeaseLost must not replace an error of the block.
+        # Check the result last, so that LeaseLost never masks an exception from the block.
         try:
             held.result()
         except CancelledError:
@@ -192,7 +192,7 @@ class LoopThread:
     def _iterate(
         self, manager: AbstractAsyncContextManager[AsyncIterator[T]]
     ) -> AbstractContextManager[Iterator[T]]:
-        """Enter and leave the context manager of an iterator, which never ends."""
+        """Wrap the async context manager of an endless iterator."""
 
         def convert(items: AsyncIterator[T]) -> Iterator[T]:
             arrived: deque[T] = deque()
@@ -207,7 +207,7 @@ class LoopThread:
     def _watch(
         self, manager: AbstractAsyncContextManager[AsyncWatch]
     ) -> AbstractContextManager[Watch]:
-        """Enter and leave the context manager of a watch."""
+        """Wrap the async context manager of a watch."""
 
         def convert(stream: AsyncWatch) -> Watch:
             assert isinstance(stream, EventStream), "not a watch"
@@ -227,7 +227,7 @@ class LoopThread:
     def _enter_as(
         self, convert: Callable[[T], U], manager: AbstractAsyncContextManager[T]
     ) -> AbstractContextManager[U]:
-        """Do the same as `_enter`, and convert the value that the `with` statement provides."""
+        """Like `_enter`, but convert the value that the `with` statement provides."""
 
         @contextmanager
         def hold() -> Iterator[U]:
@@ -239,20 +239,20 @@ class LoopThread:
         return Block(hold())
 
     def _pull(self, pop: Callable[[], T], fill: Callable[[], None]) -> Iterator[T]:
-        """Return an iterator over a buffer. `pop` raises IndexError if it needs a call of `fill`.
+        """Return an iterator over a buffer. When `pop` raises IndexError, `fill` is called.
 
         `fill` does not return the items, because an exception such as KeyboardInterrupt would lose
-        them. It adds as many as it can, because a call of the other thread takes long.
+        them. It buffers as many as it can, because each call to the loop's thread is expensive.
         """
 
         def next_item() -> T:
             while True:
                 self._check_open()
-                with suppress(IndexError):  # Also if another thread has taken the last one
+                with suppress(IndexError):  # Another thread may have taken the last item.
                     return pop()
                 fill()
 
-        # Not a generator, because that would end with the first exception.
+        # A generator would be finished by its first exception.
         return iter(next_item, _NEVER)
 
 
@@ -262,9 +262,9 @@ def _run_loop(loop: asyncio.AbstractEventLoop) -> None:
 
 
 def _direct_client(endpoints: Endpoints) -> AsyncClient | None:
-    """Return a client of the same endpoints that needs no event loop.
+    """Return a client for the same endpoints that needs no event loop, if possible.
 
-    There is none for TLS and users, whose connections and logins are shared.
+    Clients with TLS or credentials get none, because they must share connections and logins.
     """
     if endpoints.has_tls or endpoints.credentials is not None:
         return None
@@ -286,13 +286,13 @@ def _close(
     thread: threading.Thread,
     direct: AsyncClient | None,
 ) -> None:
-    """Close a client, also when it is garbage-collected or the program ends."""
-    # A forked process has no such thread.
+    """Close a client. This also runs on garbage collection and at interpreter exit."""
+    # The thread does not survive a fork.
     if thread.is_alive():
         if direct is not None:
             complete(direct._endpoints.close())
         asyncio.run_coroutine_threadsafe(_end(client), loop)
-        # Garbage collection can run on any thread, also on one with a lock that the loop needs.
+        # Garbage collection can run on any thread, even one holding a lock that the loop needs.
         if thread is not threading.current_thread():
             thread.join(_CLOSE_SECONDS)
 
@@ -301,7 +301,7 @@ async def _end(client: AsyncClient) -> None:
     """Cancel all calls, close all connections, and stop the event loop."""
     calls = asyncio.all_tasks() - {asyncio.current_task()}
     for call in calls:
-        # One that was cancelled before may be revoking its lease.
+        # A call that is already being cancelled may be revoking its lease.
         if not call.cancelling():
             call.cancel()
     await asyncio.gather(*calls, return_exceptions=True)

@@ -1,4 +1,4 @@
-"""`LiveMapping` is a read-only dictionary that follows the cluster."""
+"""`LiveMapping` is a read-only dictionary that stays in sync with the cluster."""
 
 import asyncio
 import logging
@@ -12,7 +12,7 @@ from pyetcd.client.v3.wire import Event
 
 log = logging.getLogger(__name__)
 
-# The pause after the server has refused to send the changes, for example to a user without rights
+# The retry delay after the server rejects the watch, for example for lack of permission
 _RETRY_SECONDS: Final = 1.0
 
 # Receives each change; can be a coroutine function.
@@ -27,13 +27,13 @@ class LiveMapping(Mapping[str, bytes]):
 
     def __init__(self, mirror: Mirror, on_change: OnChange | None) -> None:
         """Wrap an open mirror, which is closed along with this mapping."""
-        # Is not garbage-collected, and so not closed, before this mapping is
+        # Keeps the client from being garbage-collected, and thus closed, before this mapping.
         self.client: object = None
         self._mirror = mirror
         self._on_change = on_change
-        # Each change replaces the dictionary, so that a loop over the old one can go on.
+        # Copied on every change, so that running iterations are not disturbed.
         self._values = {key: kv.value for key, kv in mirror.kvs.items()}
-        # The newest change of each key for which `on_change` was not called yet
+        # The latest change to each key that has not been passed to `on_change` yet
         self._pending: dict[str, Event] = {}
         self._has_pending = asyncio.Event()
         self._loop = asyncio.get_running_loop()
@@ -41,7 +41,7 @@ class LiveMapping(Mapping[str, bytes]):
         self.task = asyncio.create_task(self._run())
 
     def _present(self) -> dict[str, bytes]:
-        """Return the newest values. Raises RuntimeError in a forked process, which gets none."""
+        """Return the current values. Raises RuntimeError after a fork, which stops updates."""
         if os.getpid() != self._process:
             raise RuntimeError(FORKED)
         return self._values
@@ -55,7 +55,7 @@ class LiveMapping(Mapping[str, bytes]):
     def __len__(self) -> int:
         return len(self._present())
 
-    # These see one state of the cluster, also if it changes meanwhile.
+    # These views are consistent snapshots, even if the cluster changes in the meantime.
 
     def keys(self) -> KeysView[str]:
         return self._present().keys()
@@ -123,7 +123,7 @@ class LiveMapping(Mapping[str, bytes]):
                 self._has_pending.set()
 
     async def _report(self) -> None:
-        """Call `on_change`. While it is slow, the mapping changes nevertheless."""
+        """Pass changes to `on_change`. A slow callback does not delay updates to the mapping."""
         while self._on_change is not None:
             await self._has_pending.wait()
             self._has_pending.clear()

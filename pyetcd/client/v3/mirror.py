@@ -1,4 +1,4 @@
-"""`Mirror` holds the keys with a prefix, and follows their changes."""
+"""`Mirror` keeps a local copy of the keys under a prefix."""
 
 from typing import Self
 
@@ -27,14 +27,13 @@ class Mirror:
 
     @property
     def silent_seconds(self) -> float:
-        """Seconds since the connection was lost; 0 while there is one."""
+        """The seconds since the connection was lost, or 0 while connected."""
         return self._watcher.silent_seconds
 
     async def changes(self) -> list[Event]:
-        """Wait for changes, however long no member answers, and apply them. Raises Refused.
+        """Wait for changes and apply them, reconnecting indefinitely. Raises Refused.
 
-        If the server no longer has the events, the changes are the differences from the keys that
-        it has now.
+        If the events have been compacted, the keys are read again and the differences are returned.
         """
         try:
             events = await self._watcher.take()

@@ -27,7 +27,7 @@ class Namespace(GatewayClient):
 
     async def call(self, path: str, fields: Json, **options: Any) -> Json:
         answer = await self._outer.call(path, self._add_prefix(fields), **options)
-        # These two can name keys outside the namespace.
+        # The responses of these two methods can contain keys outside the namespace.
         if path == "lease/timetolive":
             keys = (self._relative(a2b_base64(it)) for it in texts_of(answer, "keys"))
             return answer | {"keys": [encoded(key) for key in keys if key]}
@@ -80,7 +80,7 @@ class Namespace(GatewayClient):
                 self._remove_prefix(part)
 
     def _relative(self, key: bytes) -> bytes:
-        """Return a key without the prefix, or nothing if it is outside the namespace."""
+        """Strip the prefix from a key, or return b"" if it is outside the namespace."""
         return key[len(self._prefix) :] if key.startswith(self._prefix) else b""
 
     def _overlap(self, permission: Json) -> Json | None:

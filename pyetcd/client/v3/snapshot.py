@@ -22,7 +22,7 @@ _CHECKSUM_BYTES: Final = 32
 
 
 async def save(gateway: GatewayClient, path: str | os.PathLike[str]) -> int:
-    """Replace a file by a verified snapshot, and return its size."""
+    """Atomically replace a file with a verified snapshot, and return its size."""
     target, file = _create(path)
     try:
         with file:
@@ -39,7 +39,7 @@ async def save(gateway: GatewayClient, path: str | os.PathLike[str]) -> int:
 
 
 async def _verified(lines: Lines) -> AsyncIterator[bytes]:
-    """Yield the pieces of a snapshot, and raise Unavailable unless its checksum is right."""
+    """Yield the chunks of a snapshot. Raises Unavailable if the checksum does not match."""
     checksum, tail = hashlib.sha256(), b""
     problem = "it is incomplete or has the wrong checksum"
     while True:

@@ -178,7 +178,7 @@ async def run(
 def run_blocking(
     txn: Callable[..., TxnResult], function: Callable[[Stm], T], wait_seconds: float | None
 ) -> T:
-    """Do the same as `run` in the calling thread, with coroutines that never suspend."""
+    """Like `run`, but in the calling thread, using coroutines that never suspend."""
 
     async def execute(*parts: object) -> TxnResult:
         return txn(*parts)

@@ -1,4 +1,4 @@
-"""`EventStream` returns all events of a key or prefix, also if it changes to another member."""
+"""`EventStream` delivers all events for a key or prefix, even across failovers."""
 
 import asyncio
 from abc import abstractmethod
@@ -91,7 +91,7 @@ class Watch(Iterator[Event]):
 
 
 class _Batches(AsyncIterator[Batch]):
-    """Not a generator, because it must remain usable after a TimeoutError."""
+    """An iterator class rather than a generator, so that it survives a TimeoutError."""
 
     def __init__(self, stream: "EventStream", progress: bool) -> None:
         self._stream = stream
@@ -115,26 +115,26 @@ class EventStream(AsyncWatch):
         wait_seconds: float | None = None,
         with_previous: bool = False,
     ) -> None:
-        """`key_range` has the fields `key` and `range_end` of a request.
+        """`key_range` holds the request's `key` and `range_end` fields.
 
-        The store may reach `start_revision` later. `after` is a revision that it has reached, and
-        the watch starts at the next one. `wait_seconds` limits the wait for an event. Events
-        `with_previous` also have the key before the change.
+        `start_revision` may be in the future. `after` is a revision that the store has already
+        reached, and the watch starts at the next one. `wait_seconds` limits the wait for an event.
+        `with_previous` adds the key's previous state to each event.
         """
         start_revision = int(counted("start_revision", start_revision, 0))
         self._wait_seconds = check_wait(wait_seconds)
         self._gateway = gateway
         self._key_range = key_range
         self._with_previous = bool(with_previous)
-        # All events before this revision are in `_events`, or were returned. 0 before the first
-        # connection, if the watch starts with the next event.
+        # All events before this revision are buffered in `_events` or already delivered. For a
+        # watch that starts with the next event, it is 0 until the first connection.
         self._next_revision = after + 1 if after else start_revision
         # If a member is behind this revision, the cluster may have lost the history of the watch.
         self._reached = after
         self._events: deque[Event] = deque()
-        # The revision of a progress notification that came after these events, or 0
+        # The revision of a progress notification that followed the buffered events, or 0
         self._progress = 0
-        # Raised after these events
+        # Raised once the buffered events have been delivered
         self._error: ClientError | None = None
         self._lines: Lines | None = None
         self._has_ended = False
@@ -152,7 +152,7 @@ class EventStream(AsyncWatch):
         self._disconnect()
 
     async def __anext__(self) -> Event:
-        """Wait for the next event, however long no member answers. Raises Refused and Compacted."""
+        """Wait for the next event, reconnecting indefinitely. Raises Refused or Compacted."""
         await self.wait()
         return self.pop_event()
 
@@ -193,7 +193,7 @@ class EventStream(AsyncWatch):
 
     @property
     def silent_seconds(self) -> float:
-        """Seconds since the connection was lost; 0 while there is one."""
+        """The seconds since the connection was lost, or 0 while connected."""
         return 0.0 if self._lines is not None else time.monotonic() - self._heard_at
 
     async def wait(self, progress: bool = False) -> None:
@@ -214,7 +214,7 @@ class EventStream(AsyncWatch):
             raise TimeoutError(f"no event within {self._wait_seconds} s") from None
 
     async def _connect(self) -> None:
-        """Start the watch at one member."""
+        """Open the watch on one member."""
         request = {
             **self._key_range,
             "start_revision": str(self._next_revision),
@@ -224,7 +224,7 @@ class EventStream(AsyncWatch):
         }
         self._lines = lines = await self._gateway.open("watch", {"create_request": request})
         if not self._next_revision:
-            # The first message tells where the watch starts.
+            # The first message carries the revision at which the watch starts.
             await self._receive(lines)
 
     async def _reconnect(self) -> None:
@@ -250,7 +250,7 @@ class EventStream(AsyncWatch):
             if compacted:
                 raise Compacted(compacted)
             reason = text_of(message, "cancel_reason")
-            # The cluster needs users since the start of this watch, so the next stream logs in.
+            # Authentication was enabled after the watch started, so reconnect and log in.
             if not (self._gateway.has_user and reason.endswith(USER_NAME_EMPTY)):
                 raise Refused(400, reason)
         else:
@@ -259,7 +259,7 @@ class EventStream(AsyncWatch):
             self._take(message)
 
     async def _next_line(self, lines: Lines) -> bytes | None:
-        """Return the next line; None if the connection has ended, or if the member has stopped."""
+        """Return the next line, or None if the connection closed or the member is unresponsive."""
         while True:
             try:
                 async with asyncio.timeout(CHECK_SECONDS):
@@ -274,9 +274,9 @@ class EventStream(AsyncWatch):
             self._heard_at = time.monotonic()
 
     async def _check_history(self) -> None:
-        """Raise Compacted if the cluster has lost what this watch has seen.
+        """Raise Compacted if the cluster has lost revisions that this watch has seen.
 
-        This happens if the cluster was restored from a backup. A single member can be late.
+        That happens after a restore from a backup, as opposed to a single member lagging.
         """
         answer = await self._gateway.read("kv/range", {**self._key_range, "count_only": True})
         revision = revision_of(answer)
@@ -289,7 +289,7 @@ class EventStream(AsyncWatch):
         if events:
             self._events += events
             self._progress = 0
-            # The header can be ahead of past events that are sent in several messages.
+            # When past events span several messages, the header's revision can be ahead of them.
             self._reached = events[-1].kv.mod_revision
         elif not self._next_revision or not message.get("created"):
             # This watch has received all events up to the revision of the header.

@@ -1,4 +1,4 @@
-"""Builds the requests of the v3 API and parses its answers, without I/O.
+"""Builds v3 API requests and parses their responses, without I/O.
 
 The JSON gateway sends bytes as base64 and large integers as strings. It omits fields that are 0,
 false or empty. Keys are `str`; bytes that are not UTF-8 become surrogates (surrogateescape).
@@ -15,7 +15,7 @@ from pyetcd.client.errors import NotEtcd
 
 # A message as `json` returns it
 Json: TypeAlias = dict[str, Any]
-# What a transaction can compare, and the name of that in the API
+# The attributes that a transaction can compare or a read can sort by
 Target: TypeAlias = Literal["value", "version", "create_revision", "mod_revision", "lease"]
 SortBy: TypeAlias = Literal["key", "value", "version", "create_revision", "mod_revision"]
 _TARGETS: Final = {"create_revision": "CREATE", "mod_revision": "MOD"}
@@ -125,7 +125,7 @@ class Compare(_Ranged):
 
 
 class HasId(Protocol):
-    """A lease, as requests need it."""
+    """Any object with a lease ID."""
 
     @property
     def id(self) -> int: ...
@@ -283,7 +283,7 @@ class TxnResult:
     succeeded: bool
     revision: int
     found: tuple[KeyValue | None, ...]
-    # The rest is not printed or compared, because existing programs rely on both.
+    # The remaining fields are left out of repr and ==, whose results existing programs rely on.
     _: KW_ONLY
     listings: tuple["Listing", ...] = field(default=(), repr=False, compare=False)
     previous: tuple[KeyValue, ...] = field(default=(), repr=False, compare=False)
@@ -342,10 +342,10 @@ def encoded(text: str | bytes) -> str:
 
 
 def counted(name: str, number: Any, least: int | None = None) -> str:
-    """Return an integer as the API expects it. Raises ValueError for other values.
+    """Format an integer for the API. Raises ValueError for anything that is not one.
 
-    Numbers below `least` are rejected. Without it, a negative number means the same as 0, as it
-    does in etcd. Programs also pass results such as 60 / 2, and strings from their settings.
+    Numbers below `least` are rejected. Without `least`, a negative number means 0, as in etcd.
+    Whole floats such as 60 / 2 and numeric strings are accepted, because programs pass those too.
     """
     try:
         whole = int(number)
@@ -366,7 +366,7 @@ def prefix_end(prefix: bytes) -> bytes:
 
 
 def end_of(prefix: str) -> str:
-    """Do the same as `prefix_end` for a `str`."""
+    """Return `prefix_end` for a `str` prefix."""
     return prefix_end(binascii.a2b_base64(encoded(prefix))).decode(errors="surrogateescape")
 
 
@@ -376,7 +376,7 @@ def range_request(prefix: str) -> Json:
 
 
 def first_key(text: str) -> str:
-    """Return the start of a range in base64. An empty text stands for the first possible key."""
+    """Encode the start of a range in base64. An empty string means the first possible key."""
     # There is no empty key, so the range of all keys starts at a zero byte.
     return encoded(text) or encoded(b"\0")
 
@@ -446,7 +446,7 @@ def txn_result(answer: Json, txn: Txn, revision: int) -> TxnResult:
 
 
 def revision_of(answer: Json) -> int:
-    """Return the revision of the store at the time of an answer."""
+    """Return the store revision from a response's header."""
     header = answer.get("header")
     if not isinstance(header, dict):
         raise NotEtcd
@@ -459,7 +459,7 @@ def event_from(fields: Json) -> Event:
 
 
 def kvs_from(answer: Json) -> tuple[KeyValue, ...]:
-    """Return the keys in the answer to a read."""
+    """Return the keys in the response to a read."""
     return tuple(kv_from(fields) for fields in messages_of(answer, "kvs"))
 
 
@@ -467,7 +467,7 @@ def kv_from(fields: object) -> KeyValue:
     if not isinstance(fields, dict):
         raise NotEtcd
     get = fields.get
-    try:  # Without a call for each field, because there can be thousands of keys.
+    try:  # Decode the fields inline for speed, because there can be thousands of keys.
         return KeyValue(
             binascii.a2b_base64(get("key", "")).decode(errors="surrogateescape"),
             binascii.a2b_base64(get("value", "")),
@@ -481,7 +481,7 @@ def kv_from(fields: object) -> KeyValue:
 
 
 def messages_of(fields: Json, name: str) -> list[Json]:
-    """Return a list of messages, which is empty if the field is missing."""
+    """Return a repeated message field, or an empty list if it is missing."""
     value = fields.get(name, [])
     if not isinstance(value, list) or not all(isinstance(item, dict) for item in value):
         raise NotEtcd
@@ -489,7 +489,7 @@ def messages_of(fields: Json, name: str) -> list[Json]:
 
 
 def texts_of(fields: Json, name: str) -> tuple[str, ...]:
-    """Return strings; none if the field is missing."""
+    """Return a repeated string field, or an empty tuple if it is missing."""
     value = fields.get(name, [])
     if not isinstance(value, list) or not all(isinstance(item, str) for item in value):
         raise NotEtcd
@@ -497,7 +497,7 @@ def texts_of(fields: Json, name: str) -> tuple[str, ...]:
 
 
 def integer_of(fields: Json, name: str) -> int:
-    """Return an integer, which is 0 if the field is missing."""
+    """Return an integer field, or 0 if it is missing."""
     try:
         return int(fields.get(name, 0))
     except (TypeError, ValueError):

@@ -12,7 +12,7 @@ class Authority:
     """A certificate authority, and the files that it issues."""
 
     def __init__(self, directory: Path, name: str = "ca") -> None:
-        """Write the certificate of the authority into `directory`."""
+        """Write the CA certificate into `directory`."""
         try:
             # Imported here, because only tests with TLS need it.
             import trustme
@@ -25,9 +25,9 @@ class Authority:
         self._ca.cert_pem.write_to_path(self.path)
 
     def issue(self, name: str, *hosts: str) -> tuple[str, str]:
-        """Write a certificate for this machine and other hosts; return the paths of it and its key.
+        """Issue a certificate for this machine and `hosts`, and return its path and its key's.
 
-        It replaces an older one with this name.
+        It replaces any earlier certificate with the same name.
         """
         leaf = self._ca.issue_cert(
             "127.0.0.1", "::1", *hosts, common_name=name, key_type=self._key_type
@@ -39,7 +39,7 @@ class Authority:
 
 
 class Certificates:
-    """The certificate of all servers of this process. Its files are deleted at the end."""
+    """The certificates shared by all servers in this process. The files are deleted at exit."""
 
     def __init__(self) -> None:
         self._directory = TemporaryDirectory(prefix="etcd-tls-")

@@ -18,11 +18,11 @@ from pyetcd.testing.server import Backend, Server
 from pyetcd.testing.startable import Startable
 from pyetcd.testing.thread import sleep
 
-# Short, so that tests of failures are fast. A busy machine may delay heartbeats for some of them.
+# Short, so that failover tests run quickly, but with slack for delayed heartbeats under load.
 _HEARTBEAT_MILLISECONDS: Final = 50
 _ELECTION_MILLISECONDS: Final = 500
 _POLL_SECONDS: Final = 0.002
-# The shortest and the longest time between two changes of the leader.
+# The minimum and maximum time between two injected leader changes.
 _TERM_SECONDS: Final = (0.1, 0.5)
 
 
@@ -57,7 +57,7 @@ class Cluster(Startable):
         self._faults_ended = threading.Event()
         self.members: list[Server] = []
         self._backends: list[Backend] = []
-        # Of each member after the first start
+        # Each member's view of the membership after the first start
         self._first_memberships: list[object] = []
         for number, url in enumerate(urls):
             own = [f"--listen-peer-urls={url}", f"--initial-advertise-peer-urls={url}"]
@@ -83,7 +83,7 @@ class Cluster(Startable):
         for member in self.members:
             if not member.is_running:
                 member.start()
-        # First each member publishes its URLs, and then all know them.
+        # The first pass lets each member publish its URLs, and the second spreads them to all.
         self._catch_up()
         self._catch_up()
         self._first_memberships = self._first_memberships or self._memberships()
@@ -221,12 +221,12 @@ class Cluster(Startable):
         self._catch_up()
 
     def _check_in_process(self, action: str) -> None:
-        """Skip the test if it needs more control than there is over real etcd."""
+        """Skip the test if the cluster runs real etcd, which does not offer this much control."""
         if self._command:
             raise SkipTest(f"only clusters in the process of the tests can be {action}")
 
     def _change_leaders(self, random: Random) -> None:
-        """Let another member lead, again and again."""
+        """Keep transferring leadership to random members until the faults are ended."""
         while not self._faults_ended.wait(random.uniform(*_TERM_SECONDS)):
             leader = self._find_leader()
             successors = [member for member in self._answering() if member is not leader]
@@ -234,4 +234,4 @@ class Cluster(Startable):
                 try:
                     leader.transfer_leadership(random.choice(successors))
                 except RuntimeError:
-                    pass  # the test has stopped one of them
+                    pass  # The test stopped one of the two members.

@@ -23,7 +23,7 @@ lost at the end. The command finds the server in these variables:
 
 The flags are those of pyetcd, such as --max-txn-ops=1000.
 """
-# As in shells.
+# The exit statuses that shells use.
 _NOT_EXECUTABLE: Final = 126
 _NOT_FOUND: Final = 127
 
@@ -72,7 +72,7 @@ def _run(command: Sequence[str], environment: dict[str, str]) -> int:
     for signum in _FORWARDED:
         signal.signal(signum, forward)
     if sys.platform == "win32":
-        # Otherwise Windows finds only programs whose names end with .exe, so not npm.
+        # Windows only looks for .exe files by default, and would miss scripts such as npm.
         command = [shutil.which(command[0]) or command[0], *command[1:]]
     try:
         process = subprocess.Popen(command, env=environment)
@@ -92,7 +92,7 @@ def _is_in_foreground() -> bool:
     try:
         return os.tcgetpgrp(0) == os.getpgrp()
     except OSError:
-        return False  # the standard input is no terminal
+        return False  # stdin is not a terminal.
 
 
 def _refuse(line: str, status: int) -> int:

@@ -1,4 +1,4 @@
-"""Runs the program of a real etcd in a process of its own."""
+"""Runs a real etcd binary in a separate process."""
 
 import os
 import shlex
@@ -39,7 +39,7 @@ class Executable(OtherProcess):
         if url.startswith("http:"):
             self.next_write = NextWrite()
             self._own_url = f"http://{self._ports[2].address}"
-            # The last flag counts.
+            # If a flag is repeated, the last value wins.
             flags.append(f"--listen-client-urls={self._own_url}")
         self._directory = Path(mkdtemp(prefix="etcd-"))
         self._log_path = self._directory / "log"
@@ -57,7 +57,7 @@ class Executable(OtherProcess):
                 f"--initial-advertise-peer-urls={peer_url}",
                 f"--initial-cluster={name}={peer_url}",
             ]
-        # For restarts, because tests can change both, and etcd reads its flags from variables too.
+        # Saved for restarts, because tests can change both, and etcd reads flags from variables.
         self._working_directory = Path.cwd()
         self._variables = dict(os.environ)
         self._process: subprocess.Popen[bytes] | None = None
@@ -82,7 +82,7 @@ class Executable(OtherProcess):
 
     def kill(self) -> None:
         if sys.platform == "win32":
-            self._end(signal.SIGTERM)  # There, this also ends the process at once.
+            self._end(signal.SIGTERM)  # On Windows, this kills the process immediately.
         else:
             self._end(signal.SIGKILL)
 
@@ -140,6 +140,6 @@ class Executable(OtherProcess):
             raise RuntimeError(f"{self.name} keeps the leadership: {error}") from None
 
     def reset(self) -> None:
-        """Start a new server, because etcd cannot return to the first revision."""
+        """Start a fresh server, because etcd cannot reset its revision."""
         self.erase()
         self.start()

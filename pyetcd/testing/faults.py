@@ -1,4 +1,4 @@
-"""Disturbs the connections of clients: answers come late, or are lost."""
+"""Injects faults into client connections by delaying or dropping responses."""
 
 import asyncio
 from collections.abc import Coroutine, Iterable
@@ -13,7 +13,7 @@ _MAX_DELAY_SECONDS: Final = 0.05
 
 
 class Faults(Relay):
-    """The decisions for each connection follow from the seed."""
+    """A relay whose faults on each connection are determined by a seed."""
 
     def __init__(self, url: str, seed: int) -> None:
         self._seed = seed
@@ -27,7 +27,7 @@ class Faults(Relay):
 
 
 async def _disturb(link: Link, random: Random) -> None:
-    """Copy answers, some of them late, until one of them is lost together with the connection."""
+    """Relay responses, delaying some, until one is dropped along with the connection."""
     while True:
         data = await read(link.answers)
         chance = random.random()

@@ -1,4 +1,4 @@
-"""Calls of the APIs, for servers that do not run in this process."""
+"""API calls for controlling servers that run outside this process."""
 
 import json
 from collections.abc import Iterable
@@ -55,7 +55,7 @@ def _tls() -> SSLContext:
 
 
 def _log_in(url: str, password: str) -> str:
-    """Return a token of the user root, or "" without a password. Raises OSError or ValueError."""
+    """Return a token for root, or "" if there is no password. Raises OSError or ValueError."""
     if not password:
         return ""
     try:
@@ -66,10 +66,7 @@ def _log_in(url: str, password: str) -> str:
 
 
 def count_keys(url: str) -> int:
-    """Return the number of keys; in the v2 API, those of the first level.
-
-    Raises OSError or ValueError.
-    """
+    """Return the number of v3 keys plus top-level v2 keys. Raises OSError or ValueError."""
     found = call(url, "kv/range", key=_ZERO, range_end=_ZERO, count_only=True)
     return int(found.get("count", 0)) + len(_keys_of_v2(url))
 
@@ -80,9 +77,9 @@ def members(url: str) -> frozenset[str]:
 
 
 def delete_all(url: str, password: str, first_members: frozenset[str]) -> None:
-    """Delete all keys, leases, users, roles and alarms, and all members except the first ones.
+    """Delete all keys, leases, users, roles and alarms, and all but the initial members.
 
-    `password` is that of the user root, if the server asks for users. Raises OSError, ValueError or
+    `password` is root's password, if authentication is enabled. Raises OSError, ValueError or
     ClientError.
     """
     with client_of(url, password) as client:
@@ -103,7 +100,7 @@ def delete_all(url: str, password: str, first_members: frozenset[str]) -> None:
 
 
 def expiring_leases(url: str, seconds: float, password: str = "") -> list[str]:
-    """Return the IDs of the leases that end in this time if no client renews them.
+    """Return the IDs of the leases that will expire within `seconds` unless they are renewed.
 
     Raises OSError or ValueError.
     """
@@ -121,7 +118,7 @@ def _leases(url: str, token: str = "") -> list[str]:
 
 
 def revoke(url: str, leases: Iterable[str], password: str = "") -> None:
-    """End those of the leases that still exist. Raises OSError or ValueError."""
+    """Revoke those of the leases that still exist. Raises OSError or ValueError."""
     token = _log_in(url, password)
     for lease in leases:
         try:
@@ -132,7 +129,7 @@ def revoke(url: str, leases: Iterable[str], password: str = "") -> None:
 
 
 def _keys_of_v2(url: str) -> list[str]:
-    """Return the first level of keys; none if the server does not have the v2 API."""
+    """Return the top-level v2 keys, or an empty list if the server lacks the v2 API."""
     try:
         root = _send("GET", f"{url}/v2/keys/")["node"]
     except HTTPError as error:
@@ -143,9 +140,9 @@ def _keys_of_v2(url: str) -> list[str]:
 
 
 def client_of(url: str, password: str) -> "Client":
-    """Return a client, which is root if there is a password."""
-    # Imported late, because its import takes as long as half a server, and many tests have their
-    # own client.
+    """Return a client, which logs in as root if a password is given."""
+    # Imported lazily: it takes half as long as starting a server, and many tests bring their own
+    # client.
     from pyetcd.client import Client
 
     tls = certificates().context() if url.startswith("https") else None
@@ -153,7 +150,7 @@ def client_of(url: str, password: str) -> "Client":
 
 
 def enable_auth(url: str, password: str) -> None:
-    """Add the user root, and refuse calls without a user. Raises OSError or ValueError."""
+    """Create the root user and enable authentication. Raises OSError or ValueError."""
     call(url, "auth/user/add", name="root", password=password)
     call(url, "auth/role/add", name="root")
     call(url, "auth/user/grant", user="root", role="root")
@@ -161,15 +158,15 @@ def enable_auth(url: str, password: str) -> None:
 
 
 def member_and_leader(url: str, password: str = "") -> tuple[int, int]:
-    """Return the IDs of a member and of its leader, or 0. Raises OSError or ValueError."""
+    """Return a member's ID and its leader's ID (0 if none). Raises OSError or ValueError."""
     status = call(url, "maintenance/status", token=_log_in(url, password))
     return int(status["header"]["member_id"]), int(status.get("leader", 0))
 
 
 def has_published(url: str, password: str = "") -> bool:
-    """Tell whether all members have started, which some requests need.
+    """Return whether all members have published their URLs, which some requests require.
 
-    The member answers after it has applied all earlier writes.
+    The read is linearizable, so the member first applies all earlier writes.
     """
     try:
         token = _log_in(url, password)

@@ -30,10 +30,10 @@ from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.transport.call import Methods
 from raft import MemoryFiles, RaftError
 
-# Everything that the member has proposed before is applied when this is.
+# A no-op used as a barrier: once it is applied, so are the member's earlier proposals.
 _NOTHING: Final = Sync(0)
 _TRANSFER_SECONDS: Final = 5.0
-# The entries that `advance` proposes at once.
+# How many entries `advance` proposes at once.
 _BATCH: Final[StepSize] = 1_000
 
 log = logging.getLogger(__name__)
@@ -42,7 +42,7 @@ log = logging.getLogger(__name__)
 class InProcess:
     """Runs a member for `pyetcd.testing.Server`."""
 
-    # The program that is tested has the same log.
+    # Always empty, because this server logs through the test process's own loggers.
     log = ""
 
     def __init__(
@@ -66,12 +66,12 @@ class InProcess:
         self._config: Config | None = None
         self._files = MemoryFiles()
         self.next_write = NextWrite()
-        # None while the server does not run.
+        # None while the server is not running.
         self._thread: LoopThread | None = None
         # `close` raises it, even if a reset has replaced the failed member since.
         self._failure: BaseException | None = None
         self._has_failed = False
-        # Of the first start, if this server is alone; a cluster compares those of its members.
+        # The membership at the first start of a standalone server. A cluster tracks its own.
         self._first_membership: object = None
 
     # ------------------------------------------------------------------------------- start, stop
@@ -147,7 +147,7 @@ class InProcess:
         return [v2, v3, self._resetting]
 
     def _on_removed(self) -> None:
-        # The thread stays until `stop`.
+        # The thread keeps running until `stop` is called.
         self._removal = asyncio.ensure_future(self._member.abort())
 
     def _fail(self, error: BaseException) -> None:
@@ -183,13 +183,13 @@ class InProcess:
 
     def reset(self) -> None:
         self.holders.clear()
-        # An added member that does not run would prevent each later write.
+        # An added member that is not running would block all later writes.
         has_other_members = self._first_membership not in (None, self.membership())
         if self._has_failed or has_other_members or self._running.predates_gevent:
             self.erase()
             self.start()
             return
-        # Each member was added and has published its URLs, and the cluster has a version.
+        # Two hidden keys per member (added and published), plus one for the cluster version.
         hidden_keys = 2 * len(self._member.server.cluster.members) + 1
         self._running.call(self._reset(hidden_keys))
 
@@ -234,7 +234,7 @@ class InProcess:
     async def _advance(self, nanoseconds: int, keep_alive: bool) -> None:
         server, clock = self._member.server, self._clock
         config = server.config
-        # A leader does not count more time than this between two entries.
+        # A leader never advances cluster time by more than this between two entries.
         longest_step = config.election_ticks * config.heartbeat_milliseconds * 1_000_000
         steps, rest = divmod(nanoseconds, longest_step)
         sync = encode(0, Sync(SYNC_LIMIT))

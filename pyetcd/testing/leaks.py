@@ -61,7 +61,7 @@ class LeakCheck:
     def _find(self, watched: Callable[[], list[str]]) -> list[Resource]:
         found: list[Resource] = []
         if self._server.is_running and not self._server.is_paused:
-            with suppress(SkipTest):  # Only servers in this process know.
+            with suppress(SkipTest):  # Only in-process servers can list their watches.
                 found += watched()
         found += [it for it in threading.enumerate() if not it.name.startswith(_OTHER_THREADS)]
         return found

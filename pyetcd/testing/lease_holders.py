@@ -15,7 +15,7 @@ class LeaseHolders:
     """The members of a cluster share one instance, because clients move between them."""
 
     def __init__(self) -> None:
-        # By the name of the member and the port that the connection comes from
+        # Keyed by member name and the connection's source port
         self._connections: dict[tuple[str, str], ClientLink] = {}
         self._holders: dict[int, ClientLink] = {}
 

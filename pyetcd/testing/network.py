@@ -1,4 +1,4 @@
-"""The ports and the clock of members in one process, and the network between them."""
+"""Ports, a clock and a partitionable network for in-process members."""
 
 import socket
 from collections.abc import Iterable
@@ -9,9 +9,9 @@ from pyetcd.system import real_time as time
 from raft import Envelope, Transport
 from raft.transport.addresses import address_text
 
-# Tests that seed `random` get the same numbers as without servers.
+# A private generator, so that servers don't affect tests that seed `random`.
 _random: Final = SystemRandom()
-# If all of them fail, the reason is not the number.
+# If this many ports fail, the problem is not a port collision.
 _ATTEMPTS: Final = 100
 
 
@@ -26,10 +26,10 @@ def loopback() -> str:
 
 
 class Port:
-    """A free port of this machine. No other `Port` has it, also while no server uses it.
+    """A free local port, reserved against other `Port`s even while no server is bound to it.
 
-    A UDP socket with the same number tells the `Port`s of all processes that it is taken. It is
-    below the numbers that systems choose for connections, and for servers without a port.
+    The reservation is a UDP socket with the same number, which works across processes. Numbers are
+    chosen below the ephemeral range that the OS uses for outgoing connections and for port 0.
     """
 
     def __init__(self) -> None:
@@ -50,14 +50,14 @@ class Port:
                     raise
 
     def close(self) -> None:
-        """Let others use the port."""
+        """Release the reservation."""
         self._reservation.close()
 
 
 def client_flags(port: Port, flags: Iterable[str]) -> tuple[str, list[str]]:
-    """Return the URL for clients, and `flags` with those that set it.
+    """Return the client URL, and `flags` extended with the flags that set it.
 
-    It has the port, unless `flags` have a URL. It is https if `flags` have a certificate.
+    The URL uses `port` unless `flags` specify one, and is https if they specify a certificate.
     """
     flags = list(flags)
     scheme = "https" if _value_of("cert-file", flags) else "http"
@@ -77,7 +77,7 @@ def _value_of(name: str, flags: list[str]) -> str:
 
 
 class Clock:
-    """The monotonic clock, in nanoseconds. Tests can set it forward."""
+    """A monotonic clock in nanoseconds, which tests can advance."""
 
     def __init__(self) -> None:
         self.ahead = 0
@@ -92,27 +92,27 @@ def wall_clock() -> int:
 
 
 class Network:
-    """The connections between members, by their IDs."""
+    """Tracks which members can reach each other, by member ID."""
 
     def __init__(self) -> None:
-        # The group of each member. Members of different groups lose each other's messages.
+        # Maps each member to its partition. Messages between partitions are dropped.
         self._groups: dict[int, int] = {}
 
     def partition(self, groups: Iterable[Iterable[int]]) -> None:
-        """Lose all messages between members of different groups.
+        """Drop all messages between members of different groups.
 
-        Members in none of these groups form another one.
+        Members that are not listed form one more group.
         """
         self._groups = {
             member: number for number, group in enumerate(groups, start=1) for member in group
         }
 
     def connects(self, member: int, other: int) -> bool:
-        """Tell whether messages between two members arrive."""
+        """Return whether messages between two members arrive."""
         return self._groups.get(member) == self._groups.get(other)
 
     def wrap(self, transport: Transport) -> Transport:
-        """Return a transport that loses messages."""
+        """Wrap a transport so that it drops messages across partitions."""
         return _LossyTransport(self, transport)
 
 

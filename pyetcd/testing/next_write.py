@@ -1,4 +1,4 @@
-"""Disturbs the next write of the v3 API."""
+"""Injects a fault into the next v3 write."""
 
 import asyncio
 import warnings
@@ -17,7 +17,7 @@ WRITES: Final = ("KV.Put", "KV.DeleteRange", "KV.Txn")
 
 
 class Plan(NamedTuple):
-    """What happens to the next write, or to the next one of a key."""
+    """A fault to inject into the next write, optionally restricted to a key or prefix."""
 
     fault: Fault
     # b"" for all keys
@@ -29,14 +29,14 @@ class Plan(NamedTuple):
         return key.startswith(self.key) if self.is_prefix else self.key in (b"", key)
 
     async def disturb_answer(self) -> None:
-        """Wait if the answer is late. Raises EOFError if the connection ends without it."""
+        """Delay a late response, or raise EOFError to drop the connection for a lost one."""
         if self.fault == "lost":
             raise EOFError
         await asyncio.sleep(self.delay_seconds)
 
 
 class NextWrite:
-    """Passes calls on to the methods of a server, and disturbs one as planned."""
+    """Forwards calls to a server's methods, injecting the planned fault into one of them."""
 
     def __init__(self) -> None:
         self._plan: Plan | None = None
@@ -51,7 +51,7 @@ class NextWrite:
         self._plan = None
 
     def warn_if_unused(self) -> None:
-        """Forget a plan that no write matched, and warn, since the test has not tested it."""
+        """Discard a plan that no write matched, and warn that the fault was never exercised."""
         plan, self._plan = self._plan, None
         if plan is None:
             return
@@ -66,7 +66,7 @@ class NextWrite:
         warnings.warn(text, RuntimeWarning, stacklevel=2)
 
     def take(self, request: Any) -> Plan | None:
-        """Return what is planned for this write, and forget it."""
+        """Return and clear the plan if this write matches it."""
         plan = self._plan
         if plan is None or not any(map(plan.matches, _written(request))):
             return None
@@ -74,7 +74,7 @@ class NextWrite:
         return plan
 
     def wrap(self, methods: Methods) -> Methods:
-        """Return the methods with those that write disturbed."""
+        """Return the methods, with the writes wrapped for fault injection."""
         writes = {name: cast("UnaryMethod", methods[name]) for name in WRITES}
         return methods | {name: partial(self._call, write) for name, write in writes.items()}
 
@@ -86,7 +86,7 @@ class NextWrite:
 
 
 class _Disturbed:
-    """The call of a client that gets its answer late, or only learns that time is up."""
+    """A call whose response is delayed or replaced with a timeout error."""
 
     def __init__(self, call: Call, plan: Plan) -> None:
         self._call = call
@@ -104,7 +104,7 @@ class _Disturbed:
 
 
 def _written(request: Any) -> Iterable[bytes]:
-    """Yield the keys that a request can set or delete; of a range, the first one."""
+    """Yield the keys that a request may set or delete, or for a range, its first key."""
     if not hasattr(request, "success"):
         yield request.key
         return

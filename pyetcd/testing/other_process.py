@@ -1,4 +1,4 @@
-"""What tests can do with any server in another process: it needs only the API of etcd."""
+"""Test operations that only need etcd's API, and so work on any external server."""
 
 import sys
 from collections.abc import Callable
@@ -22,9 +22,9 @@ def _print_to_stderr(line: str) -> None:
 class OtherProcess:
     """The base class of `Executable` and `Remote`."""
 
-    # Tells the user why the test stands still. pytest would hide the standard error of a test.
+    # Tells the user why a test is waiting. Replaceable, because pytest captures stderr.
     announce: Callable[[str], None] = staticmethod(_print_to_stderr)
-    # Disturbs the writes of clients, if their requests can be read
+    # Injects faults into writes, or None if the clients' requests cannot be inspected
     next_write: NextWrite | None = None
 
     def __init__(self, url: str) -> None:
@@ -32,7 +32,7 @@ class OtherProcess:
         self.member_id = 0
         # Stays empty, because clients renew their own leases while `advance` sleeps.
         self.holders = LeaseHolders()
-        # Of the user root; "" if clients need no user
+        # The root password, or "" if authentication is disabled
         self._password = ""
 
     @property

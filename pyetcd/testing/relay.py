@@ -1,4 +1,4 @@
-"""Stands between clients and a server, to disturb what passes through."""
+"""A TCP relay between clients and a server, used to inject faults."""
 
 import asyncio
 from asyncio import StreamReader, StreamWriter
@@ -14,7 +14,7 @@ READ_BYTES: Final = 65_536
 
 
 class Link(NamedTuple):
-    """One connection of a client, and that to the server."""
+    """A client connection paired with its connection to the server."""
 
     requests: StreamReader
     server: StreamWriter
@@ -23,10 +23,10 @@ class Link(NamedTuple):
 
 
 class Relay:
-    """Listens on a port of its own, and passes everything on to a server."""
+    """Listens on its own port and forwards all traffic to a server."""
 
     def __init__(self, server_url: str, url: str = "") -> None:
-        """Without a `url` for clients, the system chooses the port."""
+        """If `url` is empty, the OS chooses the port for clients."""
         self._server = urlsplit(server_url)
         own = urlsplit(url)
         # Empty while connections are refused
@@ -44,7 +44,7 @@ class Relay:
         self._thread.end(self._close())
 
     async def directions(self, link: Link) -> Iterable[Coroutine[Any, Any, None]]:
-        """Return what copies requests and answers until it raises OSError or EOFError."""
+        """Return coroutines that relay the traffic until they raise OSError or EOFError."""
         raise NotImplementedError
 
     async def _listen(self, host: str, port: int) -> int:
@@ -71,9 +71,9 @@ class Relay:
             finally:
                 server.close()
         except* (OSError, EOFError):
-            pass  # One side has closed the connection, or the server does not run.
+            pass  # One side closed the connection, or the server is down.
         except* asyncio.CancelledError:
-            # Not only `close`, which waits until the client has read everything.
+            # Abort, because `close` would wait for the client to read all buffered data.
             client.transport.abort()
         finally:
             client.close()

@@ -1,4 +1,4 @@
-"""Uses a server that somebody else has started."""
+"""Runs tests against an externally managed server."""
 
 from typing import NoReturn
 from unittest import SkipTest
@@ -16,12 +16,12 @@ class Remote(OtherProcess):
 
     def __init__(self, url: str) -> None:
         super().__init__(url.rstrip("/"))
-        # All keys are those of tests.
+        # Once the server has been seen empty, all of its keys belong to the tests.
         self._was_empty = False
         self._members: frozenset[str] = frozenset()
 
     def start(self) -> None:
-        """Raise RuntimeError if the server does not answer, or if it is not empty."""
+        """Raise RuntimeError if the server does not respond or is not empty."""
         try:
             keys = gateway.count_keys(self.url)
             users = gateway.call(self.url, "auth/user/list").get("users", [])
@@ -54,7 +54,7 @@ class Remote(OtherProcess):
             raise RuntimeError(f"{self.url} is not responding, or some of its members are down")
 
     def reset(self) -> None:
-        """Delete all keys, leases, users and added members. Revisions go on, and watches stay.
+        """Delete all keys, leases, users and added members. Revisions and watches are not reset.
 
         Raises RuntimeError if the server refuses.
         """

@@ -1,4 +1,4 @@
-"""A command that empties the stores of all members. Only members of this package execute it."""
+"""A replicated command that empties every member's stores. Only test servers support it."""
 
 import sys
 from collections.abc import Callable, Iterator
@@ -14,9 +14,9 @@ from pyetcd.v3.machine.state import V3State
 
 
 class Reset(NamedTuple):
-    """Return to the state of a new cluster, and end all watches."""
+    """Returns to the state of a new cluster, and cancels all watches."""
 
-    # The changes of the membership of a new cluster: the v2 API counts them.
+    # The number of membership writes in a new cluster, which count toward the v2 index.
     hidden_keys: int
 
 
@@ -27,7 +27,7 @@ class Resetting:
     copied_size: Final = 0
 
     def __init__(self, v2: V2State, v3: V3State) -> None:
-        """The states must be new."""
+        """Both states must still be empty."""
         self.commands = _COMMANDS
         self._v2 = v2
         self._v3 = v3
@@ -37,7 +37,7 @@ class Resetting:
 
     @property
     def watched(self) -> list[str]:
-        """The keys that clients watch, each as often as it is watched."""
+        """The keys being watched, with one entry per watch."""
         paths = [watcher.path for watcher in self._v2.store.watchers]
         keys = [watcher.key.decode(errors="replace") for watcher in self._v3.store.watchers]
         return sorted(paths + keys)
@@ -57,10 +57,10 @@ class Resetting:
             polling.on_lost()
         for watcher in self._v3.store.watchers:
             self._v3.store.unwatch(watcher)
-            # The client learns that the watch has ended, because such a revision is compacted.
+            # This revision counts as compacted, so the client is told that its watch is cancelled.
             watcher.next_revision = -sys.maxsize
             watcher.on_outdated()
-        # Otherwise the store would refuse to go back.
+        # Otherwise the store would refuse to restore a lower index.
         self._v2.store.index = 0
         for state, chunks in self._empty:
             finish(state.restore_in_steps(iter(chunks)))()
@@ -85,7 +85,7 @@ class Resetting:
         pass
 
     def capture(self) -> Iterator[bytes]:
-        # Other programs can read the snapshots, too.
+        # Add nothing, so that the snapshots stay readable by ordinary members.
         return iter(())
 
     def restore_in_steps(self, chunks: Iterator[bytes]) -> Steps[Callable[[], None]]:

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from pyetcd.client import Client
     from pyetcd.testing.remote import Remote
 
-# What runs a server. `Server` calls its methods in a sensible order only.
+# The implementations of a server. `Server` checks that their methods are called in a valid order.
 Backend: TypeAlias = "InProcess | Executable | Remote"
 
 
@@ -47,7 +47,7 @@ class Server(Startable):
             backend = Executable(command, "default", flags)
         self._backend = backend or InProcess("default", flags)
         self._client: Client | None = None
-        # Of the user root; "" if clients need no user.
+        # The root password, or "" if authentication is disabled.
         self._password = ""
         self._faults: Faults | None = None
         self._routes: list[Route] = []
@@ -89,7 +89,7 @@ class Server(Startable):
     @property
     def client(self) -> "Client":
         """A client that is closed along with the server, and is unaffected by `inject_faults`."""
-        # A test can have closed it, for example with `with etcd.client:`.
+        # A test may have closed it, for example with `with etcd.client:`.
         if self._client is None or not self._client._finalizer.alive:
             self._client = gateway.client_of(self._backend.url, self._password)
         return self._client
@@ -276,19 +276,17 @@ class Server(Startable):
             route.link.close()
 
     def _set_password(self, password: str) -> None:
-        """Use another password from now on; "" for none."""
+        """Switch to a new root password, or to none if it is ""."""
         self._password = password
         if self._client is not None:
             self._client.close()
             self._client = None
 
     def _check_runs(self) -> None:
-        """Raise RuntimeError if the server does not run."""
         if not self.is_running:
             raise RuntimeError(f"the etcd server {self.name} is not running; call start() first")
 
     def _check_answers(self) -> None:
-        """Raise RuntimeError if the server does not run, or is paused."""
         self._check_runs()
         if self.is_paused:
             raise RuntimeError(f"the etcd server {self.name} is paused; call resume() first")

@@ -1,4 +1,4 @@
-"""Context managers that start a server or a cluster, and close it at the end."""
+"""Context manager support that starts a server or cluster on entry and closes it on exit."""
 
 import asyncio
 from collections.abc import Callable

@@ -13,7 +13,7 @@ from typing import Any, Final, TypeVar
 
 from pyetcd.client.event_loop import new_event_loop
 
-# No call of a test takes so long, also on a busy machine.
+# Longer than any call from a test should take, even on a busy machine.
 PATIENCE_SECONDS: Final = 30.0
 _YIELD_SECONDS: Final = 0.005
 
@@ -37,7 +37,7 @@ def _native(name: str) -> Any:
 
 
 class _Signal:
-    """Wakes up one waiting thread, once."""
+    """A one-shot signal that wakes up a single waiting thread."""
 
     def __init__(self) -> None:
         self._lock = _native("allocate_lock")()
@@ -47,7 +47,7 @@ class _Signal:
         self._lock.release()
 
     def wait(self, seconds: float = PATIENCE_SECONDS) -> None:
-        """Raises TimeoutError, unless `seconds` is -1."""
+        """Wait for the signal, forever if `seconds` is -1. Raises TimeoutError."""
         if not self._lock.acquire(timeout=seconds):
             raise TimeoutError(f"the thread of an etcd server did not respond in {seconds:g} s")
 
@@ -72,7 +72,7 @@ class LoopThread:
 
     @property
     def predates_gevent(self) -> bool:
-        """Whether gevent has patched the process since, which breaks the loop's thread pools."""
+        """Whether gevent was activated after this thread started, breaking its thread pools."""
         return _has_gevent() and not self._had_gevent
 
     def call(self, coroutine: Coroutine[Any, Any, T]) -> T:
@@ -80,11 +80,11 @@ class LoopThread:
         return self._submit(coroutine)()
 
     def end(self, coroutine: Coroutine[Any, Any, None]) -> None:
-        """Run a last coroutine, also in a paused thread, and wait until the thread has ended."""
+        """Run a final coroutine, even if paused, and wait for the thread to exit."""
         wait = self._submit(coroutine)
         if self.predates_gevent:
             self._loop.call_soon_threadsafe(self._yield_to_greenlets)
-        # Only now, so that the coroutine comes before anything that has arrived during the pause.
+        # Resume last, so that the coroutine runs before anything that arrived during the pause.
         self.resume()
         try:
             wait()
@@ -129,7 +129,7 @@ class LoopThread:
         return wait
 
     def _yield_to_greenlets(self) -> None:
-        """Let the threads run that the shutdown starts, which are now greenlets of this one."""
+        """Yield to the threads started by the shutdown, which gevent has made greenlets."""
         sys.modules["gevent"].sleep(0)
         self._loop.call_later(_YIELD_SECONDS, self._yield_to_greenlets)
 

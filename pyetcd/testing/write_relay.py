@@ -1,6 +1,6 @@
-"""Disturbs single writes of the v3 API if the server is another process.
+"""Injects faults into individual v3 writes when the server is an external process.
 
-For that, it reads the requests of clients: JSON over HTTP/1.1, and gRPC over HTTP/2.
+To find the writes, it parses client requests, both JSON over HTTP/1.1 and gRPC over HTTP/2.
 """
 
 import json
@@ -22,7 +22,7 @@ _REFUSAL: Final = (
     b"HTTP/1.1 429 Too Many Requests\r\nContent-Type: application/json\r\nConnection: close\r\n\r\n"
     b'{"code":8,"message":"etcdserver: too many requests"}'
 )
-# The classes of writes by their paths in gRPC, and by the last part of those for JSON
+# The request class of each write, keyed by its gRPC path and by the suffix of its JSON path
 _REQUESTS: Final = {
     name: method.request
     for path, method in SERVICES.items()
@@ -32,7 +32,7 @@ _REQUESTS: Final = {
 
 
 class WriteRelay(Relay):
-    """Passes everything on to a server, except for the write that is planned."""
+    """Forwards all traffic to a server, injecting the planned fault into a matching write."""
 
     def __init__(self, server_url: str, url: str, next_write: NextWrite) -> None:
         self._next_write = next_write
@@ -50,18 +50,18 @@ class WriteRelay(Relay):
 
 
 class _Http1:
-    """A connection with one request after the other."""
+    """An HTTP/1.1 connection, which carries one request at a time."""
 
     def __init__(self, next_write: NextWrite, link: Link, head: bytes) -> None:
         self._next_write = next_write
         self._link = link
         self._head = head
-        # Of the request in flight
+        # The fault for the request in flight
         self._plan: Plan | None = None
 
     async def forward(self) -> None:
         while True:
-            # First alone, because the client may wait until the server asks for the body.
+            # Forward the headers first, because the client may be waiting for 100 Continue.
             await write(self._link.server, self._head)
             line, *lines = self._head.removesuffix(_HEAD_END).split(b"\r\n")
             headers = Headers(tuple(map(read_header, lines)))
@@ -70,7 +70,7 @@ class _Http1:
             else:
                 body = content = await self._link.requests.readexactly(headers.length)
             path = line.split(b" ")[1]
-            # "/v3/kv/put" is also "/v3beta/kv/put".
+            # Ignore the version prefix, which can be /v3 or /v3beta.
             kind = _REQUESTS.get(path[path.find(b"/", 1) :])
             if kind is not None:
                 self._plan = _plan(self._next_write, kind, content, is_json=True)
@@ -90,7 +90,7 @@ class _Http1:
 
 
 class _Http2:
-    """A connection with several requests at the same time."""
+    """An HTTP/2 connection, which multiplexes concurrent requests."""
 
     def __init__(self, next_write: NextWrite, link: Link) -> None:
         self._next_write = next_write
@@ -98,7 +98,7 @@ class _Http2:
         self._decoder = Decoder()
         # An incomplete header block
         self._block = b""
-        # By stream: the class of a write, and what has arrived of it
+        # For each stream with a write: its request class and the bytes received so far
         self._writes: dict[bytes, tuple[type[Message], bytearray]] = {}
         self._plans: dict[bytes, Plan] = {}
 
@@ -127,7 +127,7 @@ class _Http2:
                 self._writes[stream] = _REQUESTS[path], bytearray()
 
     def _read_data(self, stream: bytes, payload: bytes) -> None:
-        """Look for a plan when the request is complete."""
+        """Buffer request data, and check for a planned fault once the request is complete."""
         kind, received = self._writes[stream]
         received += payload
         size = int.from_bytes(received[1:PREFIX_BYTES], "big")
@@ -139,10 +139,10 @@ class _Http2:
                 self._plans[stream] = plan
 
     async def _refuse(self, stream: bytes, size: int) -> None:
-        """End a request before the server has all of it. gRPC calls this RESOURCE_EXHAUSTED."""
+        """Reset a stream before the server has the whole request, causing RESOURCE_EXHAUSTED."""
         reset = partial(frames.frame, frames.RST_STREAM, 0, stream)
         await write(self._link.server, reset(frames.number(frames.ENHANCE_YOUR_CALM)))
-        # The server will not tell the client that it has read the last part.
+        # The server never sees the last frame, so return its flow-control credit ourselves.
         update = frames.frame(frames.WINDOW_UPDATE, 0, frames.CONNECTION, frames.number(size))
         await write(self._link.client, update + reset(frames.number(frames.ENHANCE_YOUR_CALM)))
 
@@ -157,16 +157,16 @@ class _Http2:
 def _plan(
     next_write: NextWrite, kind: type[Message], content: bytes, *, is_json: bool
 ) -> Plan | None:
-    """Return what is planned for a request."""
+    """Return the fault planned for a request, if any."""
     try:
         request = kind.from_json(json.loads(content)) if is_json else kind.decode(content)
     except ValueError:
-        return None  # The server refuses it.
+        return None  # The server will reject it.
     return next_write.take(request)
 
 
 async def _chunks(source: StreamReader) -> tuple[bytes, bytes]:
-    """Return a chunked body, first as it was sent, and then only its content."""
+    """Read a chunked body, and return both its raw bytes and its decoded content."""
     body = content = b""
     size = 1
     while size:
@@ -179,6 +179,6 @@ async def _chunks(source: StreamReader) -> tuple[bytes, bytes]:
 
 
 async def _frame(source: StreamReader) -> tuple[bytes, bytes]:
-    """Return the next frame of HTTP/2: its head and its payload."""
+    """Read the next HTTP/2 frame, and return its header and payload."""
     head = await source.readexactly(frames.HEAD_BYTES)
     return head, await source.readexactly(int.from_bytes(head[:3], "big"))

@@ -112,6 +112,6 @@ async def _list_members(certificates: Certificates, urls: Sequence[str]) -> Sequ
         async with AsyncClient(urls, tls=tls, timeout_seconds=CONNECT_SECONDS) as client:
             members = await client.member_list()
     except ClientError as error:
-        log.warning("cannot get the list of members, keeping the last one: %s", error)
+        log.warning("cannot get the member list, keeping the previous one: %s", error)
         return ()
     return [url for member in members for url in member.client_urls]

@@ -101,7 +101,7 @@ class Endpoints(ABC):
                 await self.refresh()
             except Exception as error:
                 log.error(
-                    "cannot update the list of members, keeping the last one: %r; this is a bug",
+                    "cannot update the member list, keeping the previous one: %r; this is a bug",
                     error,
                     exc_info=error,
                 )

@@ -64,7 +64,7 @@ class Tunnels:
             try:
                 connection = await self._connect_first()
             except TlsError as error:
-                log.warning("refused the HTTP/2 connection of a client: %s", error)
+                log.warning("rejected an HTTP/2 client connection: %s", error)
                 return
             if connection is None:
                 return
@@ -97,7 +97,7 @@ class Tunnels:
                 self._endpoints.succeeded(endpoint)
                 detect_lost_peer(writer.get_extra_info("socket"))
                 return reader, writer
-        log.warning("closed the connection of a client, because no endpoint accepts one")
+        log.warning("closed a client connection because no endpoint is reachable")
         return None
 
 

@@ -105,7 +105,7 @@ class LiveMapping(Mapping[str, bytes]):
             except ClientError as error:
                 if not is_reported:
                     log.warning(
-                        "a mapping is out of date until the server sends changes: %s", error
+                        "a mapping is stale because the server rejected its watch: %s", error
                     )
                 is_reported = True
                 await asyncio.sleep(_RETRY_SECONDS)
@@ -134,4 +134,4 @@ class LiveMapping(Mapping[str, bytes]):
                     if isinstance(result, Awaitable):
                         await result
                 except Exception:
-                    log.exception("the callback for the change of %s has failed", event.kv.key)
+                    log.exception("the on_change callback failed for key %s", event.kv.key)

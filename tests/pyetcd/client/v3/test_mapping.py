@@ -169,7 +169,7 @@ async def test_callback_that_raises_is_logged_and_called_again(
     for number in (1, 2):
         await client.put("k", str(number))
         await changes.until(lambda number=number: len(changes.events) == number)  # type: ignore[misc]
-    assert "the callback for the change of k has failed" in caplog.text
+    assert "the on_change callback failed for key k" in caplog.text
 
 
 def test_mapping_without_asyncio_follows_and_its_callback_can_use_the_client(etcd: Server) -> None:

@@ -21,6 +21,7 @@ _MAX_KEYS: Final = 100
 # A batch may be nested under up to this many keys, as in {"users": {"admins": batch}}.
 _BATCH_DEPTH: Final = 3
 _COLLECTIONS: Final = (dict, list, tuple, Node)
+_STRINGS: Final = (str, bytes, bytearray)
 # In an unknown format, a line or bracket is a record, and `a`, `a=1` or `'a': 1` is a field.
 _RECORD_END: Final = re.compile(rb"[\n)\]}]")
 _FIELD: Final = re.compile(rb"[^\s,;|(\[{]+(?:(?<=:) [^\s,;|(\[{]+)?")
@@ -53,14 +54,16 @@ class RecordDigester:
                 # Like {"users": batch}, the chunks ["users", batch] add up to the whole set.
                 content = label * self._digest(nested[0], 1)[0]
             types = [type(it).__name__ for it in items]
-            shape = hash_value(types) + self._digest([key for key, _ in pairs], 0)[0]
+            keys = self._digest([key for key, _ in pairs], 0)[0]
+            shape = hash_value(sorted(types)) + keys
             is_record = bool(pairs) or len(set(types)) > 1
             # ["ann", "bob"] can be a key with its value, or a small batch.
             if fields and (is_record or len(items) == 2):
                 count, total = self._shapes.get(shape, (0, 0))
                 self._shapes[shape] = count + 1, (total + label * content) % _PRIME
             if is_record and len(fields) == len(items) + len(pairs):
-                division = shape
+                # Unlike the items of a set, the fields of a record are always in the same order.
+                division = hash_value(types) + keys
         self._content += content
         self._ambiguous += strings
         self._division += _mix(division)
@@ -87,7 +90,7 @@ class RecordDigester:
             return found
         if not isinstance(value, _COLLECTIONS):
             leaf = hash_value(value)
-            found = (leaf, leaf, 0) if isinstance(value, str | bytes) else (leaf, 0, leaf)
+            found = (leaf, leaf, 0) if isinstance(value, _STRINGS) else (leaf, 0, leaf)
         else:
             items, pairs = contents(value)
             content, strings, numbers = 0 if items or pairs else 1, 0, 0

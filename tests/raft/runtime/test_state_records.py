@@ -169,6 +169,7 @@ RECOGNIZED_SETS: list[Callable[[list[str], int], list[bytes]]] = [
 AMBIGUOUS_SETS: list[Callable[[list[str], int], list[bytes]]] = [
     lambda names, _: ["".join(it[1:].zfill(2) for it in names).encode()],
     lambda names, _: [as_json({"admins": ",".join(names)})],
+    lambda names, _: [pickle.dumps([bytearray(",".join(names).encode())], protocol=5)],
     lambda names, _: [gzip.compress(b"\0".join(map(str.encode, names)))],
     # Some of these batches happen to be valid msgpack.
     lambda names, size: batches(bytes(int(it[1:]) % 2 * 0x8F + int(it[1:]) for it in names), size),
@@ -198,6 +199,17 @@ def test_order_of_a_set_stops_no_server(capture: Callable[[list[str], int], list
         # Batches of two look like keys with their values.
         if capture in RECOGNIZED_SETS and size > 2:
             assert verdict(chunks, others) == EQUAL
+
+
+def test_order_within_a_chunk_is_no_difference() -> None:
+    """Each chunk is a set with values of several types."""
+    chunks = [as_json(it) for it in ([1, "a"], [2, "b"], ["c", 3])]
+    assert verdict(chunks, [chunks[0], as_json(["b", 2]), chunks[2]]) == EQUAL
+    assert verdict(chunks, [as_json(["a", 1]), chunks[1], as_json([3, "c"])]) == EQUAL
+    rng = random.Random(1)
+    for _ in range(150):
+        state = [generate(rng, rng.choice([1, 1, 2])) for _ in range(5)]
+        assert verdict([*map(as_json, state)], [*map(as_json, shuffled(rng, state))]) == EQUAL
 
 
 def test_shared_objects_are_digested_once() -> None:

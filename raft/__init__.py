@@ -245,13 +245,18 @@ __all__ = [
 
 if not TYPE_CHECKING:  # Otherwise, type checkers would accept any name.
     # Imported from `raft.runtime` on first use, so that programs built on `Node` start faster.
+    # Type checkers and PyInstaller find them through the imports under TYPE_CHECKING above.
     _LAZY = {
-        **dict.fromkeys(("Application", "ApplicationWithContext"), "application"),
-        **dict.fromkeys(("Context", "Frozen"), "application"),
+        "Application": "application",
+        "ApplicationWithContext": "application",
+        "Context": "application",
+        "Frozen": "application",
         "BlockingServer": "blocking",
-        **dict.fromkeys(("force_new_cluster", "remove_others"), "force_new_cluster"),
+        "force_new_cluster": "force_new_cluster",
+        "remove_others": "force_new_cluster",
         "Server": "server",
-        **dict.fromkeys(("PeerStatus", "ServerStatus"), "status"),
+        "PeerStatus": "status",
+        "ServerStatus": "status",
         "TLS": "tls",
     }
     # Names that were removed after release 0.1, and their replacements.

@@ -96,7 +96,7 @@ class Readiness:
         if self._timer is not None:
             self._timer.cancel()
         self.is_ready = False
-        self.on_leader(1)
+        self._stop_complaining()
         self._refusal = RaftInternal(cause)
         self._answer(self._refusal)
 
@@ -117,11 +117,9 @@ class Readiness:
 
     def on_leader(self, leader: int) -> None:
         """Track the current leader (0 for none), and log the reason if there is none for long."""
-        if leader and self._complaint is not None:
-            self._complaint.cancel()
-            self._complaint = None
-            self._last_complaint = "", 0.0
-        elif not leader and self._complaint is None and not self._has_ended:
+        if leader:
+            self._stop_complaining()
+        elif self._complaint is None and not self._has_ended:
             self._complaint = self._loop.call_later(PATIENCE_SECONDS, self._complain)
 
     def leader_problem(self) -> str:
@@ -144,6 +142,12 @@ class Readiness:
             log.warning("%s", text)
         self._complaint = self._loop.call_later(PATIENCE_SECONDS, self._complain)
 
+    def _stop_complaining(self) -> None:
+        if self._complaint is not None:
+            self._complaint.cancel()
+            self._complaint = None
+            self._last_complaint = "", 0.0
+
     def _answer(self, error: RaftInternal | None) -> None:
         waiting, self._waiting = self._waiting, []
         for done in waiting:
@@ -157,7 +161,7 @@ class Readiness:
         reason = f"member {self._member_id:x} does not serve clients yet: {self._missing()}"
         if self.reason != reason:
             self.reason = reason
-            self.on_leader(1)  # cancels the pending `_complain` timer
+            self._stop_complaining()
             self._complain()
         self._refusal = RaftInternal(f"etcdserver: {reason}")
         self._answer(self._refusal)

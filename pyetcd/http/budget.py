@@ -208,8 +208,8 @@ class Account:
         self.reservations = 0
         # How many of its large requests hold an upload slot, and whether one is queued for a slot;
         # see `uploads.py`
-        self.turns = 0
-        self.awaits_turn = False
+        self.slots = 0
+        self.awaits_slot = False
         self.waiting: dict[Waiter, None] = {}
         # Whether the client has read anything since the last tick
         self.has_progress = False

@@ -398,7 +398,7 @@ class Http2Connection:
 
     def _update_reading(self) -> None:
         """Pause reading while earlier input is still unprocessed, and resume afterwards."""
-        must_pause = self._has_deferred or self._is_held_up() or self._account.awaits_turn
+        must_pause = self._has_deferred or self._is_held_up() or self._account.awaits_slot
         if must_pause != self._reading_paused and not self._transport.is_closing():
             self._reading_paused = must_pause
             if must_pause:

@@ -297,7 +297,7 @@ class Outbox:
         # A stream that is only queued behind others on a busy connection is not stalled.
         is_moving = self._has_progress or (account.has_progress and self.has_own_window())
         # Neither is one whose window updates the server is currently not reading.
-        is_moving = is_moving or account.awaits_turn
+        is_moving = is_moving or account.awaits_slot
         self._has_progress = False
         if self._queue is None:
             account.waiting.pop(self, None)

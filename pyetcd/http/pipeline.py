@@ -307,7 +307,7 @@ class Pipeline:
 
     def read_on(self) -> None:
         """Resume reading unless a request is still queued."""
-        if not self._backlog and not self._is_closing and not self.account.awaits_turn:
+        if not self._backlog and not self._is_closing and not self.account.awaits_slot:
             self._resume_reading()
 
     def end_upload(self) -> None:

@@ -1,9 +1,9 @@
 """Queues large requests, so that a burst of them fits in the connection budget.
 
-A request needs a slot (a `turn` in the code) once `BACKLOG_BYTES` of it have arrived, and holds it
-until its response is sent. All slots together may use a quarter of the spare budget, because a
-request is copied several times while it is processed. A connection is not read while its request is
-queued for a slot. Three rules prevent starvation:
+A request needs a slot once `BACKLOG_BYTES` of it have arrived, and holds it until its response is
+sent. All slots together may use a quarter of the spare budget, because a request is copied several
+times while it is processed. A connection is not read while its request is queued for a slot. Three
+rules prevent starvation:
 
 1. If no request holds a slot, the next one gets a slot regardless of its size.
 2. A connection that holds a slot is always read, because the request needs its data and the
@@ -26,13 +26,13 @@ class Uploads:
     """The large requests of one listener.
 
     Invariants:
-      1. `size` and `missing` are the sums over `turns`.
-      2. `queue` is empty if `turns` is, and has at most one request of each connection.
+      1. `size` and `missing` are the sums over `slots`.
+      2. `queue` is empty if `slots` is, and has at most one request of each connection.
     """
 
     def __init__(self, budget: ConnectionBudget) -> None:
         self.budget = budget
-        self.turns: dict[Upload, None] = {}
+        self.slots: dict[Upload, None] = {}
         self.queue: dict[Upload, None] = {}
         self.size = 0
         self.missing = 0
@@ -40,7 +40,7 @@ class Uploads:
 
     def has_room(self, size: int) -> bool:
         """Return whether a request of this size fits alongside those that hold a slot."""
-        return not self.turns or self.size + size <= self.budget.spare // 4
+        return not self.slots or self.size + size <= self.budget.spare // 4
 
     def advance(self) -> None:
         """Grant slots to the requests that have waited longest."""
@@ -49,7 +49,7 @@ class Uploads:
             if not self.has_room(first.size):
                 return
             first.withdraw()
-            first.take_turn()
+            first.take_slot()
             self._stalled_seconds = 0
 
     def tick(self) -> None:
@@ -58,7 +58,7 @@ class Uploads:
         self._stalled_seconds = self._stalled_seconds + 1 if self.queue else 0
         if self._stalled_seconds >= STALLED_SECONDS:
             self._stalled_seconds = 0
-            for upload in [*self.turns, *self.queue]:
+            for upload in [*self.slots, *self.queue]:
                 upload.withdraw()
 
 
@@ -70,7 +70,7 @@ class Upload:
     ) -> None:
         """`size` is the size that the client announced, or 0 if it is unknown.
 
-        The connection stops reading while `account.awaits_turn`, and `resume` is called afterwards.
+        The connection stops reading while `account.awaits_slot`, and `resume` is called afterwards.
         """
         self._uploads = uploads
         self._account = account
@@ -88,22 +88,22 @@ class Upload:
         """Record how much of the request has arrived. Return False if it must be refused."""
         uploads, account = self._uploads, self._account
         self._received = received
-        if self in uploads.turns:
+        if self in uploads.slots:
             self._set_missing(max(self.size - received, 0))
-        elif received > self._asks_after and not account.awaits_turn:
+        elif received > self._asks_after and not account.awaits_slot:
             if not uploads.queue and uploads.has_room(self.size):
-                self.take_turn()
-            elif account.turns:
+                self.take_slot()
+            elif account.slots:
                 if not self._is_announced:
                     # An assumed size may delay a request, but must never cause it to be refused.
                     self.size = received
                 if uploads.missing + self.size > uploads.budget.spare:
                     account.refuse(self.size)
                     return False
-                self.take_turn()
+                self.take_slot()
             elif account.can_spare(uploads.missing):
                 uploads.queue[self] = None
-                account.awaits_turn = True
+                account.awaits_slot = True
             else:
                 # The data already read from the queued requests fills the budget.
                 return False
@@ -121,25 +121,25 @@ class Upload:
         self.withdraw()
         self._uploads.advance()
 
-    def take_turn(self) -> None:
+    def take_slot(self) -> None:
         """Grant this request a slot."""
-        self._uploads.turns[self] = None
+        self._uploads.slots[self] = None
         self._uploads.size += self.size
-        self._account.turns += 1
+        self._account.slots += 1
         self._set_missing(max(self.size - self._received, 0))
 
     def withdraw(self) -> None:
         """Give up the slot or the queue position."""
         uploads = self._uploads
         self._asks_after = self._received + BACKLOG_BYTES
-        if self in uploads.turns:
-            del uploads.turns[self]
+        if self in uploads.slots:
+            del uploads.slots[self]
             uploads.size -= self.size
-            self._account.turns -= 1
+            self._account.slots -= 1
             self._set_missing(0)
         elif self in uploads.queue:
             del uploads.queue[self]
-            self._account.awaits_turn = False
+            self._account.awaits_slot = False
             self._resume()
 
     def _set_missing(self, missing: int) -> None:

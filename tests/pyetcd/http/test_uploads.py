@@ -121,7 +121,7 @@ def test_each_burst_larger_than_the_budget_is_served_completely(kind: str) -> No
             server.connect(kind)
         assert (server.answer_all(), server.refusals) == (30, (0, 0))
     uploads = server.connections.uploads
-    assert (uploads.turns, uploads.queue, uploads.size, uploads.missing) == ({}, {}, 0, 0)
+    assert (uploads.slots, uploads.queue, uploads.size, uploads.missing) == ({}, {}, 0, 0)
 
 
 def test_small_request_passes_the_waiting_ones() -> None:
@@ -207,14 +207,14 @@ def test_pipelined_uploads_leave_no_turn_behind() -> None:
     for kind in ("length", "chunked") * 3:
         sender = server.connect(kind)
         sender.rest = memoryview(bytes(sender.rest) * 3)
-    assert (server.answer_all(), server.connections.uploads.turns) == (18, {})
+    assert (server.answer_all(), server.connections.uploads.slots) == (18, {})
 
 
 def test_malformed_upload_gives_up_its_turn_before_its_connection_closes() -> None:
     server = Server()
     sender = server.connect("chunked")
     sender.rest = memoryview(bytes(sender.rest[:-5]) + b"no size\r\n")
-    assert (server.answer_all(), server.connections.uploads.turns) == (0, {})
+    assert (server.answer_all(), server.connections.uploads.slots) == (0, {})
 
 
 def test_waiting_stream_that_ends_in_the_same_read_lets_its_connection_go_on() -> None:
@@ -265,7 +265,7 @@ def test_response_is_not_stalled_while_the_server_does_not_read_its_connection()
     one.turn()
     (response,) = server.later.requests[0].account.waiting
     for is_waiting in (True, False):
-        server.later.requests[0].account.awaits_turn = is_waiting
+        server.later.requests[0].account.awaits_slot = is_waiting
         for _ in range(STALLED_SECONDS + 1):
             server.listener.budget.tick()
         assert (response.stalled_seconds >= STALLED_SECONDS) != is_waiting

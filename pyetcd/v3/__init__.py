@@ -5,6 +5,9 @@
     metrics.py       the metrics of etcd 3
     compaction.py    automatic compaction of old revisions
     leader_clock.py  replicates the leader's wall clock, which gives revisions their timestamps
+    load.py          the traffic of the last minute, for `pyetcdctl top`
+    orphaned_alarms.py
+                     clears the CORRUPT alarm of a member that was removed or replaced
     key_files/       the YAML and JSON files of export and import
     services/        the methods: request -> command or read -> response
     transport/       gRPC over HTTP/2, and the JSON gateway over HTTP/1.1

@@ -13,8 +13,9 @@
     parts.py             large messages, which are encoded in steps
     wire.py              the protobuf wire format primitives
     method.py            the class of the rows in `SERVICES`
-    browse.py            requests and responses that only the web UI uses
-    candidates.py history.py slow_requests.py
+    browse.py key_file.py
+                         requests and responses that only the web UI uses
+    candidates.py history.py slow_requests.py top.py
                          requests and responses that only have a JSON form
 
 The files above the empty line are generated: change `pyetcd/v3/proto` and run `make messages`.

@@ -1,25 +1,47 @@
-"""`--backup-dir` support for `snapshot restore` and `snapshot status`.
+"""Reads the sources of `snapshot restore` and `snapshot status`: a backup or a `--backup-dir`.
 
-`pyetcd.maintenance` is imported lazily, so that other commands start faster.
+Import this module lazily, because `pyetcd.maintenance` would slow down the help and completion.
 """
 
 import logging
 import math
 import time
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import NamedTuple
 
 import click
 
+from pyetcd.ctl.long_work import progress, text_of
 from pyetcd.ctl.v3.connection import bad_arguments
+from pyetcd.maintenance.archive.branches import Branches
+from pyetcd.maintenance.archive.catalog import Catalog, Name, list_files
+from pyetcd.maintenance.archive.latecomer import find_awaiting
+from pyetcd.maintenance.archive.location import open_location
+from pyetcd.maintenance.archive.overview import describe_branches
+from pyetcd.maintenance.archive.replay import Restored, read_archive
+from pyetcd.maintenance.archive.verification import rehearse_restore, verify_changes
+from pyetcd.maintenance.backup import Progress, digest_of, new_identities, read, skip_past
+from pyetcd.maintenance.errors import Archived, BackupError
+from pyetcd.maintenance.etcd import Data
+from pyetcd.maintenance.status import Status, read_status
 from pyetcd.parsers.backup_location import S3Url, parse_backup_location
 from pyetcd.parsers.moment import parse_moment, show_moment, show_with_offset
+from pyetcd.parsers.urls import UrlsMap
 
-if TYPE_CHECKING:
-    from pyetcd.maintenance.archive.replay import Restored
-    from pyetcd.maintenance.etcd import Data
+log = logging.getLogger("pyetcd.maintenance")
+
+
+class Found(NamedTuple):
+    """The data read from a restore source."""
+
+    data: Data
+    # A fingerprint of the data
+    salt: str
+    # Both are 0 for a source that is not in a backup location.
+    cluster_id: int
+    later_revisions: int
 
 
 def parse_source(text: str) -> Path | S3Url:
@@ -37,9 +59,6 @@ def is_file(source: Path | S3Url) -> bool:
 
 def full_backups(source: Path | S3Url) -> list[str]:
     """Return the file names of a location's full backups. Raises BackupError or OSError."""
-    from pyetcd.maintenance.archive.catalog import list_files
-    from pyetcd.maintenance.archive.location import open_location
-
     if is_file(source) or (isinstance(source, Path) and not source.is_dir()):
         return []
     return [name.file for name in list_files(open_location(source))]
@@ -51,9 +70,6 @@ def local_path(source: Path | S3Url, name: str = "") -> Iterator[Path]:
 
     Raises BackupError or OSError.
     """
-    from pyetcd.maintenance.archive.location import open_location
-    from pyetcd.maintenance.errors import BackupError
-
     if isinstance(source, Path):
         yield source / name
         return
@@ -66,15 +82,30 @@ def local_path(source: Path | S3Url, name: str = "") -> Iterator[Path]:
             raise BackupError(str(error).replace(str(path), f"{source}/{name}")) from None
 
 
-def place_of_file(source: Path | S3Url, data: "Data") -> tuple[int, int]:
+def read_source(source: Path | S3Url, at: str, start: str, *, skip_hash_check: bool) -> Found:
+    """Read the data to restore. Raises Failed, BackupError or OSError."""
+    if is_file(source):
+        if at or start:
+            flag = "--at" if at else "--from"
+            raise bad_arguments(
+                f"{flag} chooses a backup in a directory, and {source} is a file",
+                f"omit {flag}",
+            )
+    elif at or start or isinstance(source, S3Url) or full_backups(source):
+        with progress("reading") as reading:
+            restored = _read_location(source, at, start, reading, skip_hash_check=skip_hash_check)
+        cluster_id = restored.backup.name.cluster_id
+        return Found(restored.data, restored.salt, cluster_id, restored.later_revisions)
+    with local_path(source) as path, progress("reading", path) as reading:
+        data = read(path, skip_hash_check=skip_hash_check, progress=reading)
+        return Found(data, digest_of(path), *_place_of_file(source, data))
+
+
+def _place_of_file(source: Path | S3Url, data: Data) -> tuple[int, int]:
     """Return a full backup's cluster ID, and how many later revisions its location holds.
 
     Both are 0 for any other file. Raises BackupError or OSError.
     """
-    from pyetcd.maintenance.archive.branches import Branches
-    from pyetcd.maintenance.archive.catalog import Catalog, Name
-    from pyetcd.maintenance.archive.location import open_location
-
     parent, file = _split(source)
     if (name := Name.of_file(file)) is None:
         return 0, 0
@@ -84,7 +115,7 @@ def place_of_file(source: Path | S3Url, data: "Data") -> tuple[int, int]:
         later = branches.revisions_after(name.cluster_id, last.index, v3.store.revision)
     except OSError as error:
         later = 0  # Access to the file alone is enough for a restore.
-        logging.getLogger("pyetcd.maintenance").warning(
+        log.warning(
             "cannot read the other backups in %s: %s; if this one predates an earlier restore, pass"
             " a --bump-revision that exceeds the lost cluster's revision",
             location,
@@ -93,18 +124,25 @@ def place_of_file(source: Path | S3Url, data: "Data") -> tuple[int, int]:
     return name.cluster_id, later
 
 
-def awaiting_revision(
-    source: Path | S3Url, name: str, id_at_revision: Callable[[int], int]
-) -> int | None:
-    """Call `find_awaiting` for a location or a file in one. Raises BackupError or OSError."""
-    from pyetcd.maintenance.archive.latecomer import find_awaiting
-    from pyetcd.maintenance.archive.location import open_location
+def later_revisions(
+    source: Path | S3Url, found: Found, name: str, urls_map: UrlsMap, token: str, step: int
+) -> int:
+    """Return how many later revisions to skip, excluding those of a cluster awaiting `name`."""
 
-    location = open_location(_split(source)[0] if is_file(source) else source)
-    try:
-        return find_awaiting(location, name, id_at_revision)
-    except PermissionError:
-        return None
+    def skipped_past(revision: int) -> int:
+        steps = (revision - found.data[2].store.revision) // step
+        return max(steps - 1, 0) * step
+
+    def id_at(revision: int) -> int:
+        _, salt = skip_past(skipped_past(revision), found.salt, step)
+        return new_identities(urls_map, token, salt)[name].cluster_id
+
+    revision = None
+    if name and found.later_revisions >= step:
+        location = open_location(_split(source)[0] if is_file(source) else source)
+        with suppress(PermissionError):
+            revision = find_awaiting(location, name, id_at)
+    return found.later_revisions if revision is None else skipped_past(revision)
 
 
 def _split(file: Path | S3Url) -> tuple[Path | S3Url, str]:
@@ -115,6 +153,23 @@ def _split(file: Path | S3Url) -> tuple[Path | S3Url, str]:
     return S3Url(file.bucket, prefix), name
 
 
+def read_statuses(
+    source: Path | S3Url, names: list[str]
+) -> tuple[list[tuple[str, Status]], dict[str, str], int]:
+    """Return the status of intact backups, the errors of damaged ones and the archived count."""
+    found, damaged, archived = [], {}, 0
+    for name in names:
+        try:
+            with local_path(source, name) as file, progress("reading", file) as reading:
+                found.append((name, read_status(file, reading)))
+        except (BackupError, OSError) as error:
+            if name and isinstance(error, Archived):
+                archived += 1  # The trial restore fails if it needs this backup.
+            else:
+                damaged[name] = text_of(error)
+    return found, damaged, archived
+
+
 def check_location(
     source: Path | S3Url, damaged: set[str], archived: int
 ) -> tuple[list[str], list[str]]:
@@ -122,10 +177,6 @@ def check_location(
 
     `damaged` names the full backups that could not be read, and `archived` counts archived ones.
     """
-    from pyetcd.maintenance.archive.location import open_location
-    from pyetcd.maintenance.archive.overview import describe_branches
-    from pyetcd.maintenance.archive.verification import rehearse_restore, verify_changes
-
     location = open_location(source)
     verified, problems = verify_changes(location, damaged)
     notes = list(describe_branches(verified))
@@ -142,18 +193,10 @@ def check_location(
     return notes, problems
 
 
-def read_location(
-    source: Path | S3Url,
-    at: str,
-    start: str,
-    *,
-    skip_hash_check: bool,
-    progress: Callable[[int], None],
-) -> "Restored":
+def _read_location(
+    source: Path | S3Url, at: str, start: str, reading: Progress, *, skip_hash_check: bool
+) -> Restored:
     """Read and describe the state at a given time. Raises Failed, BackupError or OSError."""
-    from pyetcd.maintenance.archive.location import open_location
-    from pyetcd.maintenance.archive.replay import read_archive
-
     now = time.time()
     try:
         moment = parse_moment(at, now) if at else now
@@ -165,7 +208,7 @@ def read_location(
         moment if at else math.inf,
         start=start.rpartition("/")[2],
         skip_hash_check=skip_hash_check,
-        progress=progress,
+        progress=reading,
     )
     name, later = restored.backup.name, restored.next_backup
     text = f"restoring {source}/{name.file}, which was saved {_duration(moment - name.time)}"
@@ -180,7 +223,7 @@ def read_location(
         err=True,
     )
     for problem in restored.problems:
-        logging.getLogger("pyetcd.maintenance").error("%s", problem)
+        log.error("%s", problem)
     return restored
 
 

@@ -9,19 +9,10 @@ import socket
 from collections.abc import Sequence
 from itertools import chain, count
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final
 
 import click
 
-from pyetcd.ctl.archive import (
-    awaiting_revision,
-    full_backups,
-    is_file,
-    local_path,
-    parse_source,
-    place_of_file,
-    read_location,
-)
 from pyetcd.ctl.grammar import GoCommand, arguments, past_time, string, switch
 from pyetcd.ctl.long_work import Notes, progress, text_of
 from pyetcd.ctl.v3.connection import bad_arguments, failure
@@ -39,23 +30,11 @@ from pyetcd.system.process import interrupted_by_signals
 
 if TYPE_CHECKING:
     from pyetcd.maintenance.backup import Summary, Target
-    from pyetcd.maintenance.etcd import Data
 
 # A member's default name and peer URLs
 DEFAULT_NAME: Final = "default"
 DEFAULT_URLS: Final = "http://localhost:2380,http://localhost:7001"
 CLIENT_PORT: Final = 2379
-
-
-class _Found(NamedTuple):
-    """The data read from a restore source."""
-
-    data: "Data"
-    # A fingerprint of the data
-    salt: str
-    # Both are 0 for a source that is not in a backup location.
-    cluster_id: int
-    later_revisions: int
 
 
 @click.command("restore", cls=GoCommand)
@@ -98,6 +77,7 @@ def restore(
     be a --backup-dir (a directory or s3://bucket/prefix), which is restored up to its last change.
     The new cluster has the same keys, TTLs and users, but new IDs and higher revisions.
     """
+    from pyetcd.ctl.archive import later_revisions, parse_source, read_source
     from pyetcd.maintenance.backup import (
         BackupError,
         check_targets,
@@ -119,8 +99,8 @@ def restore(
             source.stat()  # A missing backup is reported first.
         check_targets(targets, urls_map)
         with Notes() as seen:
-            found = _read(source, at, start, skip_hash_check=skip_hash_check)
-            later = _later_revisions(source, found, name, urls_map, initial_cluster_token, step)
+            found = read_source(source, at, start, skip_hash_check=skip_hash_check)
+            later = later_revisions(source, found, name, urls_map, initial_cluster_token, step)
             skipped, salt = skip_past(later, found.salt, step)
             identities = new_identities(urls_map, initial_cluster_token, salt)
             members = [(target, identities[target.name]) for target in targets]
@@ -137,48 +117,6 @@ def restore(
     if name and data_dir:
         _link_former_place(targets[0])
     seen.check()
-
-
-def _read(source: Path | S3Url, at: str, start: str, *, skip_hash_check: bool) -> _Found:
-    """Read the data. Raises Failed, BackupError or OSError."""
-    from pyetcd.maintenance.backup import digest_of, read
-
-    if is_file(source):
-        if at or start:
-            flag = "--at" if at else "--from"
-            raise bad_arguments(
-                f"{flag} chooses a backup in a directory, and {source} is a file",
-                f"omit {flag}",
-            )
-    elif at or start or isinstance(source, S3Url) or full_backups(source):
-        with progress("reading") as reading:
-            restored = read_location(
-                source, at, start, skip_hash_check=skip_hash_check, progress=reading
-            )
-        cluster_id = restored.backup.name.cluster_id
-        return _Found(restored.data, restored.salt, cluster_id, restored.later_revisions)
-    with local_path(source) as path, progress("reading", path) as reading:
-        data = read(path, skip_hash_check=skip_hash_check, progress=reading)
-        return _Found(data, digest_of(path), *place_of_file(source, data))
-
-
-def _later_revisions(
-    source: Path | S3Url, found: _Found, name: str, urls_map: UrlsMap, token: str, step: int
-) -> int:
-    """Return how many later revisions to skip, excluding those of a cluster awaiting `name`."""
-    from pyetcd.maintenance.backup import new_identities, skip_past
-
-    def skipped_past(revision: int) -> int:
-        steps = (revision - found.data[2].store.revision) // step
-        return max(steps - 1, 0) * step
-
-    def id_at(revision: int) -> int:
-        _, salt = skip_past(skipped_past(revision), found.salt, step)
-        return new_identities(urls_map, token, salt)[name].cluster_id
-
-    may_be_late = name and found.later_revisions >= step
-    revision = awaiting_revision(source, name, id_at) if may_be_late else None
-    return found.later_revisions if revision is None else skipped_past(revision)
 
 
 def _skipped_revisions(bump: str, mark_compacted: bool) -> int:

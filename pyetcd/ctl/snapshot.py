@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from pyetcd.client import ClientError
-from pyetcd.ctl.archive import check_location, full_backups, is_file, local_path, parse_source
 from pyetcd.ctl.grammar import GoGroup, arguments
 from pyetcd.ctl.long_work import Notes, progress, text_of
 from pyetcd.ctl.restore import restore
@@ -20,7 +19,6 @@ from pyetcd.ctl.settings import Settings, pass_settings
 from pyetcd.ctl.v3.connection import Exit as Exit3
 from pyetcd.ctl.v3.connection import bad_arguments, connect, failure, find, receive
 from pyetcd.ctl.v3.output import Plain, show_report
-from pyetcd.parsers.backup_location import S3Url
 from pyetcd.parsers.sizes import size_text
 from pyetcd.system.process import interrupted_by_signals
 from pyetcd.v3.messages.maintenance import (
@@ -48,6 +46,8 @@ def save(settings: Settings, args: tuple[str, ...]) -> None:
 
     It contains every acknowledged write. If authentication is enabled, only root may save it.
     """
+    from pyetcd.ctl.archive import parse_source
+
     if len(args) != 1:
         raise bad_arguments("snapshot save expects one argument <filename>")
     if not isinstance(parse_source(args[0]), Path):
@@ -76,50 +76,31 @@ def status(settings: Settings, args: tuple[str, ...]) -> None:
     line starts with the file name, and stderr shows the clusters and the periods that can be
     restored. Exits with status 1 if a file is damaged or missing, or if a restore would fail.
     """
+    from pyetcd.ctl import archive
     from pyetcd.maintenance.backup import BackupError
 
     if len(args) != 1:
         raise bad_arguments("snapshot status requires exactly one argument")
-    source = parse_source(args[0])
+    source = archive.parse_source(args[0])
     try:
-        names = full_backups(source)
-        if not names and not isinstance(source, Path) and not is_file(source):
+        names = archive.full_backups(source)
+        if not names and not isinstance(source, Path) and not archive.is_file(source):
             raise failure(f"{source} has no backups that a member has saved (--backup-dir)")
-        found, damaged, archived = _read_statuses(source, names or [""])
+        found, damaged, archived = archive.read_statuses(source, names or [""])
         if found:
             _show_status(settings, found)
         problems = list(damaged.values())
         if names:
             with Notes():
-                notes, more_problems = check_location(source, set(damaged), archived)
+                notes, more = archive.check_location(source, set(damaged), archived)
             # Retention may have deleted a backup after it was listed.
-            problems = [damaged[it] for it in full_backups(source) if it in damaged] + more_problems
+            problems = [damaged[it] for it in archive.full_backups(source) if it in damaged] + more
             for note in notes:
                 click.echo(note, err=True)
     except (BackupError, OSError) as error:
         raise failure(text_of(error)) from error
     if problems:
         raise failure("\n".join(problems))
-
-
-def _read_statuses(
-    source: Path | S3Url, names: list[str]
-) -> "tuple[list[tuple[str, Status]], dict[str, str], int]":
-    """Return the status of intact backups, the errors of damaged ones and the archived count."""
-    from pyetcd.maintenance.errors import Archived, BackupError
-    from pyetcd.maintenance.status import read_status
-
-    found, damaged, archived = [], {}, 0
-    for name in names:
-        try:
-            with local_path(source, name) as file, progress("reading", file) as reading:
-                found.append((name, read_status(file, reading)))
-        except (BackupError, OSError) as error:
-            if name and isinstance(error, Archived):
-                archived += 1  # The trial restore fails if it needs this backup.
-            else:
-                damaged[name] = text_of(error)
-    return found, damaged, archived
 
 
 def _show_status(settings: Settings, found: "list[tuple[str, Status]]") -> None:

@@ -130,7 +130,7 @@ class RunningMember:
         die: Die,
         on_removed: Callable[[], None],
         environment: Environment,
-        network: bootstrap.Network | None = None,
+        network: bootstrap.Network,
     ) -> None:
         """Create the components without starting them. Use `RunningMember.start` instead."""
         own = identity.member_as_of(config)
@@ -186,7 +186,7 @@ class RunningMember:
         )
         self._v3 = v3
         self._succession: SuccessionWatch | None = None
-        if config.initial_cluster_state == AUTO and network is not None:
+        if config.initial_cluster_state == AUTO:
             self._succession = SuccessionWatch(
                 self.server,
                 identity,
@@ -200,9 +200,8 @@ class RunningMember:
         has_seen_leader = any(entry.term > first_term for entry in recovered.entries)
         self._may_be_founder = not identity.joined and not has_seen_leader
         self._backups = _scheduled_backups(config, self.server, v3)
-        get = (network or bootstrap.real_network(certificates.peers.client)).get
         self._listeners = Listeners(
-            config, self.server, v2, v3, self._metrics, environment.wrap_methods, get
+            config, self.server, v2, v3, self._metrics, environment.wrap_methods, network.get
         )
         if (limit := environment.memory_limit) is not None:
             read_limit = limit if callable(limit) else lambda: limit

@@ -3,7 +3,6 @@
 import os
 import sys
 import threading
-from functools import partial
 from typing import Any, Final
 
 import click
@@ -81,11 +80,10 @@ def watch(
     ETCD_WATCH_KEY and ETCD_WATCH_VALUE.
     """
     if interactive:
-        run = partial(_interactive, settings=settings)
-        with_cluster(settings, run, limited=False, needs_loop=True)
+        with_cluster(settings, _interactive, limited=False, needs_loop=True)
         return
     request = watch_request(_watched(args), **flags)
-    with_cluster(settings, lambda it: follow(it, settings, request, program), limited=False)
+    with_cluster(settings, lambda it: follow(it, request, program), limited=False)
 
 
 COMMANDS: Final = (watch,)
@@ -115,7 +113,7 @@ def _watched(args: tuple[str, ...]) -> tuple[str, ...]:
     return tuple(each for each in (key, end) if each) or args
 
 
-async def _interactive(cluster: ClusterClient, settings: Settings) -> None:
+async def _interactive(cluster: ClusterClient) -> None:
     """Run the `watch` and `progress` commands read from stdin."""
     import asyncio
 
@@ -135,7 +133,7 @@ async def _interactive(cluster: ClusterClient, settings: Settings) -> None:
             if line.split()[:1] == ["progress"]:
                 watches.create_task(_show_progress(cluster, followed))
             else:
-                watches.create_task(_follow_line(cluster, settings, line, followed))
+                watches.create_task(_follow_line(cluster, line, followed))
     # The input is exhausted and all watches have finished.
     raise failure("error reading watch request line: EOF", Exit.INVALID_INPUT)
 
@@ -170,7 +168,7 @@ async def _reached(cluster: ClusterClient, request: rpc.WatchCreateRequest) -> i
 
 
 async def _follow_line(
-    cluster: ClusterClient, settings: Settings, line: str, followed: list[rpc.WatchCreateRequest]
+    cluster: ClusterClient, line: str, followed: list[rpc.WatchCreateRequest]
 ) -> None:
     """Run the watch on an input line, listing it in `followed` meanwhile. Print any errors."""
     request = None
@@ -187,7 +185,7 @@ async def _follow_line(
         del ctx.params["interactive"]
         request = watch_request(_watched(args), **ctx.params)
         followed.append(request)
-        await follow(cluster, settings, request, program)
+        await follow(cluster, request, program)
     except click.exceptions.Exit:
         pass  # after --help
     except Failed as failed:
@@ -199,7 +197,7 @@ async def _follow_line(
 
 
 async def follow(
-    cluster: ClusterClient, settings: Settings, request: rpc.WatchCreateRequest, program: list[str]
+    cluster: ClusterClient, request: rpc.WatchCreateRequest, program: list[str]
 ) -> None:
     """Print all events of a watch, reconnecting if a member fails. Raises Failed."""
     lines = await cluster.open(rpc.WatchRequest(request))
@@ -207,11 +205,11 @@ async def follow(
         try:
             while answer := await receive(lines, rpc.WatchResponse):
                 if answer.canceled:
-                    if settings.output == "json":
-                        _show(answer, settings)
+                    if cluster.settings.output == "json":
+                        _show(answer, cluster.settings)
                     raise _canceled(answer)
                 if not answer.created:
-                    _show(answer, settings)
+                    _show(answer, cluster.settings)
                 for event in answer.events if program else ():
                     await _run(program, event_variables(event, answer), has_loop=cluster.has_loop)
                 request.start_revision = _next_revision(answer, request.start_revision)

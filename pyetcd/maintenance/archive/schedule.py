@@ -90,13 +90,7 @@ class ScheduledBackups:
         buffer_bytes = recent_entries.MAX_BYTES if config.changes_seconds else 0
         self._recent = recent_entries.RecentEntries(server, buffer_bytes)
         self._shipper = Shipper(
-            server,
-            state,
-            self._recent,
-            self._location,
-            self._catalog,
-            new_worker(),
-            config.changes_seconds,
+            server, state, self._recent, self._catalog, new_worker(), config.changes_seconds
         )
         self._tasks: list[asyncio.Task[None]] = []
         # Unix time, or 0 if no backup is known

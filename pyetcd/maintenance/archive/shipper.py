@@ -16,7 +16,7 @@ from typing import Final
 
 from pyetcd.maintenance.archive.catalog import Backup, Catalog
 from pyetcd.maintenance.archive.changes import Changes, Position, encode, file_name, list_changes
-from pyetcd.maintenance.archive.location import Location, write_file
+from pyetcd.maintenance.archive.location import write_file
 from pyetcd.maintenance.archive.recent_entries import RecentEntries
 from pyetcd.maintenance.archive.worker import Failures, Worker, catch_up
 from pyetcd.maintenance.errors import BackupError
@@ -54,7 +54,6 @@ class Shipper:
         server: MemberServer,
         state: V3State,
         recent: RecentEntries,
-        location: Location,
         catalog: Catalog,
         worker: Worker,
         interval_seconds: float,
@@ -62,7 +61,7 @@ class Shipper:
         self._server = server
         self._state = state
         self._recent = recent
-        self._location = location
+        self._location = catalog.location
         self._catalog = catalog
         self._worker = worker
         self._interval = interval_seconds
@@ -80,7 +79,7 @@ class Shipper:
         self.needs_full_backup = False
         # Every write acknowledged before this Unix time is restorable.
         self.covered_until = 0.0
-        self.failures = Failures(f"could not ship changes to {location}")
+        self.failures = Failures(f"could not ship changes to {catalog.location}")
 
     async def run(self) -> None:
         """Ship at every interval, and sooner if the buffer fills quickly."""

@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 
 import raft
 from pyetcd.bootstrap import BadIdentity, Identity
+from pyetcd.bootstrap.data_dir import first_bytes
 from pyetcd.maintenance import release_0_1
 from pyetcd.maintenance.errors import BackupError
 from pyetcd.maintenance.etcd import (
@@ -153,11 +154,7 @@ def _find_member(path: Path) -> Path:
 
 def _has_files(directory: Path, pattern: str, beginning: bytes) -> bool:
     """Return whether any matching file was written by pyetcd; etcd uses the same names."""
-    for path in directory.glob(pattern):
-        with path.open("rb") as file:
-            if file.read(len(beginning)) == beginning:
-                return True
-    return False
+    return any(first_bytes(path).startswith(beginning) for path in directory.glob(pattern))
 
 
 def _read_without_log(storage: raft.StorageConfig, progress: Progress) -> Data:

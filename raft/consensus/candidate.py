@@ -61,7 +61,8 @@ class Candidate:
     timeout_ticks: int
     elapsed_ticks: int = 0
     votes: dict[int, bool] = field(default_factory=dict)  # True for a granted vote
-    # The log level is lowered after a failed attempt, because there can be thousands of retries.
+    # The level for progress messages. It is lowered when a pre-vote is retried, because there can
+    # be thousands of retries.
     log_level: int = INFO
 
     def request_votes(self, *, transfer: bool) -> Transition | None:
@@ -76,9 +77,9 @@ class Candidate:
                 message = PreVote(last_index, last_term)
                 state.messages.append(Envelope(own, voter, state.term + 1, message))
             else:
-                # Sent when the new term is on disk. Otherwise, after a crash, this server could
+                # Wait until the new term is on disk. Otherwise, after a crash, this server could
                 # campaign in the same term again with a shorter log, and count votes that were
-                # granted to the longer one.
+                # granted for the longer log.
                 state.send_after_write(voter, Vote(last_index, last_term, transfer))
         if self.pre_vote:
             return self._count(own, granted=True)
@@ -111,7 +112,7 @@ class Candidate:
             case Propose(proposals=proposals):
                 state.send(envelope.sender, ProposeReject(NOT_LEADER, proposals))
             case ReadIndexResponse(context=context, read_index=read_index):
-                # This responds to a request made before the election, but is still valid.
+                # The read was requested before the election, but the response is still valid.
                 state.reads.append(ReadState(context, read_index))
             case TimeoutNow() | ReadIndex():
                 pass  # the sender will retry
@@ -156,8 +157,9 @@ class Candidate:
                 return StepDown("it lost the election")
             case VoteResult.PENDING:
                 if not granted:
-                    # Retry soon: the remaining voters may be down, and this one may have voted for
-                    # another candidate or not yet have noticed that the leader failed.
+                    # Retry soon rather than wait for the remaining voters, which may be down. This
+                    # voter may have refused only because it voted for another candidate, or has not
+                    # yet noticed that the leader failed.
                     retry_ticks = self.elapsed_ticks + state.draw_retry()
                     self.timeout_ticks = min(self.timeout_ticks, retry_ticks)
                 return None

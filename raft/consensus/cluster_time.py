@@ -21,7 +21,10 @@ class ClusterTime:
     __slots__ = ("_clock", "_longest_step", "_now", "_read_at")
 
     def __init__(self, last_stamp: int, clock: Callable[[], int], longest_step: int) -> None:
-        """`clock` returns monotonic nanoseconds. Each `advance` adds at most `longest_step`."""
+        """Start at `last_stamp`, and advance by at most `longest_step` at a time.
+
+        `clock` returns monotonic nanoseconds.
+        """
         self._clock = clock
         self._longest_step = longest_step
         self._now = last_stamp

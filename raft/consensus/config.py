@@ -21,8 +21,9 @@ class CoreConfig:
     # healthy leaders are deposed and writes stall during each election.
     election_ticks: int
 
-    # The leader's heartbeat interval. It must be less than election_ticks. A tenth of that is a
-    # good choice, because a few lost heartbeats then do not trigger an election.
+    # The leader's heartbeat interval, which must be less than election_ticks. A tenth of
+    # election_ticks is a good choice, because a few lost heartbeats then do not trigger an
+    # election.
     heartbeat_ticks: int
 
     # The interval, in seconds, at which the program calls `Core.tick`.
@@ -55,8 +56,8 @@ class CoreConfig:
     # partitioned leader, and a removed server can force elections.
     check_quorum: bool = True
 
-    # Test an idle disk once per second, with a write that stores nothing. Without this, a disk that
-    # hangs is only noticed once there are entries to write.
+    # Probe an idle disk once per second with a write that stores nothing. Without this, a hung disk
+    # goes unnoticed until there are entries to write.
     probe_disk: bool = False
 
     def ticks_in(self, seconds: float) -> int:

@@ -29,7 +29,7 @@ from raft.messages import AppendResponse, Envelope, VoteResponse
 from raft.types import CONFIG, Configuration, Entry, HardState, SnapshotMeta
 
 
-# The simulation defines an uncompiled subclass.
+# Interpreted subclasses are allowed because the simulation defines one.
 @mypyc_attr(allow_interpreted_subclasses=True)
 class Core:
     """The Raft algorithm for one server, without any I/O.
@@ -81,7 +81,7 @@ class Core:
         # Ticks since the last write, counted only while the disk is eligible for probing.
         self._idle_ticks = 0
         self._commit_lag = Lag()
-        # A durable snapshot for the next `Ready`.
+        # A durable snapshot that the next `Ready` asks the state machine to restore.
         self._restore: SnapshotMeta | None = None
         # The last entry applied to the state machine. It differs from the log's applied index only
         # while a snapshot is being restored.
@@ -112,7 +112,7 @@ class Core:
 
     @property
     def expected_leader(self) -> int:
-        """The leader or, while it is unknown, the server that this one voted for, or 0."""
+        """The leader or, if there is no known leader, the server this one voted for; else 0."""
         return self._state.expected_leader
 
     @property
@@ -188,9 +188,9 @@ class Core:
         )
 
     def catch_up_indexes(self) -> dict[int, int]:
-        """Return the followers that are catching up from a snapshot sent by this leader.
+        """Map each follower that is catching up from this leader's snapshot to its log index.
 
-        A follower will need another snapshot if the log is compacted beyond its index.
+        A follower will need another snapshot if the log is compacted beyond that index.
         """
         role = self._elections.role
         return role.catch_up_indexes() if isinstance(role, Leader) else {}
@@ -333,7 +333,7 @@ class Core:
             if self._needs_write():
                 ready.write = self._writing = self._make_write()
             elif state.messages_after_write:
-                # The state that these messages report is already on disk.
+                # Nothing needs writing, so the state that these messages report is already on disk.
                 ready.messages += state.take_messages_after_write()
             elif self._needs_probe():
                 ready.write = self._writing = Write(self._hard_state, [], None, [])
@@ -402,7 +402,7 @@ class Core:
     def apply_config(self, entry: Entry, change: ConfigChange | None) -> Configuration:
         """Apply a committed configuration change, and return the new configuration.
 
-        `change` is None if the change is cancelled, which must happen on all servers alike.
+        Pass None as `change` to cancel the change. All servers must make the same decision.
         """
         state = self._state
         assert entry.kind == CONFIG, f"{entry} is no configuration change"
@@ -412,7 +412,7 @@ class Core:
             try:
                 state.configuration = apply_change(state.configuration, change)
             except ImpossibleChange as error:
-                # A correct leader never appends such a change, and every server ignores it.
+                # A correct leader never appends an impossible change. All servers ignore it alike.
                 state.logger.error("ignored the configuration change %d: %s", entry.index, error)
         state.logger.info("%x switched to configuration %s", self.server_id, state.configuration)
         if isinstance(self._elections.role, Leader):
@@ -438,9 +438,9 @@ class Core:
     def evict(self, raft_index: int) -> None:
         """Remove entries up to raft_index from memory, even though no snapshot contains them yet.
 
-        Only entries that are applied and durable are evicted, and a leader keeps those that a
-        follower lacks if it is responsive or catching up from a snapshot. If an evicted entry is
-        needed after all, `needs_snapshot` becomes true.
+        Only entries that are applied and durable are evicted. A leader also keeps the entries
+        needed by any follower that is responsive or is catching up from a snapshot. If an evicted
+        entry is needed after all, `needs_snapshot` becomes true.
         """
         log, role = self.log, self._elections.role
         raft_index = min(raft_index, self.applied_index, log.stable_index)
@@ -489,7 +489,7 @@ class Core:
         self._continue_after(meta)
 
     def _continue_after(self, snapshot: SnapshotMeta) -> None:
-        """Restart the log after a snapshot that covers entries which did not fit on the disk."""
+        """Continue the log from `snapshot` if it covers entries that did not fit on the disk."""
         if snapshot.index > self.log.writing_index:
             self._state.unwritten_snapshot = snapshot
             self.log.skip_to(snapshot.index)
@@ -507,8 +507,8 @@ class Core:
             or state.term != hard_state.term
             or state.vote != hard_state.vote
             or state.unwritten_snapshot is not None
-            # The exception is the commit of a configuration change. A server that forgot it would
-            # request votes from removed servers, which may no longer be running.
+            # The commit of a configuration change must be written, though. A server that forgot it
+            # would request votes from removed servers, which may no longer be running.
             or min(self._config_index, log.writing_index) > hard_state.commit
         )
 
@@ -523,7 +523,7 @@ class Core:
         if entries and isinstance(self._elections.role, Leader):
             # The leader counts its own disk like those of its followers (thesis 10.2.1).
             state.send_after_write(self.server_id, AppendResponse(log.writing_index))
-        # After a restart, the log must not end before its commit index.
+        # Cap the commit index, so that it is not past the end of the log after a restart.
         hard_state = HardState(state.term, state.vote, min(log.commit_index, log.writing_index))
         messages = state.take_messages_after_write()
         write = Write(hard_state, entries, state.unwritten_snapshot, messages)

@@ -85,7 +85,7 @@ class Elections:
     def step(self, envelope: Envelope) -> None:
         """Handle a message for this server."""
         state, message = self._state, envelope.message
-        # These messages carry information that is valid regardless of their term.
+        # Rejected proposals and commit indexes are valid regardless of the message's term.
         if isinstance(message, ProposeReject):
             state.rejected += [
                 Rejected(kind, data, message.reason) for kind, data in message.proposals
@@ -111,12 +111,12 @@ class Elections:
             self._change_role(Campaign(pre_vote=self._state.config.pre_vote))
 
     def lose_room(self) -> None:
-        """Abandon a campaign that relies on entries which do not fit on the disk.
+        """Abandon the campaign if this server's log has entries that do not fit on the disk.
 
         If this server won, it would be unable to write its no-op after those entries.
         """
         if isinstance(self.role, Candidate) and self._log.last_index > self._log.writable_index:
-            # The pending vote requests refer to those entries.
+            # Drop the pending vote requests, which claim those entries.
             self._state.messages_after_write.clear()
             self._change_role(StepDown("its disk has no space for its log"))
 
@@ -170,7 +170,7 @@ class Elections:
         return True
 
     def _answer_lower_term(self, envelope: Envelope) -> None:
-        """Send the current term to a server with a stale one, if its message expects a response."""
+        """Reply to a message from an earlier term with the current term, if a reply is expected."""
         state, sender = self._state, envelope.sender
         match envelope.message:
             case Append() | CommitTo() | Heartbeat() | InstallSnapshot():
@@ -205,7 +205,7 @@ class Elections:
         """
         log, state = self._log, self._state
         if isinstance(self.role, Leader) or not log.matches(*entry_id):
-            return  # a leader commits earlier terms' entries only through one of its own term
+            return  # a leader only commits entries by committing one from its own term
         if not log.commit_to(entry_id.index):
             return
         state.logger.info(
@@ -220,8 +220,8 @@ class Elections:
     def _hears_leader(self) -> bool:
         """Return whether this server has heard from a leader recently.
 
-        If so, it rejects other candidates. Otherwise, a removed or partitioned server could depose
-        a healthy leader (thesis 4.2.3, 6.2).
+        While it has, it rejects other candidates, so that a removed or partitioned server cannot
+        depose a healthy leader (thesis 4.2.3, 6.2).
         """
         config = self._state.config
         # Without check_quorum, a disconnected leader never steps down, so its followers must be
@@ -274,7 +274,7 @@ class Elections:
     def _replace_candidate(self) -> None:
         """Campaign soon, because this server's log is more up to date than the candidate's."""
         role, state = self.role, self._state
-        # `_hears_leader` is no use here, because it is always false without `check_quorum`.
+        # This can't use `_hears_leader`, which is always false without `check_quorum`.
         if isinstance(role, Follower) and (
             state.leader == 0 or role.elapsed_ticks >= state.config.election_ticks
         ):
@@ -322,7 +322,8 @@ class Elections:
 
     def _follow(self, leader: int) -> None:
         if isinstance(self.role, Follower):
-            # `_replace_candidate` may have cut the timeout to less than a heartbeat interval.
+            # Draw a new timeout, because `_replace_candidate` may have cut the old one to less than
+            # a heartbeat interval.
             self.role.timeout_ticks = self._state.draw_timeout()
             self._state.set_leader(leader)
         else:
@@ -363,9 +364,9 @@ class Elections:
         assert term >= state.term, f"term {term} after {state.term}"
         if term > state.term:
             state.term, state.vote = term, 0
-            # Votes and acknowledgements are useless in a later term, and a new leader may replace
-            # the acknowledged entries before they are written.
+            # Drop pending votes and acknowledgements. They are useless in a later term, and a new
+            # leader may replace the acknowledged entries before they are written.
             state.messages_after_write.clear()
-            # A proposal can only be appended in the term in which it was made, so a proposer that
-            # sees an entry from a later term knows that its earlier proposals were lost.
+            # A proposal may only be appended in the term in which it was made. A proposer that sees
+            # an entry from a later term can then be sure that its outstanding proposals were lost.
             state.reject_unsent_proposals()

@@ -43,7 +43,7 @@ from raft.messages import (
 )
 from raft.types import CONFIG, NORMAL
 
-# When the leader fails, followers campaign one after another, this many ticks apart.
+# The delay between the campaigns of successive followers once the leader is reported lost.
 LOST_LEADER_TICKS: Final = 2
 
 
@@ -85,16 +85,17 @@ class Follower:
         self.timeout_ticks = self.elapsed_ticks + 1 + rank * LOST_LEADER_TICKS
 
     def receiving(self, sender: int) -> None:
-        """Treat a partial message from the leader as a heartbeat, if one is overdue."""
+        """Treat a partial message from the leader as a heartbeat, if a heartbeat is overdue."""
         state = self.state
         if sender == state.leader and self.elapsed_ticks >= state.config.heartbeat_ticks:
             self.elapsed_ticks = 0
             state.send(sender, STILL_RECEIVING)
 
     def report_received(self) -> None:
-        """Tell the leader not to wait for this server's slow disk, so that local clients needn't.
+        """Tell the leader which entries have arrived, if this server's disk is slow to store them.
 
-        If the disk falls too far behind, backpressure applies again, which bounds memory use.
+        The leader then keeps sending, so local clients don't wait for the disk. If the disk falls
+        too far behind, the reports stop, and backpressure bounds memory use.
         """
         state, log = self.state, self.state.log
         if log.disk_is_slow and self.received_index > log.stable_index and state.leader:
@@ -203,7 +204,7 @@ class Follower:
                 leader,
             )
             return
-        # Later entries in this log may differ from the leader's, so do not commit them.
+        # Commit only up to the last new entry, because later ones may differ from the leader's.
         log.commit_to(min(message.commit, last_new_index))
         state.acknowledge(leader, last_new_index)
         self.received_index = max(self.received_index, last_new_index)

@@ -54,7 +54,7 @@ class Moment(NamedTuple):
     """
 
     is_checked: bool  # False for moments from `observe`, so that they never equal a checked one
-    # These change rarely; see _SLOW_FIELDS.
+    # Fields that change rarely; see _SLOW_FIELDS.
     term: int
     vote: int
     leader: int
@@ -62,7 +62,7 @@ class Moment(NamedTuple):
     configuration: Configuration
     snapshot: SnapshotMeta | None
     snapshot_index: int
-    # These change often.
+    # Fields that change often.
     base: EntryID
     last_index: int
     last_term: int
@@ -101,12 +101,12 @@ _NO_INDEXES: Final[Mapping[int, int]] = {}
 
 
 def observe(core: Core) -> Moment:
-    """Return the current moment without checking it."""
+    """Return the core's current `Moment` without checking the invariants."""
     return Moment._make(_observe(core, is_checked=False))
 
 
 def check(before: Moment | None, core: Core) -> Moment:
-    """Assert all invariants, and return the moment to pass as `before` on the next call."""
+    """Assert all invariants, and return the `Moment` to pass as `before` on the next call."""
     fields = _observe(core, is_checked=True)
     is_same = fields == before
     if before is None or not is_same:
@@ -137,7 +137,7 @@ def _observe(core: Core, *, is_checked: bool) -> tuple[object, ...]:
     state, log, role = core._state, core.log, core._elections.role
     snapshot, entries = state.snapshot, log._entries
     base, commit_index = log.base, log.commit_index
-    # Avoid `log.term`, because the log has not been checked yet.
+    # Look up the term directly, because `log.term` relies on invariants that are not checked yet.
     position = commit_index - base.index - 1
     if 0 <= position < len(entries):
         commit_term = entries[position].term

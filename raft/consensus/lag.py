@@ -1,22 +1,24 @@
-"""Measures durable progress: how long writes and entries have been waiting.
+"""Measures how long disk writes and log entries have been waiting.
 
 Heartbeats bypass the disk, so they cannot show whether a server still stores entries. These
-measurements only inform monitoring and the choice of a successor. Safety never depends on them.
+measurements are only used for monitoring and for choosing the next leader. Safety never depends on
+them.
 """
 
 from typing import Final
 
-# A disk is stalled if one write takes longer than this. An entry waits for the write in progress
-# and then for its own, so anything slower makes requests time out.
+# A disk is stalled if one write takes longer than this. An entry waits for two writes, the one in
+# progress and then its own, so a slower disk makes requests time out.
 STALL_SECONDS: Final = 3.0
-# An entry is overdue if it takes longer than those two writes to become durable or committed.
+# An entry is overdue if it takes longer than this to become durable or committed. The limit allows
+# for two slow writes.
 OVERDUE_SECONDS: Final = 2 * STALL_SECONDS
 # With `CoreConfig.probe_disk`, a disk is probed after it has been idle for this long.
 PROBE_SECONDS: Final = 1.0
 
 
 class Lag:
-    """Measures how long an index takes to catch up with a previous end of the log."""
+    """Measures how long an index takes to reach the point where the log ended earlier."""
 
     __slots__ = ("_previous_ticks", "_target_index", "_waited_ticks")
 
@@ -27,7 +29,7 @@ class Lag:
 
     @property
     def ticks(self) -> int:
-        """The longer of the current and previous waits, so that persistent lag reads as steady."""
+        """The longer of the current and previous waits, so that a lasting lag never reads as 0."""
         return max(self._waited_ticks, self._previous_ticks)
 
     def tick(self, raft_index: int, last_index: int) -> None:

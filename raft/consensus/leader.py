@@ -92,25 +92,26 @@ class Leader:
     )
 
     def __init__(self, state: State) -> None:
-        """Append a no-op, since entries from earlier terms commit only with one from this term.
+        """Take over as leader by appending a no-op.
 
-        Without it, those entries and all reads would have to wait for the next proposal (thesis
-        3.6.2, 6.4).
+        Entries from earlier terms commit only together with an entry from this term. Without the
+        no-op, those entries and all reads would have to wait for the next proposal (thesis 3.6.2,
+        6.4).
         """
         self.state = state
         self._replicator = Replicator(state)
         state.log_is_complete = True
         log = state.log
-        # Sorted by ID, so that messages are sent in a deterministic order.
+        # The progress of each server, sorted by ID so that messages go out in a fixed order.
         self.progress = {
             server_id: self._new_progress(log.last_index + 1)
             for server_id in state.configuration.servers
         }
         self.noop_index = log.last_index + 1
-        # The index of the last configuration change, or of the no-op, which follows all changes by
-        # earlier leaders. The no-op must commit first, because otherwise two leaders could commit
-        # different changes with quorums that do not overlap (thesis 4.1, as corrected on the
-        # raft-dev mailing list in 2015).
+        # The entry that must be applied before another configuration change is accepted: the last
+        # change, or initially the no-op, which follows all changes by earlier leaders. Without
+        # waiting for the no-op, two leaders could commit different changes with quorums that do not
+        # overlap (thesis 4.1, as corrected on the raft-dev mailing list in 2015).
         self.pending_config_index = self.noop_index
         self._time = ClusterTime(log.last_time, state.clock, state.config.election_nanoseconds)
         self._append_entry(NOOP, b"")
@@ -123,7 +124,7 @@ class Leader:
         # Whether `flush` may have anything to send.
         self.needs_flush = True
         # Followers that responded to a heartbeat but are missing entries. They are sent an Append
-        # even if there is nothing new, because a rejection reveals that earlier messages were lost.
+        # even if there is nothing new, so that they reject it if earlier messages were lost.
         self._append_due: set[int] = set()
         # Whether any follower's disk may be full.
         self._lacks_room = False
@@ -241,7 +242,7 @@ class Leader:
     def reachable(self, server_id: int) -> None:
         """Send an immediate heartbeat to a server that has become reachable again.
 
-        Its response prompts the leader to find out which entries it is missing.
+        The response prompts the leader to find out which entries the server is missing.
         """
         progress = self.progress.get(server_id)
         if progress is not None:
@@ -258,7 +259,7 @@ class Leader:
         return [progress.match_index for progress in self._active_followers()]
 
     def has_follower_before(self, raft_index: int) -> bool:
-        """Return whether a responsive follower needs the entry at raft_index or an earlier one."""
+        """Return whether a responsive follower still needs any entry up to raft_index."""
         return any(progress.next_index <= raft_index for progress in self._active_followers())
 
     def _active_followers(self) -> list[Progress]:
@@ -277,8 +278,8 @@ class Leader:
     def applied(self) -> None:
         """Start leaving a joint configuration once it has been applied.
 
-        Until the cluster leaves it, each decision also needs a majority of the old voters, which
-        may be about to shut down (thesis 4.3).
+        Until the cluster leaves the joint configuration, each decision also needs a majority of the
+        old voters, which may be about to shut down (thesis 4.3).
         """
         state = self.state
         if state.configuration.voters_outgoing:
@@ -393,7 +394,7 @@ class Leader:
         state = self.state
         before = self.uncommitted_bytes
         after = before + len(data) + ENTRY_OVERHEAD
-        # Always allow one uncommitted proposal, or an oversized one could never be accepted.
+        # Exceed the limit if nothing is uncommitted, or an oversized proposal could never succeed.
         if after > state.config.max_uncommitted_bytes and before > 0:
             raise ProposalDropped(LOG_FULL)
         self.uncommitted_bytes = after
@@ -499,9 +500,9 @@ class Leader:
     def _is_blocked(self) -> bool:
         """Return whether full disks block this leader's no-op, but would not block another's.
 
-        In that case, a quorum has no space for some entries before the no-op, so those entries are
-        uncommitted. A server without them can take over if it can win a quorum of votes and all of
-        its own entries are already on a quorum.
+        The no-op is blocked if too many voters lack space for the entries before it, in which case
+        those entries are uncommitted. A server without those entries can take over, provided that
+        it can win an election and that a quorum already stores its whole log.
         """
         configuration, servers = self.state.configuration, self.progress.items()
         if self.state.log.commit_index >= self.noop_index:

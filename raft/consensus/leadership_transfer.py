@@ -1,7 +1,7 @@
 """Transfers leadership to another voter (thesis 3.10, 4.2.2).
 
-There are two cases: either an operator names the next leader, or the leader must step aside because
-it is no longer a voter or its disk is full, and any other voter may take over.
+There are two cases. An operator may name the next leader. Or the leader must step aside, because it
+is no longer a voter or its disk is full, and then any other voter may take over.
 
 The leader only asks the other voter to start an election. It steps down on seeing the new term.
 """
@@ -45,7 +45,7 @@ class LeadershipTransfer:
     def begin(self, transferee: int, tick: int) -> bool:
         """Start a transfer to `transferee`. Raises ProposalDropped if it is not a voter.
 
-        Returns False if it is the leader already, or if this transfer is already in progress.
+        Returns False if `transferee` already leads, or if a transfer to it is already in progress.
         """
         state = self.state
         own = state.config.server_id
@@ -83,8 +83,8 @@ class LeadershipTransfer:
         state = self.state
         if not state.is_voter and not self.leaving:
             # The leader must not step down before it has a successor. The remaining voters may not
-            # know that the change is committed, in which case they would need votes from removed
-            # servers, which deny them if their own logs are longer (thesis 4.2.2).
+            # know that the change is committed. They would then need votes from removed servers,
+            # and a removed server with a longer log would refuse (thesis 4.2.2).
             state.logger.info("%x is no longer a voter", state.config.server_id)
             self.leaving = True
         if self.transferee and self.transferee not in state.configuration.voters:

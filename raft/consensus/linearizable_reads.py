@@ -41,7 +41,7 @@ class ReadQueue:
     def __init__(self) -> None:
         # The current round; 0 before the first.
         self.round = 0
-        # (round that confirms the read, read), in order of arrival.
+        # Each pending read with the round that will confirm it, in order of arrival.
         self._reads: deque[tuple[int, ConfirmedRead]] = deque()
         # The latest round that each server has acknowledged.
         self._answered: dict[int, int] = {}

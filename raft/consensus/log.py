@@ -23,8 +23,8 @@ from typing import Final
 
 from raft.types import NO_ENTRY, NORMAL, Entry, EntryID
 
-# The size of an entry excluding its data, which makes the byte limits bound the number of empty
-# entries too. It approximates the encoded size of the other fields.
+# The approximate encoded size of an entry's fields other than its data. Counting it ensures that
+# the byte limits also bound the number of empty entries.
 ENTRY_OVERHEAD: Final = 24
 _UNLIMITED: Final = 1 << 62
 
@@ -122,7 +122,7 @@ class Log:
         return self._entries[position].time if position >= 0 else self.base_time
 
     def matches(self, raft_index: int, term: int) -> bool:
-        """Return whether the log contains this entry, which is never true before `base`."""
+        """Return whether the log contains this entry. Entries before `base` never match."""
         if not self.base.index <= raft_index <= self.last_index:
             return False
         return self.term(raft_index) == term
@@ -165,8 +165,8 @@ class Log:
     def applicable_index(self) -> int:
         """The last entry that can be applied.
 
-        Entries wait until they are on this disk too, except while it is full or slow. Either way,
-        a quorum already has them on disk.
+        A committed entry normally waits until it is on this server's disk too, but not while the
+        disk is full or slow. Either way, a quorum already has the entry on disk.
         """
         if self.disk_full or self.disk_is_slow or self.has_gap:
             return self.commit_index
@@ -250,8 +250,8 @@ class Log:
     def restore(self, base: EntryID, base_time: int) -> None:
         """Replace the whole log with a snapshot whose last entry is `base`.
 
-        The snapshot's entries count as applied, because the state machine restores it before
-        applying anything else.
+        The snapshot's entries count as applied, because the state machine restores the snapshot
+        before it applies anything else.
         """
         assert base.index > self.commit_index, f"snapshot {base}, commit {self.commit_index}"
         self.base, self.base_time = base, base_time
@@ -277,13 +277,14 @@ class Log:
 
         The entries stay in memory until space is available.
         """
-        # If a snapshot has replaced the log in the meantime, it ends at `stable_index`.
+        # Never go below `stable_index`, since a snapshot may have replaced the log during the
+        # write.
         self.writing_index = max(self.stable_index, min(self.writing_index, first_index - 1))
         if self.disk_full:
             self.room_index = self.writing_index
 
     def forget_unpromised(self) -> None:
-        """Remove the entries that a candidate must not claim to have."""
+        """Remove the entries after `promised_index`, which a candidate must not claim to have."""
         if self.promised_index < self.last_index:
             self._truncate(self.promised_index + 1)
 
@@ -297,10 +298,10 @@ class Log:
             self.room_index = self.last_index if full else _UNLIMITED
 
     def mark_stable(self, raft_index: int, term: int) -> None:
-        """Record that the entries up to this one are durable."""
-        # A new leader may have replaced the entry during the write, so check its term. If the same
-        # entry has since been appended again, `stable_index` waits for the second write, because
-        # the disk may hold the replacement.
+        """Record that the entries up to raft_index are durable."""
+        # A new leader may have replaced the entry during the write, so check its term. If the entry
+        # was replaced and then appended again, it is past `writing_index`, and must wait for its
+        # second write because the disk may hold the replacement.
         if self.stable_index < raft_index <= self.writing_index:
             # A compacted entry was committed, so it is never replaced.
             if raft_index <= self.base.index or self.matches(raft_index, term):
@@ -384,7 +385,7 @@ class Log:
         end = last_index - self.base.index
         limit = self._byte_ends[start] + max_bytes if start < end else 0
         if start < end and self._byte_ends[end] > limit:
-            # `_byte_ends` starts with base, so the entry at position p ends at p + 1.
+            # `_byte_ends[0]` belongs to base, so entry p ends at `_byte_ends[p + 1]`.
             fitting = bisect_right(self._byte_ends, limit, start + 1, end + 1) - 1
             end = max(start + 1, fitting)
         return self._entries[start:end]

@@ -63,11 +63,12 @@ class Progress:
     # How long entries take to reach the follower's disk.
     lag: Lag = field(default_factory=Lag)
     pending_snapshot_index: int = 0
-    # Set when a snapshot starts, and cleared by the leader once the follower has caught up.
+    # Whether the follower has been sent a snapshot and has not caught up since. The leader clears
+    # this flag.
     is_catching_up: bool = False
     # The highest commit index sent to the follower and not known to be lost. Set by the leader.
     sent_commit: int = 0
-    # Whether the leader may send only heartbeats.
+    # Whether sending is paused, so that the follower receives only heartbeats.
     paused: bool = False
     # The last index and the size of each unacknowledged message with entries.
     _inflight: deque[tuple[int, int]] = field(default_factory=deque)
@@ -113,7 +114,8 @@ class Progress:
     def acknowledged(self, match_index: int) -> None:
         """Record that the follower's log matches the leader's up to match_index.
 
-        This leaves PROBE, and also leaves SNAPSHOT if match_index covers the snapshot.
+        The follower moves from PROBE to REPLICATE, or from SNAPSHOT to REPLICATE if match_index
+        covers the snapshot.
         """
         # Responses may be duplicated or reordered, so only the highest index counts.
         if match_index < self.match_index:
@@ -142,7 +144,7 @@ class Progress:
     def disk_is_full(self) -> None:
         """Record that the follower is keeping new entries in memory because its disk is full.
 
-        The in-flight window is reset, because the follower no longer waits for its disk to respond.
+        The in-flight window is reset, because the follower will not acknowledge those entries.
         """
         self.lacks_room = True
         if self.state is not ProgressState.SNAPSHOT:
@@ -154,8 +156,9 @@ class Progress:
         hint_next is the entry after the last one that may match, according to the follower's hint
         and the leader's log. Each rejection decreases next_index, so the search terminates.
         """
-        # A follower that has lost acknowledged entries also rejects them. The leader must not
-        # simply resend them, because that acknowledgement may have counted towards their commit.
+        # Ignore a rejection of acknowledged entries. Either it is stale, or the follower has lost
+        # them. Simply resending lost entries would be unsafe, because the acknowledgement may have
+        # counted towards their commit.
         if rejected_index <= self.match_index:
             return False
         if self.state is ProgressState.SNAPSHOT:
@@ -175,7 +178,7 @@ class Progress:
     def heartbeat_answered(self) -> None:
         """Allow one more message, because the network may have lost the earlier ones."""
         self.heard()
-        self.lacks_room = False  # if its disk is still full, the follower reports that next
+        self.lacks_room = False  # a follower whose disk is still full will report that again
         if self.state is not ProgressState.SNAPSHOT:
             self.paused = False
 

@@ -22,8 +22,8 @@ def committed_index(voters: Sequence[int], match: Callable[[int], int]) -> int:
     """Return the highest index that a majority of `voters` has reached; 0 without voters."""
     if not voters:
         return 0
-    # With four voters, three have reached the second lowest index. With five, three have reached
-    # the third lowest.
+    # Pick the lower median. For example, three of four voters have reached the second lowest index,
+    # and three of five have reached the third lowest.
     matches = [match(voter) for voter in voters]
     matches.sort()
     return matches[(len(voters) - 1) // 2]

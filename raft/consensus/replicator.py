@@ -36,7 +36,7 @@ class Replicator:
                 return
             is_due = False
             if progress.inflight_full:
-                # Everything in flight may have been lost, which an empty Append would reveal.
+                # The messages in flight may all have been lost. An empty Append reveals that.
                 append = self._make_append(next_index, with_entries=False)
             else:
                 found = shared.get(next_index)
@@ -51,14 +51,14 @@ class Replicator:
     def send_heartbeat(self, server_id: int, progress: Progress, read_round: int) -> None:
         """Send a heartbeat, which asserts leadership and whose response confirms pending reads."""
         state = self._state
-        # Later entries in the follower's log may differ from the leader's, so it can't commit them.
+        # Cap the commit index, because the follower's later entries may differ from the leader's.
         commit = min(state.log.commit_index, progress.match_index)
         state.send(server_id, Heartbeat(commit, read_round, state.can_commit))
 
     def notify_removed(self, server_id: int, progress: Progress) -> None:
         """Send the commit index to a removed server, so that it learns of its removal.
 
-        This is the last message that the leader sends to it.
+        The leader sends nothing more to that server.
         """
         is_compacted = progress.next_index <= self._state.log.base.index
         if progress.state is ProgressState.REPLICATE and not is_compacted:
@@ -67,8 +67,8 @@ class Replicator:
     def _send_commit(self, server_id: int, progress: Progress) -> None:
         """Send the commit index to a follower that needs no entries.
 
-        If the follower has not acknowledged the committed entries yet, this waits for its next
-        acknowledgement, unless its disk is full or slow.
+        If the follower has not acknowledged the committed entries yet, nothing is sent until it
+        does, unless its disk is full or slow.
         """
         commit_index = self._state.log.commit_index
         if progress.sent_commit >= commit_index:
@@ -76,7 +76,8 @@ class Replicator:
         if commit_index <= progress.match_index:
             self._state.send(server_id, CommitTo(commit_index))
         elif progress.lacks_room or progress.received_index > progress.match_index:
-            # An Append makes the follower verify that it has not lost the entries in a restart.
+            # Unlike CommitTo, an Append makes the follower check that a restart has not lost the
+            # entries that it held in memory.
             self._state.send(server_id, self._make_append(progress.next_index, with_entries=False))
         else:
             return
@@ -94,7 +95,7 @@ class Replicator:
             return  # do not start a long transfer to a server that may be down
         meta = state.snapshot
         if meta is None or meta.index < state.log.base.index:
-            return  # The log has a gap after this snapshot; see `Core.needs_snapshot`.
+            return  # no snapshot reaches the start of the log; see `Core.needs_snapshot`
         state.logger.info(
             "%x sends snapshot %s to %x, which needs entry %d; the log begins at %d",
             state.config.server_id,

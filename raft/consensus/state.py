@@ -101,7 +101,7 @@ class State:
 
     @property
     def expected_leader(self) -> int:
-        """The leader or, while it is unknown, the server that this one voted for, or 0."""
+        """The leader or, if there is no known leader, the server this one voted for; else 0."""
         return self.leader or self.vote
 
     @property
@@ -125,7 +125,7 @@ class State:
     def acknowledge(self, leader: int, match_index: int) -> None:
         """Send an AppendResponse once the entries are on disk.
 
-        It supersedes the previous one if that is still queued, because the leader only needs the
+        The new response replaces one that is still queued, because the leader only needs the
         highest index.
         """
         self.log_is_complete = True
@@ -140,7 +140,7 @@ class State:
     def take_messages_after_write(self) -> list[Envelope]:
         """Return the messages to send once the log is durable up to `writing_index`.
 
-        Acknowledgements are capped at that index, since a full disk may keep later entries out.
+        Acknowledgements are capped at that index, because later entries may not fit on the disk.
         """
         messages, self.messages_after_write = self.messages_after_write, []
         end = self.log.writing_index
@@ -212,7 +212,7 @@ class State:
         if self.restoring is not None:
             return "it is restoring a snapshot"
         if self.log.commit_index > self.log.writable_index:
-            # It could not win anyway, because a majority has these entries on disk.
+            # This server could not win anyway, because a majority has those entries on disk.
             return "its disk has no space for committed entries"
         # Committed configuration changes must be applied first, because counting votes against an
         # outdated configuration could elect a second leader.
@@ -240,7 +240,7 @@ class FollowerStatus:
 
     @property
     def is_impaired(self) -> bool:
-        """Whether the follower is known not to be persisting new entries, even if it responds."""
+        """Whether the follower is known not to be storing new entries, although it may respond."""
         return self.lacks_room or self.disk_stalled or self.is_behind
 
 
@@ -305,9 +305,9 @@ def recover(
     snapshot, entries = recovered.snapshot, recovered.entries
     term, vote, commit_index = recovered.hard_state
     base = snapshot.id if snapshot else NO_ENTRY
-    # A leader proposes a configuration change only after applying the previous one, so all but the
-    # last are committed, even if the commit index on disk is older. They must be applied before
-    # this server campaigns, because an outdated configuration could elect a second leader.
+    # A leader proposes a configuration change only after applying the previous one, so all changes
+    # but the last are committed, even if the commit index on disk is older. They must be applied
+    # before this server campaigns, because an outdated configuration could elect a second leader.
     changes = [entry.index for entry in entries if entry.kind == CONFIG]
     if len(changes) > 1:
         commit_index = max(commit_index, changes[-2])

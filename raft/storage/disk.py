@@ -38,7 +38,7 @@ from raft.storage.wal import SEGMENT_BYTES, Wal, list_segments
 from raft.types import CONFIG, Entry, HardState, SnapshotMeta
 
 LOCK: Final = "LOCK"
-# This marker file is empty so that it can be created on a full disk.
+# The marker file of an outdated log. It is empty so that it can be created on a full disk.
 OUTDATED: Final = "OUTDATED"
 # Every etcd log file has these bytes at offset 8: the type and checksum of its first record.
 _ETCD: Final = b"\x08\x04\x10"
@@ -57,9 +57,10 @@ class StorageConfig:
     """A server's directories, and how many old files it retains."""
 
     directory: Path
-    # None means `member/wal` in `directory`.
+    # The directory of the log. None means `member/wal` in `directory`.
     wal_directory: Path | None = None
-    # Files beyond these counts are removed once a restart no longer needs them. 0 keeps them all.
+    # How many log files and snapshots to keep. Older files are removed once a restart no longer
+    # needs them. 0 keeps all files.
     max_wals: int = 5
     max_snapshots: int = 5
     # The size of a log file.
@@ -226,7 +227,7 @@ class DiskStorage:
             self._location.check(*self._wal.open_segment)
 
     def record_log_lost(self) -> None:
-        """Call `mark_outdated` for this storage. Raises OSError."""
+        """Mark this log as outdated, so that `open` refuses it from now on. Raises OSError."""
         self.mark_outdated(self._config, self._files)
 
     @property
@@ -236,7 +237,7 @@ class DiskStorage:
 
     @property
     def is_short(self) -> bool:
-        """Whether the disk is too full for new entries until `make_room` succeeds."""
+        """Whether the disk is too full for new entries. Stays true until `make_room` succeeds."""
         return self._wal.is_short
 
     def make_room(self) -> bool:
@@ -320,7 +321,7 @@ def lock_known_directories(files: Files, config: StorageConfig) -> ExitStack:
     """Lock the directories like `lock_directories`, but without checking the file format."""
     with ExitStack() as locks:
         _lock(files, config.directory, locks)
-        # Two servers with different data directories might share a log directory by mistake.
+        # Lock the log directory too, in case two servers are configured to share it by mistake.
         if not files.is_same(config.wal_path, config.directory):
             _lock(files, config.wal_path, locks)
         return locks.pop_all()
@@ -345,12 +346,12 @@ def check_format(files: Files, config: StorageConfig) -> None:
                 heads.append(file.read(16))
     magics = [head[: len(MAGIC)] for head in heads]
     if MAGIC in magics or not any(magics):
-        # Some of these files may be corrupt, which is detected when they are read.
+        # Files with other magic bytes are corrupt, which is detected when they are read.
         _check_snapshots(files, config)
     elif any(head[8:11] == _ETCD for head in heads):
         raise UnknownFormat(f"{config.wal_path} holds the log of etcd: use another directory")
     else:
-        # Prefer a file written by this program, because it gives a more helpful error message.
+        # Report on a file that this program wrote, if any, because the error is more helpful.
         magic = max(magics, key=lambda magic: magic[:-1] == MAGIC[:-1])
         error = UnknownFormat if magic[:-1] == MAGIC[:-1] else UnrecognizedLog
         raise error(f"the log in {config.wal_path} {describe_format(magic, MAGIC)}")

@@ -59,7 +59,7 @@ class Files(Protocol):
     def may_be_new(self, path: Path) -> bool:
         """Return whether this program could have created the directory.
 
-        That is ruled out if the directory is a mount point or its parent is not readable.
+        It cannot have if the directory is a mount point or its parent is not readable.
         """
 
     def is_same(self, path: Path, other: Path) -> bool:
@@ -126,7 +126,7 @@ class DiskFiles:
 
     def list_directory(self, path: Path) -> list[Path]:
         # Avoid `Path.glob`, which returns nothing for an unreadable directory. A member would
-        # mistake that for a new directory and replace its log.
+        # mistake the directory for a new one and replace its log.
         try:
             return [path / name for name in os.listdir(path)]
         except FileNotFoundError:

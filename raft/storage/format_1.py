@@ -56,7 +56,7 @@ def read_snapshot_1(path: Path) -> tuple[SnapshotMeta, Iterator[bytes]] | None:
 
 
 class _Files(DiskFiles):
-    """Presents log files as format 2, which works because checksums don't cover the magic bytes."""
+    """Presents log files as format 2 by replacing the magic bytes, which no checksum covers."""
 
     def read(self, path: Path) -> bytes:
         data = super().read(path)
@@ -79,7 +79,6 @@ def _newest_snapshot(
 
 
 def _decode_batch(data: memoryview) -> Batch:
-    """Decode a format 1 log record. Raises DecodeError."""
     match unpack(data):
         case (snapshot, tuple(entries), hard_state):
             timed = [_with_time(entry) for entry in entries]

@@ -39,7 +39,7 @@ from raft.types import SnapshotMeta
 class Inspection:
     """A report on a server's files, including any problems that prevent it from starting."""
 
-    # Whether a process has locked the directory.
+    # Whether a process holds the lock on the data or log directory.
     in_use: bool = False
     segments: list[Segment] = field(default_factory=list)
     # The intact snapshots, newest first.
@@ -58,12 +58,16 @@ class Inspection:
     recovered: Recovered | None = None
     # The bytes that the program passed when it created the storage, if they are readable.
     metadata: bytes = b""
-    # Whether the log is known to lack acknowledged entries, which also prevents it from starting.
+    # Whether the log is known to lack acknowledged entries, which prevents the server from
+    # starting.
     is_outdated: bool = False
 
 
 def inspect_storage(config: StorageConfig) -> Inspection:
-    """Check all files. Raises UnknownFormat, or FileNotFoundError if a server removes one."""
+    """Check all of a server's files without changing them.
+
+    Raises UnknownFormat, or FileNotFoundError if a running server removes a file meanwhile.
+    """
     files = DiskFiles()
     check_format(files, config)
     found = Inspection(in_use=_is_locked(config.directory) or _is_locked(config.wal_path))
@@ -71,7 +75,7 @@ def inspect_storage(config: StorageConfig) -> Inspection:
         path
         for directory in (config.snapshot_path, config.wal_path)
         for path in files.list_directory(directory)
-        # The log's preallocated spare file is not left over from a crash.
+        # Skip the log's preallocated spare file, which is not left over from a crash.
         if path.suffix == TEMPORARY and path.name != SPARE
     )
     snapshots = Snapshots(files, config.snapshot_path)
@@ -178,7 +182,7 @@ def _is_locked(directory: Path) -> bool:
 def _is_owner_running(directory: Path) -> bool:
     """Return whether the directory's lock is held by a live process that is visible from here."""
     if sys.platform != "linux":
-        # Other kernels don't reveal who holds a lock, and the holder is almost always alive.
+        # Other kernels don't reveal who holds a lock, so assume that the holder is alive.
         return True
     try:
         inode = (directory / LOCK).stat().st_ino

@@ -1,6 +1,6 @@
 """Detects that the files of a running server were deleted, moved or replaced.
 
-Writes to an open file keep succeeding after that, although a restart would not find them.
+Writes to such a file keep succeeding while it is open, but a restart would not find them.
 """
 
 import os
@@ -29,7 +29,7 @@ class Location:
         _check(self._snapshot_directory, self._snapshots)
 
     def close(self) -> None:
-        """Release the directories."""
+        """Close the snapshot directory."""
         os.close(self._snapshots)
 
 

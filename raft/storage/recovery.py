@@ -27,7 +27,7 @@ class LogImage:
     """
 
     base_index: int = 0
-    # 0 if base_index is 0, or if a later write has replaced the entry at base_index.
+    # The term of the entry at base_index, or 0 if there is none or a later write has replaced it.
     base_term: int = 0
     entries: list[Entry] = field(default_factory=list)
     hard_state: HardState = NO_HARD_STATE
@@ -58,7 +58,7 @@ class LogImage:
         if kept > len(self.entries):
             raise DecodeError(f"entry {first.index} after entry {self.last}")
         if kept < 0:
-            # The new entries overwrite some that precede the first replayed record.
+            # The new entries start before the base, so they replace all the replayed entries.
             self.base_index, self.base_term = first.index - 1, 0
             kept = 0
         before = self.entries[kept - 1].term if kept else self.base_term
@@ -75,8 +75,9 @@ def recover(
 ) -> tuple[Recovered, bool]:
     """Combine the log with the newest intact snapshot. Raises Unrecoverable.
 
-    Also returns whether the snapshot replaces the whole log. If so, the caller must record it in
-    the log before anything else, or the next restart would append new entries to the old ones.
+    Returns the state, and whether the snapshot replaces the whole log. If it does, the caller must
+    record the snapshot in the log before any other write, or the next restart would append new
+    entries to the old ones.
     """
     raft_index = snapshot.index if snapshot is not None else 0
     if image.marker.index > raft_index:

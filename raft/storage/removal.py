@@ -1,7 +1,7 @@
 """Removes large files without stalling log writes.
 
-Freeing a file's blocks keeps the disk busy, especially when it is mounted with `discard`, and
-delays log flushes by about half a millisecond per megabyte. Large files are thus freed in pieces.
+Freeing a file's blocks keeps the disk busy, especially with the `discard` mount option, and delays
+log flushes by about half a millisecond per megabyte. Large files are therefore freed in pieces.
 """
 
 import os
@@ -50,7 +50,8 @@ def _is_only_user(descriptor: int) -> bool:
     """Return whether this is the file's only descriptor, by trying to take a write lease on it."""
     if sys.platform == "linux":
         with suppress(OSError):
-            # Opening a leased file signals the lease holder, and the default signal is fatal.
+            # If another process opens a leased file, the lease holder gets a signal. Ask for
+            # SIGURG, because the default signal is fatal.
             fcntl.fcntl(descriptor, fcntl.F_SETSIG, signal.SIGURG)
             fcntl.fcntl(descriptor, fcntl.F_SETLEASE, fcntl.F_WRLCK)
             fcntl.fcntl(descriptor, fcntl.F_SETLEASE, fcntl.F_UNLCK)

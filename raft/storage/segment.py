@@ -40,8 +40,8 @@ _FILLING: Final = [b"\xff" * (ALIGNMENT - rest) for rest in range(ALIGNMENT)]
 # zeros long enough to be mistaken for a lost sector.
 _MASKED: Final = 1 << 31
 _LOST_SECTOR: Final = bytes(SECTOR)
-# zlib releases the GIL for inputs larger than this, and reacquiring it from a busy event loop can
-# take a thousand times as long as the checksum itself.
+# Checksums are computed in pieces of this size. zlib releases the GIL for larger inputs, and
+# reacquiring it from a busy event loop can take a thousand times as long as the checksum.
 _CRC_BYTES: Final = 5 * 1024
 
 
@@ -85,9 +85,8 @@ def encode_head(head: Head) -> bytes:
 def decode_head(data: bytes, path: str, *, any_size: bool = False) -> tuple[Head, int]:
     """Return a segment's header and the offset of its first record. Raises CorruptRecord.
 
-    With `any_size`, the file may be truncated.
-
-    A crash cannot leave a torn header, because a segment is renamed only once that is durable.
+    With `any_size`, a truncated file is accepted. A crash cannot leave a torn header, because a
+    segment is renamed into place only once its header is durable.
     """
     if len(data) < _HEAD.size:
         raise CorruptRecord(path, len(data), "the file is cut short")
@@ -190,8 +189,8 @@ class SegmentReader:
     def find_torn(self) -> tuple[int, int] | None:
         """Return the byte range of a torn final record, or None. Call this after `read`.
 
-        Raises CorruptRecord if a crash during the last write cannot explain the bytes. They might
-        then hold a vote or an acknowledged entry, so they must not be discarded.
+        Raises CorruptRecord if a crash during the last write cannot explain the trailing bytes.
+        Such bytes might hold a vote or an acknowledged entry, so they must not be discarded.
         """
         if self._is_zero_from(self.end):
             return None
@@ -204,7 +203,10 @@ class SegmentReader:
         return self.end, len(self._data.rstrip(b"\0"))
 
     def check_ends_clean(self) -> None:
-        """Check that only zeros follow, as in all but the last segment. Call this after `read`."""
+        """Check that only zeros follow the valid records. Call this after `read`.
+
+        This must hold for every segment except the last.
+        """
         if not self._is_zero_from(self.end):
             raise self._corrupt("a damaged record with records after it")
 
@@ -212,7 +214,7 @@ class SegmentReader:
         return self._data.endswith(bytes(len(self._data) - offset))
 
     def _check_torn_payload(self) -> None:
-        """Check a torn record with a header, which must be valid and precede a zeroed sector."""
+        """Check that the last record is torn: its header is valid and a later sector is zeroed."""
         length, sequence, head_crc, _ = _RECORD.unpack_from(self._data, self.end)
         if crc32(_RECORD_START.pack(length, sequence), self.head.salt) != head_crc:
             raise self._corrupt("a record with a damaged head")
@@ -235,7 +237,7 @@ class SegmentReader:
         return False
 
     def _check_torn_head(self, dirty: int) -> None:
-        """Check a torn record with no header: its sector must be zero, and no record may follow."""
+        """Check that the last record is torn: its first sector is zeroed and no record follows."""
         if dirty < self.end - self.end % SECTOR + SECTOR:
             raise self._corrupt("a record without a head")
         for offset in range(dirty - dirty % SECTOR, len(self._data) - _RECORD.size, ALIGNMENT):

@@ -29,9 +29,9 @@ from raft.types import SnapshotMeta
 
 # The last byte is the format version.
 MAGIC: Final = b"raftsnp\x02"
-# Longer frames are treated as corrupt, so that a bad length cannot exhaust memory.
+# The maximum frame size. Longer frames count as corrupt, so that a bad length can't exhaust memory.
 MAX_CHUNK_BYTES: Final = 64 * 1024 * 1024
-# Large files are flushed incrementally, because one big flush at the end would delay log writes.
+# How many bytes are written between flushes. One big flush at the end would delay log writes.
 _FLUSH_BYTES: Final = 1024 * 1024
 _TRANSFER_BYTES: Final = 256 * 1024
 _FRAME: Final = struct.Struct("<II")
@@ -47,8 +47,8 @@ class Snapshots:
     def __init__(self, files: Files, directory: Path) -> None:
         self._files = files
         self._directory = directory
-        # Makes temporary file names unique, because a server may be saving a snapshot while it
-        # receives the same one from its leader.
+        # A counter that makes temporary file names unique, because a server may be saving a
+        # snapshot while it receives the same one from its leader.
         self._numbers = count(1)
         # Called to free up space when the disk is full, before the operation is retried.
         self.on_full: Callable[[], None] = lambda: None
@@ -101,9 +101,9 @@ class Snapshots:
         return [path for _, _, path in sorted(named, reverse=True)]
 
     def purge(self, up_to: SnapshotMeta, keep: int, max_old_bytes: int = 0) -> None:
-        """Remove old snapshots, but keep the newest `keep`, and `up_to` and anything newer.
+        """Remove old snapshots, except for the newest `keep`, `up_to`, and any newer than `up_to`.
 
-        Unless `max_old_bytes` is 0, it also limits the total size of those older than `up_to`.
+        A nonzero `max_old_bytes` also limits the total size of the snapshots older than `up_to`.
         """
         kept = self.list_files()
         newest = kept.index(self.path(up_to)) + 1 if self.path(up_to) in kept else len(kept)
@@ -237,8 +237,8 @@ class _NewFile:
         self._descriptor = files.create(path)
         self.offset = 0
         self._flushed = 0
-        # Set during each operation, and left set if one fails, because the state of the file on
-        # disk is then unknown.
+        # Whether the file's state on disk is unknown. Set during each operation, and left set if
+        # the operation fails.
         self._is_unsure = False
 
     def write(self, data: bytes) -> None:

@@ -41,7 +41,8 @@ from raft.storage.segment import (
 )
 from raft.types import NO_HARD_STATE, EntryID
 
-# At this size, old segments take little space, yet creating one (half a millisecond) is rare.
+# The default segment size. It is small enough that old segments take little space, and large enough
+# that creating one, which takes half a millisecond, is rare.
 SEGMENT_BYTES: Final = 8 * 1024 * 1024
 # The next segment is preallocated when the current one is half full. If that fails, the last
 # quarter of the current segment is reserved for terms and votes.
@@ -65,7 +66,7 @@ class Segment(NamedTuple):
 
 
 def list_segments(files: Files, directory: Path) -> list[Segment]:
-    """Return the segments in a directory, except those before a gap in the numbers."""
+    """Return the segments in a directory, ignoring any that precede a gap in their numbering."""
     found = []
     for path in files.list_directory(directory):
         if path.suffix != ".wal":
@@ -111,8 +112,8 @@ class Wal:
         self._spare = -1
         # The size of the file that the last write failed to allocate, or 0.
         self._missing_bytes = 0
-        # Set during each write, and left set if one fails, because the state of the disk is then
-        # unknown.
+        # Whether the log's state on disk is unknown. Set during each write, and left set if the
+        # write fails.
         self._is_unsure = False
 
     @classmethod
@@ -241,7 +242,7 @@ class Wal:
 
     def _probe(self) -> None:
         """Durably overwrite the last byte of the segment with itself. Raises NoRoom."""
-        # Every record ends with 0xff, see `segment.py`.
+        # The last byte is 0xff if a record ends there (see `segment.py`), and otherwise zero.
         last_byte = b"\xff" if self._offset == self._file_bytes else b"\0"
         try:
             self._files.write_durably(self._descriptor, last_byte, self._file_bytes - 1)
@@ -249,7 +250,7 @@ class Wal:
             if not is_full(error):
                 self._is_unsure = True
                 raise
-            # A copy-on-write file system needs space even for this. The file is unchanged.
+            # Even overwriting needs space on a copy-on-write file system. The file is unchanged.
             self._missing_bytes = self._segment_bytes
             raise NoRoom(error.errno, "no space to write the log", str(self._directory)) from error
 
@@ -265,7 +266,7 @@ class Wal:
             metadata=self._metadata,
             salt=self._files.draw_salt(),
         )
-        # Filling in `file_bytes` grows the header by at most ALIGNMENT.
+        # Leave room for the header to grow by up to ALIGNMENT when `file_bytes` is filled in.
         least_bytes += len(encode_head(head)) + ALIGNMENT
         head.file_bytes = max(self._segment_bytes, least_bytes + -least_bytes % _PAGE)
         data = encode_head(head)
@@ -326,8 +327,8 @@ class Wal:
             for at in range(start, stop, _REPAIR_BYTES):
                 zeros = bytes(min(_REPAIR_BYTES, stop - at))
                 self._files.write(self._descriptor, zeros, at)
-        # If the last process was killed, some records may exist only in the page cache. The server
-        # is about to act on them, so they must survive a later power failure.
+        # Flush, because some records may exist only in the page cache if the last process was
+        # killed. The server is about to act on them, so they must survive a later power failure.
         self._files.flush(self._descriptor)
         self._files.flush_directory(self._directory)
         self._metadata = reader.head.metadata
@@ -347,7 +348,8 @@ def load(
 ) -> tuple[LogImage, SegmentReader]:
     """Read the segments that are needed after a snapshot at `snapshot_index`, modifying nothing.
 
-    Also returns the last segment's reader, whose tail is still unchecked. Raises CorruptRecord.
+    Returns the replayed log and the last segment's reader, on which the caller must still call
+    `find_torn`. Raises CorruptRecord.
     """
     start = 0
     for at, segment in enumerate(segments):

@@ -1,6 +1,7 @@
 """Parses peer URLs, binds and closes ports, and formats network errors the way Go does.
 
-An address is a host and port, or a Unix socket path and 0. The path always contains a slash.
+An address is either a host and a port, or a Unix socket path and port 0. A path always contains a
+slash.
 """
 
 import asyncio
@@ -12,7 +13,7 @@ from ssl import SSLError
 from typing import Final
 from urllib.parse import urlsplit
 
-# As in Go, each of these means all local addresses, both IPv4 and IPv6.
+# The hosts that mean all local addresses, both IPv4 and IPv6, as they do in Go.
 _WILDCARDS: Final = frozenset(("", "0.0.0.0", "::"))
 
 
@@ -29,7 +30,7 @@ def parse_url(url: str) -> tuple[str, int, bool]:
     if parts.scheme not in ("http", "https") or not parts.hostname or parts.port is None:
         raise ValueError(f"{url!r} is not of the form http://host:port")
     host = parts.hostname.replace("%25", "%", 1)
-    # Most names need no IDNA encoding, and loading its tables would slow down startup.
+    # Skip IDNA encoding for ASCII names, because loading its tables would slow down startup.
     if not host.isascii():
         try:
             host = host.encode("idna").decode("ascii")
@@ -49,7 +50,7 @@ def address_text(host: str, port: int) -> str:
 
 
 def dialed(host: str, port: int) -> str:
-    """Return the prefix for the message of an error that occurred while dialing an address."""
+    """Return the prefix for an error message about dialing this address."""
     return f"dial unix {host}" if is_path(host) else f"dial tcp {address_text(host, port)}"
 
 
@@ -64,8 +65,8 @@ def host_of(peername: object) -> str:
 async def close_ports(servers: list[asyncio.Server]) -> None:
     """Stop listening, and clear `servers`.
 
-    Python 3.11 leaks a connection that it accepted just before `Server.close`, leaving its client
-    hanging. To avoid that, this stops accepting one event-loop iteration before closing.
+    Python 3.11 leaks a connection that it accepted just before `Server.close`, leaving the client
+    hanging. To avoid that, stop accepting connections one event-loop iteration before closing.
     """
     loop = asyncio.get_running_loop()
     for server in servers:
@@ -120,8 +121,8 @@ def describe(error: OSError | ValueError, what: str) -> OSError:
         return OSError(f"{what}: {error}")
     # The error has no message if the peer closes the connection during the TLS handshake.
     text = error.strerror or str(error) or "connection reset by peer"
-    # The event loops append the address to the system's message, so regenerate it from errno. DNS
-    # and TLS messages are fine as they are, and their error codes are not errno values.
+    # The event loops append the address to the system's message, so regenerate the message from
+    # errno. DNS and TLS errors keep their messages, because their codes are not errno values.
     if error.errno is not None and not isinstance(error, socket.gaierror | SSLError):
         text = os.strerror(error.errno)
         text = text[:1].lower() + text[1:]

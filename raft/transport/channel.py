@@ -1,4 +1,4 @@
-"""Encodes and sends the messages for one peer, and decodes, validates and delivers those from it.
+"""Encodes and sends messages to one peer, and decodes, validates and delivers its messages.
 
 `raft.transport.peer` opens and closes the streams. Every message passes through this module, so
 nothing here blocks or raises.
@@ -39,7 +39,7 @@ class Channel:
 
     def __init__(self, peer_id: int, local: Local) -> None:
         self.stats = PeerStats()
-        # The only streams on which messages are sent and received.
+        # The current streams. No other stream is used to send or receive messages.
         self.outgoing: PeerStream | None = None
         self.incoming: PeerStream | None = None
         # The protocol version of the outgoing stream, which is the newest that both sides support.
@@ -53,7 +53,8 @@ class Channel:
         self._events = local.events
         self._max_buffer_bytes = local.tuning.max_buffer_bytes
         self._max_frame_bytes = local.tuning.max_frame_bytes
-        # A peer that does not know this member yet applies a lower limit on the frame size.
+        # The size limit for frames with several messages. It allows for a peer that does not know
+        # this member yet, and therefore accepts only smaller frames.
         self._max_batch_bytes = min(self._max_frame_bytes, local.tuning.max_unknown_frame_bytes)
         self._is_stopped = False
         self._has_reported_unreachable = False
@@ -123,7 +124,7 @@ class Channel:
                     sender, recipient = show_id(envelope.sender), show_id(envelope.recipient)
                     self.complain(f"sent a message from {sender} to {recipient}")
                 elif isinstance(envelope.message, InstallSnapshot):
-                    # The core would assume that the snapshot file exists, but none was sent.
+                    # Drop the message, or the core would assume that the snapshot file exists.
                     self.complain("sent InstallSnapshot without a snapshot file")
                 elif isinstance(envelope.message, CommandVersion):
                     self.command_version = envelope.message.version
@@ -140,7 +141,7 @@ class Channel:
             log.warning("peer %s: %s", show_id(self._peer_id), text)
 
     def report_unreachable(self) -> None:
-        """Report that messages to the peer are being lost, unless that is already known."""
+        """Report that messages to the peer are being lost, unless that was already reported."""
         if not self._has_reported_unreachable and not self._is_stopped:
             self._has_reported_unreachable = True
             self._events.on_unreachable(self._peer_id)

@@ -1,7 +1,7 @@
 """A connection that a single task reads and writes, used for handshakes and snapshots.
 
-A connection for messages is handed over to a `PeerStream` after its handshake. As on streams, a
-frame is a 4-byte length followed by the payload.
+A connection that will carry messages is handed over to a `PeerStream` after its handshake. Both use
+the same framing: a 4-byte length followed by the payload.
 """
 
 import asyncio
@@ -75,7 +75,7 @@ class Connection(asyncio.Protocol):
         return await self.read(length)
 
     async def read_answer(self, *, peer_id: int, url: str) -> None:
-        """Wait for a response. Raises PeerRejected or OSError unless it is `ACCEPTED`."""
+        """Wait for a response. Raises PeerRejected or OSError unless the response is `ACCEPTED`."""
         data = await self.read_frame(MAX_ANSWER_BYTES)
         self.answer_text = check_answer(data, peer_id=peer_id, url=url)
 
@@ -103,7 +103,7 @@ class Connection(asyncio.Protocol):
         """Hand the connection over to `stream`, along with any bytes already received."""
         self._is_given = True
         if self._end:
-            stream.connection_lost(None)  # the event loop reports the loss only once
+            stream.connection_lost(None)  # the event loop won't report the loss again
             return
         stream.take_over(self._transport, bytes(self._unread))
         if not self._transport.is_closing():

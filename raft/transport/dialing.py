@@ -1,8 +1,8 @@
 """Opens outgoing TCP and TLS connections on slow or partly broken networks.
 
-The addresses of a name are tried concurrently (RFC 8305), so a dead one costs a quarter of a
-second. Under `step_timeout`, each step of connecting has its own time limit, and a timeout names
-the step.
+The addresses of a host name are tried concurrently (RFC 8305), so a dead address costs only a
+quarter of a second. Under `step_timeout`, each step of connecting has its own time limit, and the
+timeout error names the step.
 """
 
 import asyncio
@@ -41,12 +41,12 @@ class StepTimeout(TimeoutError):
 
     def __init__(self, target: str, step: str, seconds: float) -> None:
         super().__init__(f"dial {target}: {step or 'connection'} timed out after {seconds:g} s")
-        # Empty if the timeout expired before the first step began.
+        # The step that timed out, or "" if the first step had not begun yet.
         self.step = step
 
 
 class _Steps:
-    """The current step of one `step_timeout` block."""
+    """Tracks the current step of one `step_timeout` block."""
 
     def __init__(self, target: str, seconds: float) -> None:
         self.current = ""
@@ -68,7 +68,8 @@ class _Steps:
             log.info("dial %s: slow %s took %.1f s", self._target, self.current, seconds)
 
 
-# This is a context variable because steps begin inside `Network.connect`, which is pluggable.
+# The enclosing `step_timeout` block. It is a context variable because steps begin inside
+# `Network.connect`, which is pluggable.
 _steps: Final[ContextVar[_Steps | None]] = ContextVar("steps", default=None)
 
 
@@ -134,8 +135,9 @@ async def race(
 ) -> T:
     """Start the attempts in order, staggered by a short delay, and return the first result.
 
-    While any attempt hangs, failed ones are retried; with `overlap`, hanging ones are too. If all
-    fail, the first attempt's error is raised. Surplus results are passed to `discard`.
+    As long as any attempt hangs, those that failed are retried. With `overlap`, hanging attempts
+    are repeated too. If all attempts fail, the first one's error is raised. Surplus results are
+    passed to `discard`.
     """
     tasks: list[asyncio.Task[T]] = []
     latest: dict[int, asyncio.Task[T]] = {}
@@ -153,7 +155,7 @@ async def race(
             if len(latest) < len(attempts):
                 start(len(latest))
             elif all(task.done() for task in tasks[: len(attempts)]):
-                return tasks[0].result()  # raises its error
+                return tasks[0].result()  # raises the first attempt's error
             done, _ = await asyncio.wait(
                 [task for task in tasks if not task.done()],
                 timeout=HEAD_START_SECONDS if len(latest) < len(attempts) else RETRY_SECONDS,
@@ -198,7 +200,7 @@ async def _tls_handshake(transport: asyncio.WriteTransport, host: str) -> AsyncI
 async def _look_up(host: str) -> list[str]:
     """Return the IP addresses of a host, alternating between IPv6 and IPv4.
 
-    A name may have a trailing dot, which certificates and /etc/hosts omit, as Go also assumes.
+    A name with a trailing dot is also tried without it, because /etc/hosts omits the dot.
     """
     for family in (socket.AF_INET, socket.AF_INET6):
         with suppress(OSError):
@@ -224,7 +226,7 @@ def _start_lookup(host: str) -> Future[list[Any]]:
     slow name would pile up and delay all other names, so each name gets its own thread.
     """
     new: Future[list[Any]] = Future()
-    new.set_running_or_notify_cancel()  # so that one caller cannot cancel it for the others
+    new.set_running_or_notify_cancel()  # stops one caller from cancelling it for all of them
 
     def look_up() -> None:
         try:

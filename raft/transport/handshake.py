@@ -12,14 +12,15 @@ from raft.codec import NEWEST_VERSION, OLDEST_VERSION, DecodeError, pack, unpack
 from raft.errors import PeerRejected, name_server, noun_for, show_id
 from raft.transport.addresses import parse_url
 
-# Neither an HTTP request nor a TLS handshake begins with a zero byte. The line breaks make an HTTP
-# server reject it immediately instead of waiting for the rest of a request.
+# The first bytes of a connection. Neither an HTTP request nor a TLS handshake begins with a zero
+# byte. The line breaks make an HTTP server reject these bytes immediately instead of waiting for
+# the rest of a request.
 MAGIC: Final = b"\0raft\r\n\r\n"
 
 MAX_HELLO_BYTES: Final = 64 * 1024
 MAX_ANSWER_BYTES: Final = 4 * 1024
 _MAX_TEXT_BYTES: Final = 2 * 1024
-# Limits how much memory an unknown server can consume.
+# How many of a sender's URLs are kept, which limits the memory that an unknown server can consume.
 _MAX_URLS: Final = 8
 
 # Response codes for a `Hello`, and for a snapshot once it has been received.
@@ -37,7 +38,7 @@ class MemberRemoved(PeerRejected):
 
 
 class Refusal(PeerRejected):
-    """This server is rejecting a connection. The dialer is sent `answer` and the message."""
+    """This server rejects a connection, and sends the dialer the code `answer` and the message."""
 
     def __init__(self, text: str, answer: int = REJECTED) -> None:
         super().__init__(text)
@@ -122,7 +123,7 @@ def check_hello(
 def accept_version(hello: Hello) -> str:
     """Return the response text for a message connection: the newest common protocol version.
 
-    The text is empty for servers that only support version 2, since they expect none.
+    The text is empty for servers that only support version 2, because they do not expect any.
     """
     version = min(hello.newest, NEWEST_VERSION)
     return str(version) if version > OLDEST_VERSION else ""

@@ -21,8 +21,9 @@ from raft.transport.stream import PeerStream
 log = logging.getLogger(__name__)
 
 _MAX_LOGGED_REFUSALS: Final = 64
-# The limit on connections that have sent nothing yet, and separately on unfinished handshakes.
-# Above it, the oldest is closed, so that an attacker cannot exhaust the process's file descriptors.
+# The limit on connections that have sent nothing yet, and separately on unfinished handshakes. At
+# the limit, the oldest connection is closed, so that an attacker cannot exhaust the process's file
+# descriptors.
 _MAX_STRANGERS: Final = 32
 
 ProtocolFactory: TypeAlias = Callable[[], asyncio.Protocol]
@@ -45,7 +46,7 @@ class PeerListener:
         is_member: Callable[[int], bool],
         tls: SSLContext | None,
     ) -> None:
-        """`check_hello` and `accept` raise Refusal to reject a connection.
+        """Create a listener. `check_hello` and `accept` raise Refusal to reject a connection.
 
         `answer` returns the response to a question, or "" if messages or a snapshot follow.
         """
@@ -71,9 +72,10 @@ class PeerListener:
         plain: Collection[tuple[str, int]],
         other_protocol: ProtocolFactory | None,
     ) -> list[tuple[str, int]]:
-        """Listen on either all of `addresses` or none, and return them with their actual ports.
+        """Listen on all of `addresses`, and return them with their actual ports.
 
-        Those in `plain` are served without TLS. Raises an OSError that names the failing address.
+        Addresses in `plain` are served without TLS. If any address fails, none is left open, and
+        the OSError names that address.
         """
         assert not self._servers, "started twice"
         sockets: list[socket.socket] = []
@@ -96,7 +98,7 @@ class PeerListener:
                 )
                 self._servers.append(server)
         except BaseException:
-            for sock in sockets[len(self._servers) :]:  # `stop` closes the others.
+            for sock in sockets[len(self._servers) :]:  # `stop` closes those already serving.
                 sock.close()
             raise
         return bound
@@ -146,7 +148,7 @@ class PeerListener:
         except Refusal as refusal:
             text = f"refused a {what} from {connection.remote_host}: {refusal}"
             if what == "snapshot" and refusal.__cause__ is not None:
-                # Log every failure, because the start of every attempt is logged too.
+                # Log even a repeated failure, because the start of every attempt is logged.
                 log.warning("%s", text)
             else:
                 self._log_refusal(text)

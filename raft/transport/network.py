@@ -12,7 +12,7 @@ from typing import Final, Protocol, TypeVar
 from raft.transport.addresses import bind_tcp, bind_unix, is_path
 from raft.transport.dialing import open_protocol
 
-# All members dial at once when a large cluster starts.
+# The listen backlog, which is large because all members dial at once when a cluster starts.
 _BACKLOG: Final = 1024
 # The host name expected in the certificate of a server that listens on a Unix socket.
 HOST_OF_SOCKETS: Final = "localhost"

@@ -36,7 +36,11 @@ class Peer:
     def __init__(
         self, peer_id: int, urls: list[str], *, local: Local, is_member: bool, host: str = ""
     ) -> None:
-        """For a non-member, `host` is where it dialed from. It is dropped when it disconnects."""
+        """Create a peer, without dialing it yet.
+
+        For a non-member, `host` is the host that it dialed from. A non-member is dropped when it
+        disconnects.
+        """
         assert peer_id != local.member_id, f"{show_id(peer_id)} is this member itself"
         self.peer_id = peer_id
         self.is_member = is_member
@@ -61,7 +65,7 @@ class Peer:
 
     @property
     def url(self) -> str | None:
-        """The URL that last worked, or else the first one, or None if there are no URLs."""
+        """The URL that last worked, falling back to the first URL, or None if there are none."""
         if self._working_url in self._urls:
             return self._working_url
         return self._urls[0] if self._urls else None
@@ -115,7 +119,7 @@ class Peer:
     def update(self, urls: list[str]) -> None:
         """Use these URLs for future connection attempts, but keep a working stream open.
 
-        The peer may still be at its old URL, and need that stream to learn that it is moving.
+        The peer may still be at its old URL, and may need that stream to learn of its new one.
         """
         urls = self._dialable(urls)
         if urls != self._urls:
@@ -123,9 +127,9 @@ class Peer:
             self.hurry()
 
     def _dialable(self, urls: Iterable[str]) -> list[str]:
-        """Return `urls` without this server's own.
+        """Return `urls` without this server's own URLs.
 
-        A server may reuse the URL of a removed member, which its log still lists at that URL.
+        This server may have taken over the URL of a removed member that its log still lists.
         """
         return [url for url in urls if url not in self._local.peer_urls]
 
@@ -173,7 +177,7 @@ class Peer:
             self._wake.clear()
             stream = await self._try_urls()
             if stream is not None:
-                # Use `wait`, since awaiting the future directly would cancel it with this task.
+                # Use `wait`, or cancelling this task would also cancel the future.
                 await asyncio.wait([stream.lost])
             if stream is not None and stream.age_ticks > 0:
                 self._failures = 0
@@ -191,8 +195,8 @@ class Peer:
     async def _try_urls(self) -> PeerStream | None:
         """Dial the peer's URLs, starting with the last one that worked. Returns None if all fail.
 
-        They are dialed concurrently, so that a dead one does not hold up the others. Only one
-        handshake runs at a time, because the peer closes a stream when it accepts another.
+        The URLs are dialed concurrently, so that a dead one does not hold up the rest. Only one
+        handshake runs at a time, because the peer closes its old stream when it accepts a new one.
         """
         urls = sorted(self._urls, key=lambda it: it != self.url)
         failures: dict[str, str] = {}
@@ -224,7 +228,7 @@ class Peer:
         try:
             yield
         except Exception as error:
-            # Keep redialing even if a response triggers a bug.
+            # Record unexpected errors too, so that a bug does not stop the redialing.
             is_bug = not isinstance(error, PeerRejected | OSError)
             failures[url] = f"dial {url}: {error!r}, which is a bug" if is_bug else str(error)
             if isinstance(error, PeerRejected):
@@ -249,7 +253,8 @@ class Peer:
         return stream
 
     def _reject_frames(self, stream: PeerStream, frames: list[bytes]) -> None:
-        # A peer sends messages only on the stream that it dialed. This one carries only keepalives.
+        # A peer sends messages only on the stream that it dialed, so an outgoing stream should
+        # receive only keepalives.
         stream.abort(f"{len(frames)} frames arrived on an outgoing stream")
 
     def _lost_outgoing(self, stream: PeerStream, reason: str) -> None:
@@ -268,6 +273,6 @@ class Peer:
         """
         if not self.is_member or url not in self._urls:
             return
-        # Once all URLs have been tried, `_last_failure` includes this message.
+        # Skip repeats: `_last_failure` holds the errors from the previous round of attempts.
         if str(error) not in self._last_failure:
             self._local.events.on_rejected(self.peer_id, error)

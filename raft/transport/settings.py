@@ -40,7 +40,10 @@ class Events(Protocol):
         """Note that the stream from the peer has closed, possibly because the peer has failed."""
 
     def on_rejected(self, peer_id: int, error: PeerRejected) -> None:
-        """Handle a rejection by the peer, once per distinct error. `MemberRemoved` is permanent."""
+        """Handle a rejection by the peer. This is called once per distinct error.
+
+        A `MemberRemoved` error is permanent.
+        """
 
     def on_snapshot_sent(self, peer_id: int, *, delivered: bool) -> None:
         """Handle the outcome of sending an `InstallSnapshot` and its snapshot file."""
@@ -53,7 +56,7 @@ class SnapshotReceiver(Protocol):
     """
 
     def write(self, data: bytes) -> None:
-        """Append data. Raises CorruptRecord as soon as it fails validation, or OSError."""
+        """Append data. Raises OSError, or CorruptRecord as soon as the data fails validation."""
 
     def commit(self) -> None:
         """Make the snapshot durable. Raises CorruptRecord if it is incomplete, or OSError."""
@@ -96,8 +99,8 @@ class Tuning:
     # Messages are dropped while a peer's write buffer exceeds this. Raft resends them if needed.
     max_buffer_bytes: int = 16 * 1024 * 1024
     max_frame_bytes: int = MAX_FRAME_BYTES
-    # The frame limit for unknown servers, since decoding can use thirty times a frame's size in
-    # memory. Only a single message can exceed it, and must wait until this member knows the sender.
+    # The frame size limit for unknown servers, since decoding can take thirty times a frame's size
+    # in memory. A larger message cannot be delivered until this member knows the sender.
     max_unknown_frame_bytes: int = 16 * 1024 * 1024
     # How long `stop` waits for buffered data to be sent.
     stop_seconds: float = 1.0
@@ -140,7 +143,7 @@ class Local:
     spawn: Callable[[Coroutine[None, None, None]], asyncio.Task[None]]
     # All connected streams, including those of removed peers.
     streams: set[PeerStream]
-    # Peers that only support older protocol versions are rejected.
+    # The oldest protocol version accepted. Peers that only support older ones are rejected.
     oldest_version: int = OLDEST_VERSION
 
     def hello(self, recipient: int, *, snapshot: bytes = b"") -> Hello:

@@ -22,7 +22,7 @@ log = logging.getLogger(__name__)
 
 
 class SnapshotServer:
-    """Receives one snapshot at a time, letting a member preempt an unknown server.
+    """Receives one snapshot at a time. A member's snapshot preempts one from an unknown server.
 
     Invariants:
       1. `on_envelopes` receives an `InstallSnapshot` only after its file has been committed.
@@ -53,7 +53,7 @@ class SnapshotServer:
             if self._task is asyncio.current_task():
                 self._task = None
         log.info("received the snapshot at index %d from %s", meta.index, show_id(hello.sender))
-        # Deliver it in a callback, so that any exception goes to the event loop's handler.
+        # Deliver the message in a callback, so that any exception goes to the event loop's handler.
         asyncio.get_running_loop().call_soon(self._local.events.on_envelopes, [envelope])
 
     async def _receive(self, meta: SnapshotMeta, connection: Connection) -> None:

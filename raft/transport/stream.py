@@ -94,7 +94,7 @@ class PeerStream(asyncio.Protocol):
         `on_partial_frame` is called when data arrives that does not complete the current frame.
         """
         self.age_ticks = 0
-        # According to the event loop's clock.
+        # When the stream connected, according to the event loop's clock.
         self.connected_at = 0.0
         self.lost = asyncio.get_running_loop().create_future()
         self._on_frames = on_frames

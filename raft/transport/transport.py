@@ -59,11 +59,11 @@ class Transport:
         on_other_cluster: Callable[[Hello], None] = lambda _: None,
         network: Network | None = None,
     ) -> None:
-        """`server_version` describes this server, and is sent to each peer that it connects to.
+        """Create a transport, which neither listens nor dials until `start` is called.
 
+        `server_version` describes this server, and is sent to each peer that it connects to.
         `command_version` is the newest command version that the state machine understands.
-        `on_command_version` is called with the ID of each peer that announces its own.
-
+        `on_command_version` is called with a peer's ID when the peer announces its command version.
         `client_tls` returns the TLS context for a connection to an https URL.
 
         `find_objection` returns a reason to reject a connection, or "". `answer_question` returns
@@ -192,7 +192,7 @@ class Transport:
         return sorted(peer_id for peer_id, peer in self._peers.items() if peer.is_member)
 
     def active_since(self, peer_id: int) -> float | None:
-        """Return the event-loop time at which the stream to the peer connected, or None if down."""
+        """Return when the stream to the peer connected (event-loop time), or None if it is down."""
         peer = self._peers.get(peer_id)
         stream = peer.channel.outgoing if peer is not None else None
         return stream.connected_at if stream is not None else None
@@ -228,8 +228,8 @@ class Transport:
     def require_version(self, version: int) -> None:
         """From now on, reject servers that do not support the given protocol version.
 
-        They are told to install the release that the others run. Use this once the log contains
-        entries that earlier releases would misinterpret.
+        Rejected servers are told to install the release that the rest of the cluster runs. Use this
+        once the log contains entries that earlier releases would misinterpret.
         """
         self._local.oldest_version = version
         for peer in self._peers.values():
@@ -264,7 +264,6 @@ class Transport:
     # --------------------------------------------------------------- connections from members
 
     def _check_hello(self, data: bytes) -> Hello:
-        """Decode and validate a handshake. Raises Refusal."""
         if not self._is_running:
             raise Refusal(f"this {noun_for(self._local.member_id)} stops", UNAVAILABLE)
         dialer = decode_hello(data, self._local.member_id, self._local.oldest_version)
@@ -301,8 +300,8 @@ class Transport:
         peer = self._peers.get(hello.sender)
         if peer is None:
             self._drop_unknown_peer(host)
-            # This may be a new member whose configuration entry has not arrived here yet. It can
-            # only replicate that entry if it gets responses, so dial the URLs that it advertised.
+            # The sender may be a new member whose configuration entry has not arrived here yet. It
+            # needs responses in order to replicate that entry, so dial the URLs that it advertised.
             log.info("%s is not a known peer yet", show_id(hello.sender))
             urls = list(hello.peer_urls)
             peer = Peer(hello.sender, urls, local=self._local, is_member=False, host=host)
@@ -326,7 +325,7 @@ class Transport:
         return server_id in self._peers and self._peers[server_id].is_member
 
     def _drop_unknown_peer(self, host: str) -> None:
-        """If there are too many unknown peers, drop the oldest from the host that has the most.
+        """At the limit on unknown peers, drop the oldest one from the host with the most peers.
 
         This prevents an attacker on a single host from locking out a new member.
         """

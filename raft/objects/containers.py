@@ -13,7 +13,7 @@ from raft.objects.state import decode
 
 # How often a blocking `take` polls this server's copy of the queue.
 _POLL_SECONDS: Final = 0.02
-# Keeps alive the tasks that put items back, since the event loop holds only weak references.
+# Strong references to the tasks that put items back, because the event loop holds only weak ones.
 _returning: Final[set[asyncio.Task[None]]] = set()
 
 log = logging.getLogger(__name__)
@@ -49,7 +49,7 @@ class Dict(Handle[S_co], Generic[V, S_co]):
     def compare_and_set(
         self, key: str, expected: V | None, value: V, *, timeout: float | None = None
     ) -> Call[bool]:
-        """Store a value only if the current one equals `expected`, and return whether it did.
+        """Store a value only if the current value equals `expected`, and return True if stored.
 
         As in `get`, None stands for a missing key.
         """
@@ -113,8 +113,9 @@ class Queue(Handle[S_co], Generic[V, S_co]):
     def take(self, *, block: bool = False, timeout: float | None = None) -> Call[V | None]:
         """Remove the first item and return it, or return None if the queue is empty.
 
-        With `block`, wait for an item instead, and raise TimedOut if none arrives in `timeout`.
-        If the call is cancelled after it has removed an item, the item is put back at the end.
+        With `block`, wait for an item instead, and raise TimedOut if none arrives within `timeout`.
+        If the call is cancelled after it has removed an item, the item rejoins the end of the
+        queue.
         """
         return self._take(block, timeout)
 

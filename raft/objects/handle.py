@@ -28,10 +28,10 @@ from raft.runtime.server import Server
 
 # How long a write is retried if no `timeout` is given.
 DEFAULT_SECONDS: Final = 10
-# The longest that a command with an unknown outcome is retried. The state machine remembers results
-# for longer than this, so a retry is never applied twice.
+# How long a command with an unknown outcome may be retried. The state machine remembers results for
+# longer than this, so a retried command is never applied twice.
 _REPEAT_SECONDS: Final = 40
-# Even with a timeout of 0, a call needs time for one round trip to a quorum.
+# The minimum timeout. Even with a timeout of 0, a call needs time for one round trip to a quorum.
 _SHORTEST_SECONDS: Final = 0.5
 _RETRY_PAUSE_SECONDS: Final = 0.1
 
@@ -40,7 +40,8 @@ T = TypeVar("T")
 Call: TypeAlias = Coroutine[Any, Any, T]
 
 if TYPE_CHECKING:
-    # Type checkers always provide this module. `typing` supports defaults only from Python 3.13.
+    # `typing.TypeVar` supports defaults only from Python 3.13. `typing_extensions` need not be
+    # installed, because type checkers always provide it.
     import typing_extensions
 
     # V is the value type. S_co is the server type, which determines whether calls need `await`.
@@ -56,20 +57,23 @@ else:
 class Handle(Generic[S_co]):
     """The base class of the replicated objects. With a `Server`, the methods return awaitables.
 
-    Every method accepts a `timeout` in seconds. A write is retried until then, by default for ten
-    seconds, and applied at most once. On timeout, it raises ProposalDropped if it was not applied,
-    and OutcomeUnknown if it may have been. A read raises TimedOut. Even with `timeout=0`, a call
-    gets half a second for one attempt.
+    Every method accepts a `timeout` in seconds. A write is retried until the timeout (ten seconds
+    by default), but is applied at most once. A write that times out raises ProposalDropped if it
+    was not applied, and OutcomeUnknown if it may have been. A read raises TimedOut. Even with
+    `timeout=0`, a call gets half a second for one attempt.
     """
 
     _kind = ""
 
     if not TYPE_CHECKING:
-        # Unlike the version in `Generic`, this lets callers omit the server type.
+        # Let callers omit the server type, which `Generic.__class_getitem__` would require.
         __class_getitem__ = classmethod(GenericAlias)
 
     def __init__(self, server: S_co, name: str) -> None:
-        """The server's application must be an `Objects`. Handles with the same name share state."""
+        """Create a handle to the object called `name`. Handles with the same name share state.
+
+        The server's application must be an `Objects`.
+        """
         given: Server[Any] | BlockingServer[Any] = server
         self._server = given.server if isinstance(given, BlockingServer) else given
         self._blocking = given if isinstance(given, BlockingServer) else None
@@ -108,13 +112,13 @@ class Handle(Generic[S_co]):
                 problem = error
                 deadline = min(deadline, began_at + _REPEAT_SECONDS)
             except ProposalDropped as error:
-                problem = problem or error  # An earlier attempt may still take effect.
+                problem = problem or error  # Keep OutcomeUnknown: that attempt may yet apply.
             if clock() + _RETRY_PAUSE_SECONDS >= deadline:
                 raise problem
             await asyncio.sleep(_RETRY_PAUSE_SECONDS)
 
     async def _require_current_release(self, deadline: float) -> None:
-        """Wait until every server is known to understand new actions. Raises ProposalDropped."""
+        """Wait until all servers are known to support `NEW_ACTIONS`. Raises ProposalDropped."""
         clock = asyncio.get_running_loop().time
         while True:
             try:
@@ -164,7 +168,8 @@ def check_string(value: str, purpose: str) -> str:
 
 
 def check_number(value: object, purpose: str) -> float:
-    # A counter could never recover from infinity or NaN, the only values for which x - x != 0.
+    # Reject infinity and NaN, from which a counter could never recover. They are the only values
+    # for which x - x != 0.
     if not isinstance(value, int | float) or value - value != 0:
         raise InvalidRequest(f"{purpose} must be a finite number, not {value!r}")
     return value

@@ -18,10 +18,11 @@ from raft.objects.state import decode
 
 # The name of an internal queue that records each recovery's index and token offset.
 _RECOVERIES: Final = "\0recoveries"
-# Each offset exceeds the previous one by at least this much, in case the clock was set back.
+# The minimum increase from one token offset to the next, in case the clock was set back.
 _LEAST_STEP: Final = 10**9
 _POLL_SECONDS: Final = 0.1
-# The only way to find out whether a crashed owner's lease has expired is to try again.
+# How often a waiter retries the lock. Retrying is the only way to find out whether a crashed
+# owner's lease has expired.
 _RETRY_SECONDS: Final = 1
 
 
@@ -39,15 +40,15 @@ class _NoAnswer(TimedOut, OutcomeUnknown):
 class Lock(Handle[S_co]):
     """A distributed lock for `with` or `async with`. Each owner needs its own instance.
 
-    The lock is renewed while the block runs. If its owner crashes or loses quorum, it expires after
-    `seconds` of cluster time. `with` returns a fencing token, which increases with each owner.
-    Store it with the protected data and reject writes with a lower token, so that an owner that was
-    paused for too long can do no harm. Leaving the block raises TimedOut if the lock may have
-    expired in the meantime.
+    The lock is renewed while the block runs. If its owner crashes or loses quorum, the lock expires
+    after `seconds` of cluster time. `with` returns a fencing token, which increases with each
+    owner. Store the token with the protected data and reject writes with a lower one, so that an
+    owner that was paused for too long can do no harm. Leaving the block raises TimedOut if the lock
+    may have expired in the meantime.
 
     A token needs 64 bits. Tokens keep increasing after a restore or `force_new_cluster`, because
-    they then continue from the wall-clock time in microseconds. This requires a roughly correct
-    clock, and that no server running release 1.1 acquires locks.
+    they then continue from the wall-clock time in microseconds. This works only if the clock is
+    roughly correct and no server running release 1.1 acquires locks.
     """
 
     _kind = "lock"
@@ -57,9 +58,9 @@ class Lock(Handle[S_co]):
         if check_number(seconds, "seconds") < 1:
             raise InvalidRequest(f"seconds must be at least 1, not {seconds}")
         self._seconds = seconds
-        # Empty unless this object holds the lock or is waiting for it.
+        # A random owner ID while this object holds the lock or is waiting for it; otherwise empty.
         self._owner = ""
-        # The event loop's clock, and the time on it after which others may acquire the lock.
+        # The event loop's clock, and the time on that clock at which the lease may expire.
         self._clock = time.monotonic
         self._until = -math.inf
         # The task that renews the lock, or releases it after a failed call.
@@ -67,7 +68,7 @@ class Lock(Handle[S_co]):
 
     @property
     def is_held(self) -> bool:
-        """Whether this object holds the lock. It becomes false before anyone else can acquire it.
+        """Whether this object holds the lock. Becomes false before another owner can acquire it.
 
         This needs no quorum, because it only checks the age of the last renewal.
         """
@@ -114,7 +115,7 @@ class Lock(Handle[S_co]):
         try:
             token = await self._wait_for_token(None if timeout is None else self._clock() + timeout)
         except BaseException as error:
-            # The command may take effect even though the call failed or was cancelled.
+            # Unlock, because the command may take effect even if the call failed or was cancelled.
             self._task = asyncio.create_task(self._unlock(self._give_up(), None))
             if timeout is not None and isinstance(error, ProposalDropped | OutcomeUnknown):
                 kind = _NoQuorum if isinstance(error, ProposalDropped) else _NoAnswer
@@ -127,7 +128,7 @@ class Lock(Handle[S_co]):
         while True:
             if index := await self._hold("lock", deadline):
                 offset = await self._find_offset(deadline)
-                # After a long wait for quorum, the lease may be nearly used up, so renew it.
+                # Renew the lease if a long wait for quorum has used up half of it.
                 is_fresh = self._until - self._clock() > self._seconds / 2
                 if is_fresh or await self._hold("renew", deadline):
                     return offset + index

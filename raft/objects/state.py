@@ -7,7 +7,7 @@ from typing import Any, Final
 from raft.runtime.application import Context
 
 _KINDS: Final = ("counter", "dict", "queue", "lock", "answer")
-# How long a command's result is remembered, so that a retry is not applied twice.
+# How long a command's result is remembered, so that a retried command is not applied twice.
 _ANSWER_SECONDS: Final = 60
 # Actions that release 1.1 and earlier do not support.
 NEW_ACTIONS: Final = frozenset({"compare_and_set", "setdefault", "update"})
@@ -77,7 +77,7 @@ class Objects:
                 del locks[name]
                 return 0
             case (("renew" | "unlock"), _):
-                return 0  # The lock has another owner.
+                return 0  # The caller does not own the lock.
             case _:
                 raise ValueError(f"there is no action {action!r} with {arguments}")
 

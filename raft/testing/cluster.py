@@ -34,7 +34,7 @@ class Cluster(Generic[A]):
     def __init__(
         self, make_application: Callable[[], A], servers: int = 3, *, seed: int = 0, **options: Any
     ) -> None:
-        """`make_application` is a factory for the application, such as its class.
+        """Create a cluster. `make_application` is a factory for the application, such as its class.
 
         The same seed produces the same delays and lost writes. `options`, such as
         `snapshot_entries`, are passed to `Server`.
@@ -44,7 +44,7 @@ class Cluster(Generic[A]):
         self.applications: dict[int, A] = {}
         self.network = MemoryNetwork(seed)
         self._seed = seed
-        # The application factory and options that `start` uses unless it is given others.
+        # The default application factory and options for `start`.
         self._program = make_application, options
         self._programs: dict[int, tuple[Callable[[], Any], dict[str, Any]]] = {}
         self._mistakes: list[str] = []
@@ -78,7 +78,6 @@ class Cluster(Generic[A]):
             await asyncio.wait(self._ending)
 
     async def _compare_states(self) -> None:
-        """Raise AssertionError if the states of the servers differ."""
         assert not self._mistakes, self._mistakes[0]
         for server in self.servers.values():
             try:
@@ -106,7 +105,7 @@ class Cluster(Generic[A]):
             )
 
     def _slow_down_threads(self) -> None:
-        """Keep snapshot threads slower than the disks, so that commands apply between chunks."""
+        """Keep snapshot threads slower than the disks, so that commands run mid-snapshot."""
         loop = asyncio.get_running_loop()
         if isinstance(loop, VirtualLoop):
             loop.thread_seconds = 5 * max(it.write_seconds for it in self._computers.values())
@@ -122,7 +121,7 @@ class Cluster(Generic[A]):
 
         A server that is not one of the initial servers waits to be added with `await
         leader.add_server(4, cluster.url(4))`. To test an upgrade, stop a server and start it with
-        another `make_application` and `version=2`, which later starts then reuse.
+        another `make_application` and `version=2`. Later starts of that server reuse both.
         """
         assert server_id not in self.servers, f"server {server_id} is running"
         computer = self._find_computer(server_id)

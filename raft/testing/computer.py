@@ -16,7 +16,7 @@ _SEGMENT_BYTES: Final = 256 * 1024
 
 
 class Computer:
-    """A disk that outlives the processes that use it, and at most one running process.
+    """A machine with a disk that outlives its processes, of which at most one runs at a time.
 
     Invariants:
       1. Once a process has been killed, nothing that it does reaches the disk.

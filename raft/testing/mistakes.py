@@ -13,7 +13,7 @@ from raft.types import Entry
 
 _HOUR: Final = 3_600
 _CLOCK: Final = time.time
-# Limits the work per command, so that tests with a large state stay fast.
+# The largest number of items examined per container, so that tests with a large state stay fast.
 _MOST_VALUES: Final = 64
 
 # An application factory, and the chunks that `capture` returned.
@@ -30,7 +30,7 @@ class Disturbed(Runner[Any]):
         make_application: Callable[[], Any],
         mistakes: list[str],
     ) -> None:
-        """Problems found in the chunks of a `Frozen` are appended to `mistakes`."""
+        """Wrap `application`, and record in `mistakes` if the chunks of a `Frozen` change."""
         super().__init__(application)
         self._mistakes = mistakes
         self._server_id = server_id
@@ -70,7 +70,8 @@ class Disturbed(Runner[Any]):
 def _reorder_sets(values: Iterable[object], factor: int, depth: int = 2) -> None:
     for value in islice(values, _MOST_VALUES):
         if type(value) is set and len(value) <= _MOST_VALUES:
-            # A set's iteration order depends on the largest size that it has ever had.
+            # Grow the set and shrink it again, because its iteration order depends on the largest
+            # size that it has ever had.
             others = [object() for _ in range(len(value) * factor)]
             value.update(others)
             value.difference_update(others)
@@ -89,7 +90,8 @@ def find_difference(states: dict[int, State]) -> str:
         if b"".join(other[1]) == b"".join(first[1]):
             continue
         mine, same, theirs = _load(*first), _load(*first), _load(*other)
-        # Skip attributes that differ between two restores, such as objects without `__eq__`.
+        # Skip attributes that differ even when the same state is restored twice, such as objects
+        # without `__eq__`.
         names = [it for it in mine if it in theirs and mine[it] == same[it] != theirs[it]]
         if names:
             return f"servers {first_id} and {server_id} have different {', '.join(names)}"

@@ -135,7 +135,7 @@ class _Port:
     """A stand-in for both a listening socket and its `asyncio.Server`."""
 
     make_protocol: Callable[[], asyncio.Protocol]
-    # Always empty, unlike the attribute of a real `asyncio.Server`.
+    # Always empty, because there are no real sockets for `close_ports` to unregister.
     sockets: tuple[socket.socket, ...] = ()
 
     def __init__(self, network: MemoryNetwork, server_id: int, address: tuple[str, int]) -> None:
@@ -251,6 +251,6 @@ class _End(asyncio.Transport):
             self._protocol.connection_lost(None)
 
     def _forget_if_done(self) -> None:
-        # A partition may still be holding back data that this end has sent.
+        # Stay registered while a partition may still be holding back data that this end has sent.
         if self._is_lost and not self._sent:
             self._network.remove(self)

@@ -42,7 +42,8 @@ class CheckedCore(Core):
         super().__init__(config, recovered, rng, clock, log)
         self._facts = facts
         self._moment = observe(self)
-        # Without check_quorum, a vote request can depose a leader at any time.
+        # How long a follower must ignore vote requests after hearing from its leader. Without
+        # check_quorum this is 0, because a vote request can depose a leader at any time.
         self._election_ticks = config.election_ticks if config.check_quorum else 0
         self._max_uncommitted_bytes = config.max_uncommitted_bytes
         # Ticks since the last message from the leader.
@@ -116,7 +117,7 @@ class CheckedCore(Core):
         return ""
 
     def _find_commit_fault(self, message: Append, commit_index: int) -> str:
-        """Describe the violation if the core committed entries it has not matched, or return ""."""
+        """Return the violation if the core committed entries that it has not matched, or ""."""
         last_new_index = message.prev_index + len(message.entries)
         if self.log.commit_index > max(commit_index, last_new_index):
             return f"{self.log.commit_index} may differ from the leader (thesis figure 3.1)"

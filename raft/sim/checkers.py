@@ -46,10 +46,10 @@ class Durable:
 
 
 class Facts:
-    """A record of everything so far in the run that later events must be consistent with."""
+    """The history of the run so far, against which each new event is checked."""
 
     def __init__(self, clock: Callable[[], int]) -> None:
-        """`clock` returns the real time in nanoseconds."""
+        """Start with an empty history. `clock` returns the real time in nanoseconds."""
         self._clock = clock
         # The cluster time of each entry, and the real time when a leader appended it.
         self._times: dict[EntryID, tuple[int, int]] = {}
@@ -78,7 +78,7 @@ class Facts:
     # -------------------------------------------------------------------------------- one step
 
     def after_step(self, before: Moment, core: Core) -> Moment:
-        """Check one server after one input. Pass the result to the next call."""
+        """Check one server after one input, and return the `before` for the next call."""
         self.steps += 1
         try:
             after = check(before, core)
@@ -100,8 +100,8 @@ class Facts:
         """Check the committed entries of a server that has just started."""
         log = core.log
         if len(self.committed) == 1 and log.commit_index:
-            # A new cluster's bootstrap entries are committed from the start. The terms of those
-            # covered by a snapshot are never used.
+            # A new cluster's bootstrap entries are committed from the start. Entries covered by a
+            # snapshot get the placeholder term 0, which is never read.
             self.committed += [0] * log.base.index
             first_index = log.base.index + 1
             self.committed += [log.term(it) for it in range(first_index, log.commit_index + 1)]
@@ -132,8 +132,8 @@ class Facts:
             raise Unsafe(f"{own:x} leads term {core.term} by the votes of {voters} alone")
         for raft_index in range(log.base.index + 1, len(self.committed)):
             term = self.committed[raft_index]
-            # If the server was paused during its election, leaders of later terms may have
-            # committed entries that it lacks.
+            # Ignore entries committed in later terms, which a server may lack if it was paused
+            # during its election.
             if self.committed_in[raft_index] < core.term and not log.matches(raft_index, term):
                 raise Unsafe(
                     f"{own:x} leads term {core.term} without the committed {raft_index}@{term}"
@@ -244,7 +244,7 @@ class Facts:
                 if term and not self.durable[envelope.recipient].holds(commit, term):
                     raise Unsafe(f"{envelope} leaves, and the recipient has no {commit}@{term}")
             case TimeoutNow():
-                # The log may have grown if the transfer was aborted.
+                # Check only a transfer still in progress, since the log may grow after an abort.
                 status, last = core.status(), core.log.last_id
                 is_current = (status.term, status.transferee) == (envelope.term, envelope.recipient)
                 if is_current and not self.durable[envelope.recipient].holds(*last):

@@ -19,7 +19,7 @@ class SimulatedCluster:
         machine: Callable[[Process], Machine],
         first_entries: Callable[[tuple[int, ...]], list[Entry]],
     ) -> None:
-        """See `Application` for `machine` and `first_entries`."""
+        """Create the initial servers. `Application` describes `machine` and `first_entries`."""
         self._world = world
         self._machine = machine
         self.network = Network(world, self.find)
@@ -74,10 +74,10 @@ class SimulatedCluster:
         return True
 
     def is_stranded(self) -> bool:
-        """Return whether some voter has an outdated configuration and cannot learn the newest.
+        """Return whether some voter has an outdated configuration and cannot learn the newest one.
 
-        This happens if no leader has the newest one, and too many servers in the voter's own
-        configuration have corrupt disks.
+        This happens if no leader has the newest configuration, and too many servers in the voter's
+        own configuration have corrupt disks.
         """
         newest, leader = self._world.facts.configuration, self.leader()
         if leader is not None and leader.core.configuration == newest:

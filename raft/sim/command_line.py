@@ -11,7 +11,7 @@ from typing import Generic, TypeVar
 from raft.sim.simulation import Outcome, Verdict
 from raft.sim.world import Say
 
-# The options of a run, whose string form is enough to reproduce it.
+# The type of a run's options. Their string form is enough to reproduce the run.
 W = TypeVar("W")
 
 
@@ -21,7 +21,7 @@ class Program(Generic[W]):
 
     name: str
     description: str
-    # The command that replays a seed, without the seed.
+    # The command that replays a run, to which the seed is appended.
     replay: str
     # Generates the options for a seed.
     draw: Callable[[int], W]

@@ -195,7 +195,7 @@ class SimulatedDisk:
     def write_durably(self, descriptor: int, data: bytes, offset: int) -> None:
         file = self._open[descriptor]
         if self.operations_left == 0:
-            self._write(file, data, offset)  # Some sectors may become durable.
+            self._write(file, data, offset)  # A power loss may still persist some sectors.
         self._operate(new_bytes=offset + len(data) - len(file.content))
         if self.is_broken:
             self._write(file, data, offset)

@@ -61,7 +61,6 @@ class FaultInjector:
     # ------------------------------------------------------------------------------- network
 
     def _partition(self) -> None:
-        """Temporarily split the servers into two groups."""
         ids = list(self._cluster.servers)
         group = {server_id for server_id in ids if self._random.random() < 0.5}
         if (leader := self._cluster.leader()) and self._random.random() < 0.5:

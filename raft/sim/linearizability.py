@@ -49,8 +49,9 @@ def is_linearizable(history: list[Operation], initial: int = 0, budget: int = 50
     operations.sort(key=lambda operation: operation.asked)
     count = len(operations)
     answered_count = sum(operation.answered != NEVER for operation in operations)
-    # A search state is the first operation not yet linearized, a bit mask of the later ones that
-    # are, the register's value, and how many of the linearized operations had a response.
+    # A search state has four parts: the first operation not yet linearized, a bit mask of the later
+    # operations that are, the register's value, and the number of linearized operations that had a
+    # response.
     state = (0, 0, initial, 0)
     stack = [state]
     tried = {state[:3]}

@@ -26,7 +26,7 @@ class Network:
     """The links between the servers. Each direction is a separate link."""
 
     def __init__(self, world: World, find: Find) -> None:
-        """`find` returns the running process of a server, or None."""
+        """Create the network. `find` returns the running process of a server, or None."""
         self._world = world
         self._random = world.stream("network")
         self._find = find
@@ -54,7 +54,8 @@ class Network:
 
     def _transmit(self, envelope: Envelope) -> None:
         world, link = self._world, _link(envelope)
-        # Correctness must not depend on messages that old releases do not support.
+        # Use the oldest protocol on some links, to check that correctness does not depend on newer
+        # messages.
         is_old = world.options.mixed_versions and any(it % 2 for it in link)
         version = OLDEST_VERSION if is_old else NEWEST_VERSION
         frame = encode_envelopes([envelope], version)
@@ -127,7 +128,7 @@ class Network:
         try:
             pieces = list(sender.storage.disk.open_snapshot(message.meta))
         except OSError:
-            # A newer snapshot has replaced it.
+            # The snapshot has been replaced by a newer one.
             self._report(sender, link, delivered=False, delay=0)
             return
         self._receiving.add(receiver.server_id)

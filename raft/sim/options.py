@@ -118,7 +118,10 @@ def show(options: "DataclassInstance") -> str:
 
 
 def read(kind: "type[DataclassInstance]", words: list[str]) -> dict[str, Any]:
-    """Remove the fields of `kind` from the output of `show`, and parse them. Raises ValueError."""
+    """Remove the fields of `kind` from `words`, and return their parsed values.
+
+    `words` is the split output of `show`. Raises ValueError.
+    """
     values: dict[str, Any] = {}
     defaults = {it.name: it.default for it in fields(kind)}
     for word in list(words):
@@ -184,7 +187,7 @@ def draw_flipped(seed: int) -> Options:
     choice = random.Random(f"flipped {seed}").choice
     return Options(
         seed,
-        # With five servers, two can have corrupt disks.
+        # Five servers keep a quorum even if two have corrupt disks.
         servers=5,
         fault_seconds=8,
         segment_bytes=choice((4096, 16384)),
@@ -272,7 +275,7 @@ def draw(seed: int) -> Options:
         pause_seconds=rate(0.4, 3, 6),
         change_seconds=rate(0.5, 0.5, 2, 6),
         transfer_seconds=rate(0.4, 1, 4),
-        # Use a separate generator, so that this does not affect the seed's other options.
+        # A separate generator keeps this choice from affecting the seed's other options.
         small_steps=random.Random(f"steps {seed}").random() < 0.25,
     )
     if options.laggard:
@@ -290,7 +293,8 @@ def draw(seed: int) -> Options:
         options.hang_seconds = rate(0.6, 3, 8)
         options.mixed_versions = choice((True, False, False))
     if options.full_seconds:
-        # Write often to small files, because a server only notices a full disk when it creates one.
+        # Write often to small log files, because a server only notices a full disk when it creates
+        # a new file.
         options.segment_bytes = 4096
         options.think_us = min(options.think_us, 20 * MILLISECOND)
     return options

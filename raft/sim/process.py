@@ -81,7 +81,8 @@ class Process:
         self.on_step: Action = _do_nothing
         # Called when the process exits.
         self.on_end: Action = _do_nothing
-        # Whether the process can send to a server. A real transport may not know its address.
+        # Returns whether the process can send to a server. A real transport may not know the
+        # server's address.
         self.knows: Callable[[int], bool] = _knows_all
         self.later(0, self.pump)
         self.storage = TimedStorage(disk, self)
@@ -179,7 +180,7 @@ class Process:
         self.ended = True
         self.on_end()
 
-    # --------------------------------------------- calls of the driver, the storage and others
+    # ------------------------------------------------- calls from the driver, storage and others
 
     def send(self, envelopes: list[Envelope]) -> None:
         facts, core = self._world.facts, self.core

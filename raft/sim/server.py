@@ -33,7 +33,7 @@ class SimulatedServer:
         machine: Callable[[Process], Machine],
         transmit: Callable[[list[Envelope]], None],
     ) -> None:
-        """`first_entries` is empty for a server that joins the cluster later."""
+        """Create a stopped server. `first_entries` is empty if it joins the cluster later."""
         root = Path(f"/{server_id:x}")
         self.server_id = server_id
         self.disk = SimulatedDisk(world.stream(f"disk {server_id}"), root)

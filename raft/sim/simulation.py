@@ -21,7 +21,8 @@ from raft.sim.world import Say, World
 
 _LOOK_US = SECOND // 2
 _PROBE_US = 3 * SECOND
-# A run creates about 100,000 objects, and nearly all of them stay alive.
+# The garbage collector's threshold during a run, which creates about 100,000 objects and keeps
+# nearly all of them alive.
 _OBJECTS_BEFORE_COLLECTION = 50_000
 
 
@@ -45,7 +46,7 @@ class Outcome:
     verdict: Verdict
     # The reason for the failure, or "" if the run passed.
     problem: str
-    # Two runs with the same events have the same hash.
+    # A hash of the trace, which is equal for two runs with the same events.
     trace_hash: str
     simulated_seconds: float
     counts: Counter[str]
@@ -61,7 +62,7 @@ class Simulation:
         say: Say | None = None,
         application: Callable[[World], Application] = Workload,
     ) -> None:
-        """`say` receives each line of the trace."""
+        """Create the cluster and its application. `say` receives each line of the trace."""
         self.world = World(options, say)
         self.application = application(self.world)
         self.cluster = SimulatedCluster(
@@ -91,7 +92,7 @@ class Simulation:
             self.application.verify(self._leader())
 
     def _recover(self) -> bool:
-        """Wait until all servers converge and respond. Return False if too many are corrupt."""
+        """Wait for all servers to converge and respond. Return False if quorum is lost."""
         world = self.world
         clock = world.clock
         deadline = clock.now + world.options.heal_us
@@ -120,7 +121,7 @@ class Simulation:
             assert self.cluster.find(transferee) is not None, f"{transferee:x} is not running"
             self.cluster.transfer(leader, transferee)
             self.world.clock.run_until(self.world.clock.now + self.world.options.election_us)
-            # The new leader may have been removed since then.
+            # Look at all later leaders, because the transferee may already have been removed.
             later = [who for led, who in self.world.facts.leaders.items() if led > term]
             # A removed server can disrupt the election before the transferee wins it.
             is_undisturbed = self.world.options.pre_vote or not self._has_outsiders()

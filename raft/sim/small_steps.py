@@ -1,8 +1,8 @@
 """Shrinks step sizes, so that a test with a few keys reaches the code that handles thousands.
 
 Long-running work is split into steps, responses into pages, and snapshots into chunks. At the
-default sizes, a test never gets past the first one. Constants opt in with the `StepSize`
-annotation. Compiled modules inline their constants, so they are not affected.
+default sizes, a test never gets past the first step, page or chunk. Constants opt in with the
+`StepSize` annotation. Compiled modules inline their constants, so they are not affected.
 """
 
 import sys

@@ -23,7 +23,7 @@ class World:
     """The shared state of one simulation."""
 
     def __init__(self, options: Options, say: Say | None = None) -> None:
-        """`say` receives each line of the trace."""
+        """Create the state for a run. `say` receives each line of the trace."""
         self.options = options
         self.clock = Clock()
         self.facts = Facts(lambda: self.clock.now * NANOSECONDS)

@@ -81,7 +81,7 @@ from typing import TYPE_CHECKING
 
 from raft.assertions import keep_assertions
 
-# This must run before the imports that it affects.
+# This must come before the imports below, because it only affects modules imported later.
 keep_assertions(__name__)
 
 from raft.consensus.config import CoreConfig
@@ -243,9 +243,10 @@ __all__ = [
     "BOUNDS",
 ]
 
-if not TYPE_CHECKING:  # Otherwise, type checkers would accept any name.
-    # Imported from `raft.runtime` on first use, so that programs built on `Node` start faster.
-    # Type checkers and PyInstaller find them through the imports under TYPE_CHECKING above.
+if not TYPE_CHECKING:  # Hidden, because `__getattr__` would make type checkers accept any name.
+    # Public names and their modules in `raft.runtime`. They are imported on first use, so that
+    # programs built on `Node` start faster. Type checkers and PyInstaller find them through the
+    # imports under TYPE_CHECKING above.
     _LAZY = {
         "Application": "application",
         "ApplicationWithContext": "application",

@@ -51,11 +51,12 @@ from raft.types import (
 
 # The peer protocol versions that this release supports. Two servers use the newest version they
 # have in common, and send it as the first byte of each frame. Every new message or field needs a
-# new version: releases that only support version 2 drop the frame and the connection if they do not
-# recognize part of it, whereas later releases skip that part.
+# new version, because releases that only support version 2 close the connection on a frame with
+# anything unknown in it. Later releases skip the unknown part.
 OLDEST_VERSION: Final = 2
 NEWEST_VERSION: Final = 4
-# Larger than any valid frame, because the core limits each message to a few MiB of entries.
+# The size limit for frames. Valid frames stay well below it, because the core limits each message
+# to a few MiB of entries.
 MAX_FRAME_BYTES: Final = 256 * 1024 * 1024
 MAX_SERVERS: Final = 1024
 _MAX_INTEGER: Final = 2**64 - 1
@@ -87,7 +88,8 @@ def encode_envelopes(envelopes: list[Envelope], version: int = OLDEST_VERSION) -
     if not rows:
         return b""
     packer = msgpack.Packer(default=_entry_row, autoreset=False)
-    # msgpack encodes the version as a single byte, so the frame needn't be copied to prepend it.
+    # msgpack encodes the version as a single byte. Packing it here avoids copying the whole frame
+    # to prepend that byte.
     packer.pack(version)
     packer.pack(rows)
     frame: bytes = packer.bytes()
@@ -132,7 +134,8 @@ def _envelope(row: object) -> Envelope | None:
     if len(fields) < required:
         name = layout.kind.__name__
         raise DecodeError(f"{name} has {len(fields)} fields, not {required}")
-    # Not strict, because later releases add fields and earlier ones omit those that have defaults.
+    # The number of fields may differ: later releases add fields, and earlier releases omit those
+    # that have defaults.
     message = layout.kind(*[check(it) for check, it in zip(layout.checks, fields, strict=False)])
     envelope = Envelope(_positive(row[1]), _positive(row[2]), _positive(row[3]), message)
     if layout.check_all is not None:
@@ -183,7 +186,7 @@ def decode_hard_state(row: object) -> HardState:
 
 def pack(value: object) -> bytes:
     """Encode integers, strings, None, entries, and tuples or lists of these as msgpack."""
-    # A shared `msgpack.Packer` is unsafe here: the event loop and disk thread encode concurrently.
+    # Use a new packer each time, because the event loop and disk thread encode concurrently.
     packed: bytes = msgpack.packb(value, default=_entry_row)
     return packed
 
@@ -195,7 +198,8 @@ def _entry_row(entry: object) -> tuple[int, int, int, bytes, int]:
 
 
 def _reject_object(*_: object) -> None:
-    # Fail during decoding, because a forged frame could otherwise allocate one object per byte.
+    # Reject maps and extensions during decoding, before a forged frame can allocate an object for
+    # each of its bytes.
     raise ValueError("a map or an extension, of which this format has none")
 
 
@@ -210,7 +214,7 @@ def unpack(data: bytes | memoryview) -> object:
 
 
 # --------------------------------------------------------------------------------------- checks
-# Each function takes a decoded value and returns it with its type, or raises DecodeError.
+# Each function validates a decoded value and returns it, or raises DecodeError.
 
 
 def natural(value: object) -> int:
@@ -263,7 +267,7 @@ def _entry(row: object) -> Entry:
     _positive(raft_index)
     _positive(term)
     if natural(kind) not in _ENTRY_KINDS:
-        # Skipping the entry would make this server's state diverge from its peers'.
+        # An unknown entry cannot be skipped, or this server's state would diverge from its peers'.
         raise DecodeError(
             f"entry {raft_index} is of the unknown kind {kind}. Perhaps a later release has "
             "written it: install the one that the other servers run"
@@ -279,7 +283,7 @@ def _proposals(rows: object) -> list[tuple[int, bytes]]:
     for row in rows:
         if type(row) is not tuple or len(row) != 2:
             raise DecodeError("a proposal is not an array of two")
-        # The leader rejects kinds that it does not know, so that the proposer learns why.
+        # Unknown kinds are accepted here, so that the leader can reject them with a reason.
         if type(row[1]) is not bytes or not _positive(row[0]):
             raise DecodeError(f"a proposal of kind {row[0]!r:.40} is not bytes")
     return list(rows)
@@ -353,7 +357,8 @@ class _Layout(NamedTuple):
     check_all: Callable[[Envelope, Any], None] | None = None
     # The protocol version that introduced the message.
     since: int = OLDEST_VERSION
-    # The protocol versions that introduced its trailing fields, in order. These all have defaults.
+    # For each trailing field that was added later, the protocol version that introduced it. Such
+    # fields must have defaults.
     added: tuple[int, ...] = ()
 
 

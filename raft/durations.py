@@ -1,7 +1,7 @@
 """Histograms of durations, for metrics.
 
-One thread adds measurements. Other threads may read at any time. They may see a measurement in
-`counts` that is not in `total_seconds` yet.
+One thread adds measurements, and other threads may read at any time. A reader may see a measurement
+in `counts` before it is included in `total_seconds`.
 """
 
 from bisect import bisect_left
@@ -9,7 +9,7 @@ from collections import deque
 from dataclasses import dataclass, field
 from typing import Final
 
-# The upper bounds of the buckets, from 1 ms to 8 s. Dashboards for etcd expect exactly these.
+# The upper bounds of the buckets, from 1 ms to 8 s. etcd dashboards expect exactly these bounds.
 BOUNDS: Final = tuple(0.001 * 2**step for step in range(14))
 _LATEST_WRITES: Final = 5
 
@@ -24,7 +24,7 @@ class Durations:
     __slots__ = ("bounds", "counts", "total_seconds")
 
     def __init__(self, bounds: tuple[float, ...] = BOUNDS) -> None:
-        """Create a histogram with the given upper bucket bounds, in seconds and ascending order."""
+        """Create a histogram. `bounds` are the buckets' upper bounds in seconds, ascending."""
         self.bounds = bounds
         self.counts = [0] * (len(bounds) + 1)
         self.total_seconds = 0.0

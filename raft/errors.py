@@ -34,11 +34,11 @@ class ProposalDropped(RaftError):
 
 
 class OutcomeUnknown(RaftError):
-    """The proposal may have been applied, or may be later. Check the state before retrying."""
+    """The proposal may or may not take effect, so check the state before retrying."""
 
 
 class NotLeader(RaftError):
-    """The operation requires the leader. `leader` is its ID, or 0 if it is unknown."""
+    """The operation requires the leader. `leader` is the leader's ID, or 0 if it is unknown."""
 
     def __init__(self, leader: int) -> None:
         known = f"the leader is {show_id(leader)}" if leader else "no leader is known"
@@ -51,7 +51,7 @@ class InvalidRequest(RaftError, ValueError):
 
 
 class CommandFailed(RaftError):
-    """`apply` raised the same exception on all servers. It is this error's `__cause__`."""
+    """`apply` raised the same exception on all servers. That exception is the `__cause__`."""
 
 
 class CaptureFailed(RaftError):
@@ -73,7 +73,7 @@ class CorruptRecord(RaftError):
 
 
 class UnknownFormat(RaftError):
-    """The files were written by another program or an incompatible version, and are left as is."""
+    """The files belong to another program or an incompatible version, and were not modified."""
 
 
 class UnrecognizedLog(UnknownFormat):
@@ -116,13 +116,13 @@ class DirectoryLost(RaftError):
 
 
 class DirectoryOutdated(RaftError):
-    """An earlier run found that the directory lacks acknowledged entries, so it is unusable."""
+    """The directory is unusable: an earlier run found that it lacks acknowledged entries."""
 
 
 class PeerRejected(RaftError):
-    """One of two servers rejected the connection. The message says what to fix.
+    """A connection between two servers was rejected. The message says what to fix.
 
-    `Server.wait_closed` raises it if the peers reject a server that has lost its directory.
+    `Server.wait_closed` raises this error if the peers reject a server that has lost its directory.
     """
 
 

@@ -1,9 +1,9 @@
 """The contract between the consensus core and its surroundings.
 
 `Core.ready()` returns a `Ready`, which lists what to send, write and apply. The driver
-(`raft.runtime.driver`) carries it out with three parts that a program provides: a `Storage`, a
-`Transport` and a `StateMachine`. In production these use files and sockets. In the simulation they
-use virtual time.
+(`raft.runtime.driver`) does that work using three components that the program provides: a
+`Storage`, a `Transport` and a `StateMachine`. In production, the components use files and sockets.
+In the simulation, they run in virtual time.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -26,7 +26,7 @@ class Write:
     hard_state: HardState
     # Consecutive entries, which replace any existing entries at or after the first one's index.
     entries: list[Entry]
-    # If set, the log restarts after this snapshot, whose file is already durable.
+    # If set, the log is discarded and continues from this snapshot, whose file is already durable.
     snapshot: SnapshotMeta | None
     # Votes and acknowledgements. Those addressed to the server itself go back to `Core.step`,
     # because a leader counts its own disk like any other (thesis 10.2.1).
@@ -56,7 +56,8 @@ class Ready:
     messages: list[Envelope]
     reads: list[ReadState]
     rejected: list[Rejected]
-    # Make this durable, then call `Core.written`. None while an earlier write is in progress.
+    # Make this write durable, then call `Core.written`. It is None while an earlier write is still
+    # in progress.
     write: Write | None = None
     # Apply these committed entries in order, then call `Core.applied`. They are already durable on
     # this server, unless its disk is full or slow.
@@ -83,7 +84,7 @@ class Recovered:
 
 
 class Storage(Protocol):
-    """The interface to the disk. Callbacks always run after the method has returned."""
+    """The interface to the disk. A method never invokes its callbacks before it has returned."""
 
     def write(self, write: Write, done: Callable[[], None]) -> None:
         """Make `write` durable, then call `done`.
@@ -133,7 +134,10 @@ class StateMachine(Protocol):
         """
 
     def apply_config(self, entry: Entry, change: ConfigChange) -> bool:
-        """Accept a committed configuration change, or return False to cancel it on every server."""
+        """Return True to accept a committed configuration change, or False to cancel it.
+
+        Every server must make the same decision.
+        """
 
     def configured(self, configuration: Configuration) -> None:
         """Receive the current configuration, at startup and after each change or restore."""
@@ -149,4 +153,4 @@ class StateMachine(Protocol):
         """Replace the entire state with a snapshot. Raises CorruptRecord if it is malformed."""
 
     def reject(self, rejected: Rejected) -> None:
-        """Handle the rejection of a proposal from this server, which is not in any log."""
+        """Handle the rejection of one of this server's proposals, which never entered any log."""

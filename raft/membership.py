@@ -23,7 +23,7 @@ import msgpack
 from raft.errors import RaftError
 from raft.types import Configuration
 
-# The kinds of change. A change that is already in effect does nothing.
+# The kinds of membership change. A change that is already in effect is a no-op.
 ADD_VOTER: Final = 1  # also promotes a learner
 ADD_LEARNER: Final = 2  # also demotes a voter
 REMOVE: Final = 3

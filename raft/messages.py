@@ -25,11 +25,11 @@ class PreVote:
     """Asks whether the recipient would vote for the sender (thesis 9.6).
 
     A server sends this before it increments its term, so that a server which cannot win does not
-    disturb the leader. The envelope carries the term of the possible election, which is the
-    sender's term plus one. It does not change the recipient's term.
+    disturb the leader. The envelope carries the term of the proposed election, which is the
+    sender's term plus one. The recipient does not adopt that term.
 
     The recipient agrees if it has not heard from a leader for an election timeout and its own log
-    is not more up to date.
+    is not more up to date than the sender's.
     """
 
     last_index: int  # >= 0; the last entry of the sender's log
@@ -41,7 +41,7 @@ class PreVoteResponse:
     """The response to `PreVote`. It promises nothing, so it is sent without waiting for the disk.
 
     If `granted`, the envelope carries the term of the proposed election. Otherwise it carries the
-    sender's term, which makes the recipient a follower if it is higher. The commit fields are the
+    sender's term, and a recipient with a lower term becomes a follower. The commit fields are the
     same as in `VoteResponse`.
     """
 
@@ -71,8 +71,8 @@ class VoteResponse:
     The response also identifies the last entry that the sender knows to be committed, and a
     candidate that has this entry commits up to it. Without this, an election could become
     impossible: if a leader commits the removal of some voters and then stops, the remaining servers
-    have that entry but do not know that it is committed. They would still need the votes of the
-    removed servers, which deny them if their own logs are longer.
+    have that entry but do not know that it is committed. They would still need votes from the
+    removed servers, and a removed server with a longer log would refuse.
     """
 
     granted: bool
@@ -90,10 +90,10 @@ class TimeoutNow:
 
 @dataclass(slots=True)
 class Append:
-    """The entries after `prev`, and the leader's commit index (thesis 3.5, AppendEntries).
+    """Carries the entries after `prev` and the leader's commit index (thesis 3.5, AppendEntries).
 
-    Without entries, it asks whether the follower's log contains `prev`. The follower responds with
-    `AppendResponse` or `AppendReject`.
+    An Append without entries asks whether the follower's log contains `prev`. The follower responds
+    with `AppendResponse` or `AppendReject`.
     """
 
     prev_index: int  # >= 0; the entry before the first of `entries`; 0 at the start of the log
@@ -102,8 +102,9 @@ class Append:
     entries: list[Entry]  # consecutive; the first has the index prev_index + 1
 
 
-# A follower with a full disk keeps new entries in memory, and reports this special `match_index`.
-# It acknowledges nothing: the leader keeps sending entries, but does not count them as replicated.
+# The special `match_index` that a follower reports while its disk is full and it keeps new entries
+# in memory. It acknowledges nothing: the leader keeps sending entries, but does not count them as
+# replicated.
 DISK_FULL: Final = 0
 
 
@@ -140,8 +141,8 @@ class AppendReject:
 
 
 # A follower sends this while a large message is holding up heartbeats. Every log contains entry 0,
-# so leaders of every release treat it purely as a liveness signal, whereas a `HeartbeatResponse`
-# would make them resend the large message.
+# so leaders of every release ignore the rejection and only note that the follower is alive. A
+# `HeartbeatResponse` would make them resend the large message.
 STILL_RECEIVING: Final = AppendReject(0, 0, 0)
 
 
@@ -158,7 +159,7 @@ class CommitTo:
 
 @dataclass(slots=True)
 class InstallSnapshot:
-    """Replaces the follower's log and state when the leader no longer has the entries it needs.
+    """Replaces the log and state of a follower that needs entries the leader has compacted.
 
     The state is too large for a message, so the transport first copies the snapshot file identified
     by `meta` to the follower's disk. The follower's core receives this message once the file is
@@ -201,7 +202,7 @@ class Propose:
 
 @dataclass(slots=True)
 class ProposeReject:
-    """Returns proposals that the sender did not append to its log.
+    """Rejects proposals that the sender did not append to its log.
 
     The proposals are sent back in full so that the proposer can match them to their requests.
     """

@@ -12,8 +12,8 @@ from mypy_extensions import mypyc_attr
 
 from raft.errors import show_id
 
-# Marks a constant that divides long work into steps. Any positive value must give the same results,
-# because tests shrink these constants (see `raft/sim/small_steps.py`).
+# The type of constants that set how much of a long task is done in one step. Tests shrink these
+# constants (see `raft/sim/small_steps.py`), so any positive value must give the same results.
 StepSize = Annotated[int, "step size"]
 
 # The kinds of entries.
@@ -33,7 +33,8 @@ class EntryID(NamedTuple):
         return f"{self.index}@{self.term}"
 
 
-# Not a tuple, because the garbage collector would then traverse all 100,000 entries of a log.
+# Unlike the other values, this is not a tuple: the garbage collector would otherwise have to
+# traverse every entry of a log that may hold 100,000.
 @mypyc_attr(acyclic=True)
 @dataclass(slots=True, init=False)
 class Entry:

@@ -13,7 +13,7 @@ from typing import Final
 from pyetcd.authentication.passwords import Passwords
 from pyetcd.http import Handler, Request
 from pyetcd.http.json_body import answer_message
-from pyetcd.v2.api.sessions import MAX_SESSIONS, Rights, Sessions, Users
+from pyetcd.v2.api.sessions import Rights, Sessions, Users
 from pyetcd.v2.users import Access, V2Auth
 
 log = logging.getLogger(__name__)
@@ -24,21 +24,14 @@ _READING: Final = frozenset((b"GET", b"HEAD"))
 class Guard:
     """Admits requests or refuses them."""
 
-    def __init__(
-        self,
-        auth: V2Auth,
-        passwords: Passwords,
-        administrators: Users[Rights],
-        *,
-        max_sessions: int = MAX_SESSIONS,
-    ) -> None:
+    def __init__(self, auth: V2Auth, passwords: Passwords, administrators: Users[Rights]) -> None:
         """`administrators` are the users of the v3 API.
 
         While their permissions are checked, they decide about everything except keys.
         """
         self.auth = auth
         self.passwords = passwords
-        self.sessions = Sessions(auth, passwords, max_sessions)
+        self.sessions = Sessions(auth, passwords)
         self._administrators = Sessions(administrators, passwords)
         self._guest_access = auth.guest_access()
         self._guest_revision = auth.revision

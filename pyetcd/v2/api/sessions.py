@@ -63,15 +63,9 @@ class Sessions(Generic[A_co]):
       2. At least one request waits for each check.
     """
 
-    def __init__(
-        self,
-        users: Users[A_co],
-        passwords: Passwords,
-        max_sessions: int = MAX_SESSIONS,
-    ) -> None:
+    def __init__(self, users: Users[A_co], passwords: Passwords) -> None:
         self.users = users
         self._passwords = passwords
-        self._max_sessions = max_sessions
         self._mac = blake2b(key=secrets.token_bytes(32), digest_size=32)
         # By the digest of the Authorization header, the oldest first.
         self._sessions: dict[bytes, _Session[A_co]] = {}
@@ -134,7 +128,7 @@ class Sessions(Generic[A_co]):
         if check is None:
             return  # all clients have disconnected
         if is_right:
-            if len(self._sessions) >= self._max_sessions:
+            if len(self._sessions) >= MAX_SESSIONS:
                 del self._sessions[next(iter(self._sessions))]
             self._sessions[key[0]] = _Session(name, key[1])
         elif self.users.password_hash(name) is not None:

@@ -58,15 +58,13 @@ class FakePasswords:
 class AuthWorld:
     """A member and its clients."""
 
-    def __init__(self, max_sessions: int = 100) -> None:
+    def __init__(self) -> None:
         self.world = World()
         self.auth = self.world.state.auth
         self.passwords = FakePasswords()
         # The users of the v3 API.
         self.administrators = V3Auth()
-        self.guard = Guard(
-            self.auth, self.passwords, self.administrators, max_sessions=max_sessions
-        )
+        self.guard = Guard(self.auth, self.passwords, self.administrators)
         self.proposals: list[tuple[Command, Done, int]] = []
         self.readers: list[ReadDone] = []
         # What the event loop would call in its next requester.

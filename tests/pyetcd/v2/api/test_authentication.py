@@ -9,9 +9,9 @@ from tests.pyetcd.server.applied import change_auth
 from tests.pyetcd.v2.api.auth_world import EVERYTHING, AuthWorld, hash_of
 
 
-def world_with_joe(max_sessions: int = 100) -> AuthWorld:
+def world_with_joe() -> AuthWorld:
     """Return a world where joe has all permissions, and guests have none."""
-    world = AuthWorld(max_sessions).with_role("all", *EVERYTHING).with_user("joe", "all")
+    world = AuthWorld().with_role("all", *EVERYTHING).with_user("joe", "all")
     return world.enabled()
 
 
@@ -185,8 +185,9 @@ def test_session_has_permissions_of_restored_snapshot():
     assert status(world, "joe:new") == 404
 
 
-def test_oldest_session_is_discarded():
-    world = world_with_joe(max_sessions=2).with_user("ann", "all").with_user("bob", "all")
+def test_oldest_session_is_discarded(monkeypatch):
+    monkeypatch.setattr("pyetcd.v2.api.sessions.MAX_SESSIONS", 2)
+    world = world_with_joe().with_user("ann", "all").with_user("bob", "all")
     for who in ("joe", "ann", "bob", "ann"):
         assert status(world, who) == 404
     assert len(world.passwords.checked) == 3

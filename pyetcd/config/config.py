@@ -518,21 +518,18 @@ def _if_backups_exist(settings: Settings) -> str:
 
 def _initial_cluster(settings: Settings, name: str) -> UrlsMap:
     ways = ("discovery", "discovery-srv", "discovery-endpoints")
-    if any(map(settings.text, ways)):
-        # `pyetcd.bootstrap` finds the other members later.
-        return {name: _urls(settings, "initial-advertise-peer-urls", "peer-addr")}
     text = settings.text("initial-cluster")
-    # An explicit flag with the default value counts as not given, as in etcd.
-    if text.strip() in ("", FLAGS["initial-cluster"].default):
+    # An explicit flag with the default value counts as not given, as in etcd. With discovery,
+    # `pyetcd.bootstrap` finds the other members later.
+    if any(map(settings.text, ways)) or text.strip() in ("", FLAGS["initial-cluster"].default):
         return {name: _urls(settings, "initial-advertise-peer-urls", "peer-addr")}
     try:
-        urls_map = parse_urls_map(without_slashes(text))
+        return parse_urls_map(without_slashes(text))
     except UrlError as error:
         raise ConfigError(
             f"error setting up initial cluster: {error}; set --initial-cluster"
             f" {name}={settings.urls('initial-advertise-peer-urls')[0]}"
         ) from None
-    return urls_map
 
 
 def _data_dir(settings: Settings, name: str) -> Path:

@@ -20,7 +20,6 @@ from pyetcd.http.http2 import Http2Connection, OpenStream
 from pyetcd.http.pipeline import Handler, Limits, Shared
 from pyetcd.http.protocol import Connection, Connections
 from pyetcd.http.response import date_line
-from pyetcd.http.streams import Streams
 from pyetcd.http.tls_port import TlsPort
 from pyetcd.system.socket_options import try_options
 from raft.transport import addresses
@@ -87,7 +86,7 @@ class Listener:
         self.budget = ConnectionBudget(self._shared.limits.budget_bytes)
         self._connections = Connections(budget=self.budget)
         self._shared.switch_to_http2 = take_http2 or partial(
-            self._switch_to_http2, open_stream or _open_none
+            self._switch_to_http2, open_stream or (lambda *_: None)
         )
         self._servers: list[asyncio.Server] = []
         self._tls_ports: list[TlsPort] = []
@@ -206,9 +205,6 @@ class Listener:
     def _fire(self, loop: asyncio.AbstractEventLoop) -> None:
         self._start_timer(loop)
         self.tick()
-
-
-def _open_none(streams: Streams, stream_id: bytes, headers: dict[bytes, bytes]) -> None: ...
 
 
 def _report(error: BaseException) -> None:

@@ -180,14 +180,14 @@ class Applier:
         self.snapshot_bytes = 0
         # To report slow commands, a member sets `clock` and `on_slow_apply`, which receives the
         # command, its waiter and the duration in seconds.
-        self.clock: Callable[[], float] = _no_clock
+        self.clock: Callable[[], float] = lambda: 0.0
         # Slower commands are reported, because they block the event loop.
         self.slow_seconds = 0.1
-        self.on_slow_apply: Callable[[Command, Proposal | None, float], None] = _ignore
+        self.on_slow_apply: Callable[[Command, Proposal | None, float], None] = lambda *_: None
         # Called before each batch of entries
-        self.before_apply: Callable[[], object] = _do_nothing
+        self.before_apply: Callable[[], object] = lambda: None
         # Called before a snapshot is decoded
-        self.before_restore: Callable[[], object] = _do_nothing
+        self.before_restore: Callable[[], object] = lambda: None
         # How long the last removal of expired keys took
         self.expiry_seconds = 0.0
         # Apply latency by command class and success, sampled from the last command of each batch
@@ -516,16 +516,6 @@ def decode_head(head: bytes, name: str) -> Membership:
         return cluster
     except (ValueError, TypeError, msgpack.UnpackException) as error:
         raise CorruptRecord(name, 0, f"no members in it ({error})") from error
-
-
-def _do_nothing() -> None: ...
-
-
-def _no_clock() -> float:
-    return 0.0
-
-
-def _ignore(command: Command, waiter: Proposal | None, seconds: float) -> None: ...
 
 
 def _check_member(command: Any) -> None:

@@ -84,7 +84,7 @@ class StateBudget:
         # Called after each update
         self.listeners: list[Callable[[], object]] = []
         # Called when a write exceeds the quota
-        self.on_full: Callable[[], object] = _do_nothing
+        self.on_full: Callable[[], object] = lambda: None
         # Error responses deferred until the proposed NOSPACE alarm is applied; otherwise None
         self.after_alarm: list[Callable[[], object]] | None = None
         # Whether the NOSPACE alarm is active
@@ -241,6 +241,3 @@ class StateBudget:
     def _explain(self, cause: str, size: int, client: Client, used: int, limit: int) -> None:
         self.refused_writes[cause] += 1
         self.refusals.warning(_EXPLANATIONS[cause], size, client.remote_address, used, limit)
-
-
-def _do_nothing() -> None: ...

@@ -180,7 +180,7 @@ class MemberServer:
         # Whether this member's name and URLs have been committed since it started
         self.is_published = False
         # Called when this member has become the leader and applied all entries of earlier terms
-        self.on_leading: Callable[[], object] = _do_nothing
+        self.on_leading: Callable[[], object] = lambda: None
         # Called after each batch of entries has been applied
         self.after_apply: list[Callable[[], object]] = []
         # Why this member has failed, or "" if it has not
@@ -640,9 +640,6 @@ class MemberServer:
 
     def on_snapshot_sent(self, peer_id: int, *, delivered: bool) -> None:
         self.node.report_snapshot(peer_id, delivered)
-
-
-def _do_nothing() -> None: ...
 
 
 def _call(calls: dict[int, Callable[[], object]], number: int) -> None:

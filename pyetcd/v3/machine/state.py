@@ -55,7 +55,7 @@ class V3State:
         self.compaction_times = CompactionTimes()
         self.revision_times = RevisionTimes()
         # Called when the membership or the members' supported command version changes
-        self.on_members: Callable[[], object] = _do_nothing
+        self.on_members: Callable[[], object] = lambda: None
         self.commands = _COMMANDS
 
     @property
@@ -186,9 +186,6 @@ class V3State:
 
 def _unpack(chunk: bytes) -> object:
     return msgpack.unpackb(chunk, unicode_errors="surrogateescape")
-
-
-def _do_nothing() -> None: ...
 
 
 # ----------------------------------------------------------------------------------------- commands

@@ -31,15 +31,10 @@ class Table(NamedTuple):
             yield self.row(name, self.items[name])
 
 
-def expand(record: list[object]) -> list[object]:
-    """Return the record with a list in place of each table."""
-    return [list(it.rows()) if isinstance(it, Table) else it for it in record]
-
-
 def pack_in_steps(record: list[object]) -> Iterator[bytes]:
     """Capture a record now, and return an iterator that lazily encodes it as one chunk.
 
-    The chunk encodes `expand(record)`. Each earlier step yields an empty chunk, which is not saved.
+    Each earlier step yields an empty chunk, which is not saved.
     """
     return _pack([it.frozen() if isinstance(it, Table) else it for it in record])
 

@@ -5,8 +5,6 @@ The event history is hashed incrementally, so that this can run after every batc
 
 from collections import deque
 
-import msgpack
-
 from pyetcd.server.apply import Applier
 from pyetcd.v2.state import V2State
 from pyetcd.v2.store import Event
@@ -48,7 +46,7 @@ class Fingerprint:
             for node in store.nodes()
         )
         rest = repr(
-            (self._applier.cluster.encode(), self._state.auth.encode(), store.stats.writes())
+            (self._applier.cluster.encode(), [*self._state.auth.capture()], store.stats.writes())
         )
         v3 = self._take_v3()
         return hash((store.index, nodes, self._sum, store.next_expiration(), rest, v3))
@@ -58,7 +56,7 @@ class Fingerprint:
         store = self._v3_state.store
         leases = tuple((lease.id, lease.expiration) for lease in store.leases)
         contents = store.range(RangeRequest(b"\0", b"\0")).encode()
-        auth = msgpack.packb(self._v3_state.auth.encode())
+        auth = b"".join(self._v3_state.auth.capture())
         times = b"".join(self._v3_state.revision_times.capture())
         return hash((store.compact_revision, leases, contents, auth, times))
 

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Final, NamedTuple, TypeVar
 
 from pyetcd.server.sizes import text_size
-from pyetcd.server.tables import Table, expand, pack_in_steps
+from pyetcd.server.tables import Table, pack_in_steps
 from pyetcd.v2.commands import Names, Permissions
 
 # The user that must exist to enable auth, and the role with all permissions.
@@ -297,22 +297,15 @@ class V2Auth:
 
     # ------------------------------------------------------------------------------ snapshots
 
-    def encode(self) -> list[object]:
-        """Return the state as msgpack-compatible values. Equal states encode identically."""
-        return expand(self._record())
-
     def capture(self) -> Iterator[bytes]:
-        """Capture the same values as `encode`, and pack them lazily into chunks."""
-        return pack_in_steps(self._record())
-
-    def _record(self) -> list[object]:
+        """Capture the state, and encode it lazily. Equal states encode identically."""
         users = Table(self.users, lambda name, user: [name, user.password_hash, user.roles])
         roles = Table(self.roles, lambda _, role: list(role))
-        return [self.revision, self.enabled, self._is_prepared, users, roles]
+        return pack_in_steps([self.revision, self.enabled, self._is_prepared, users, roles])
 
     @staticmethod
     def decode(value: object) -> "V2Auth":
-        """Rebuild the state from the output of `encode`. Raises BadAuth."""
+        """Rebuild the state from an unpacked capture. Raises BadAuth."""
         match value:
             case [int() as revision, bool() as enabled, bool() as prepared, [*users], [*roles]]:
                 auth = V2Auth()

@@ -11,7 +11,7 @@ from operator import attrgetter
 from typing import Final, NamedTuple
 
 from pyetcd.server.sizes import text_size
-from pyetcd.server.tables import Table, expand, pack_in_steps
+from pyetcd.server.tables import Table, pack_in_steps
 from pyetcd.v3.errors import (
     INVALID_AUTH_CHANGE,
     NO_ROOT_ROLE,
@@ -311,26 +311,16 @@ class V3Auth:
 
     # ------------------------------------------------------------------------------ snapshots
 
-    def encode(self) -> list[object]:
-        """Return the state as msgpack-compatible values. Equal states encode identically."""
-        return expand(self._record())
-
     def capture(self) -> Iterator[bytes]:
-        """Capture the same values as `encode`, and pack them lazily into chunks."""
-        return pack_in_steps(self._record())
-
-    def _record(self) -> list[object]:
-        return [
-            self.revision,
-            self.enabled,
-            Table(self.users, lambda name, user: [name, *user]),
-            Table(self.roles, lambda name, permissions: (name, permissions)),
-            [[digest, *token] for digest, token in self.tokens.items()],
-        ]
+        """Capture the state, and encode it lazily. Equal states encode identically."""
+        users = Table(self.users, lambda name, user: [name, *user])
+        roles = Table(self.roles, lambda name, permissions: (name, permissions))
+        tokens = [[digest, *token] for digest, token in self.tokens.items()]
+        return pack_in_steps([self.revision, self.enabled, users, roles, tokens])
 
     @staticmethod
     def decode(value: object) -> "V3Auth":
-        """Rebuild the state from the output of `encode`. Raises BadAuth."""
+        """Rebuild the state from an unpacked capture. Raises BadAuth."""
         match value:
             case [int() as revision, bool() as enabled, [*users], [*roles], [*tokens]]:
                 auth = V3Auth()

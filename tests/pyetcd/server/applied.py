@@ -2,6 +2,8 @@
 
 from typing import Any
 
+import msgpack
+
 from pyetcd.server.apply import Applier
 from pyetcd.server.commands import AddMember, Command, RemoveMember, Sync, config_change, encode
 from pyetcd.server.membership import Member, Membership
@@ -21,6 +23,11 @@ TERM = 3
 FIRST = Member(0xA, "", ("http://a:2380",))
 OTHER = Member(0xB, "", ("http://b:2380",))
 META = SnapshotMeta(50, 4, Configuration(voters=(0xA,)))
+
+
+def captured(auth: V2Auth | V3Auth) -> Any:
+    """Return the values that a snapshot stores for these users and roles."""
+    return msgpack.unpackb(b"".join(auth.capture()), unicode_errors="surrogateescape")
 
 
 def waiter(done: Done) -> Proposal:

@@ -42,6 +42,7 @@ from pyetcd.v3.messages.rpc import (
     TxnRequest,
 )
 from pyetcd.v3.services import maintenance
+from tests.pyetcd.server.applied import captured
 from tests.pyetcd.server.cluster import SimulatedCluster, propose, put
 from tests.pyetcd.v2.api import direct
 from tests.pyetcd.v3.services.clients import Client, RecordedCall, set_quota
@@ -409,7 +410,7 @@ def test_many_users_or_roles_are_encoded_in_steps(monkeypatch, state_type, add):
     state, copy = state_type(), state_type()
     for number in range(50):
         state.execute(add(f"{number * 7 % 50}"), now=0)
-    at_once, expected = list(state.capture()), state.auth.encode()
+    at_once, expected = list(state.capture()), captured(state.auth)
     assert msgpack.packb(expected) in at_once
     monkeypatch.setattr(tables, "_ROWS_AT_ONCE", 5)
     capture = state.capture()
@@ -418,4 +419,4 @@ def test_many_users_or_roles_are_encoded_in_steps(monkeypatch, state_type, add):
     assert in_steps.count(b"") >= 10
     assert list(filter(None, in_steps)) == at_once
     finish(copy.restore_in_steps(iter(in_steps)))()
-    assert copy.auth.encode() == expected
+    assert captured(copy.auth) == expected

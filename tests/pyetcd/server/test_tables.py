@@ -4,7 +4,7 @@ import tracemalloc
 
 import msgpack
 
-from pyetcd.server.tables import Table, expand, pack_in_steps
+from pyetcd.server.tables import Table, pack_in_steps
 
 
 def test_large_record_is_in_memory_only_once_while_it_is_written():
@@ -17,4 +17,4 @@ def test_large_record_is_in_memory_only_once_while_it_is_written():
     finally:
         tracemalloc.stop()
     assert size < 1.5 * len(chunk)
-    assert msgpack.unpackb(chunk) == expand([7, table])
+    assert msgpack.unpackb(chunk) == [7, list(table.rows())]

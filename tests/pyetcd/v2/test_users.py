@@ -1,6 +1,5 @@
 """Users, roles and permissions equal those of etcd 2.3.8."""
 
-import msgpack
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -18,7 +17,7 @@ from pyetcd.v2.commands import (
     UpdateUser,
 )
 from pyetcd.v2.users import AuthError, BadAuth, User, V2Auth, Written
-from tests.pyetcd.server.applied import change_auth
+from tests.pyetcd.server.applied import captured, change_auth
 
 
 class World:
@@ -359,11 +358,11 @@ def test_restored_users_behave_like_the_original(before, after):
     first, second = World(), World()
     for command in before:
         outcome(first, command)
-    second.auth.install(V2Auth.decode(msgpack.unpackb(msgpack.packb(first.auth.encode()))))
+    second.auth.install(V2Auth.decode(captured(first.auth)))
     for command in after:
         assert outcome(first, command) == outcome(second, command)
         assert first.taken == second.taken
-    assert first.auth.encode() == second.auth.encode()
+    assert captured(first.auth) == captured(second.auth)
     assert first.auth.revision_in_force == second.auth.revision_in_force
 
 

@@ -27,7 +27,7 @@ from pyetcd.v3.messages.storage import StoredLease
 from pyetcd.v3.store import Store
 from pyetcd.v3.store.leases import MAX_TTL
 from pyetcd.v3.store.version import Version
-from tests.pyetcd.server.applied import change_auth
+from tests.pyetcd.server.applied import captured, change_auth
 
 NOW = 10**18
 CLUSTER = Membership(1, {0xA: Member(0xA, "a", ("http://a:1",))}, {0xB})
@@ -123,11 +123,11 @@ def test_users_are_read_as_they_were_saved() -> None:
     ]
     for command in commands:
         change_auth(auth, command, NOW)
-    assert read_auth(saved(Store(), auth)).encode() == auth.encode()
+    assert captured(read_auth(saved(Store(), auth))) == captured(auth)
     change_auth(auth, EnableAuth(), NOW)
     restored = read_auth(saved(Store(), auth))
     restored.check()
-    assert restored.encode() == auth.encode()
+    assert captured(restored) == captured(auth)
     # etcd accepts the bytes of a terminal in Latin-1.
     row = (b"j\xf6rg", User(b"j\xf6rg", b"$2a$").encode())
     assert read_auth(database(authUsers=[row])).users["jörg"] == ("$2a$", ())

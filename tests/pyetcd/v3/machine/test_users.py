@@ -1,6 +1,5 @@
 """Users, roles and tokens equal those of etcd 3.6."""
 
-import msgpack
 import pytest
 
 from pyetcd.server.commands import Command
@@ -24,7 +23,7 @@ from pyetcd.v3.machine.commands import (
 from pyetcd.v3.machine.users import MAX_TOKENS, BadAuth, Permission, User, V3Auth
 from pyetcd.v3.messages.auth import Type
 from pyetcd.v3.store.leases import NANOSECONDS
-from tests.pyetcd.server.applied import change_auth
+from tests.pyetcd.server.applied import captured, change_auth
 
 ROOT = (AddUser("root", "hash-root"), GrantRole("root", "root"))
 ALICE = (AddUser("alice", "hash-alice"), AddRole("r"), GrantRole("alice", "r"))
@@ -73,11 +72,11 @@ def test_refused_change_has_error_of_etcd_and_no_effect(
     command: Command, error: tuple[int, str]
 ) -> None:
     auth = auth_after(*ALICE, GrantPermission("r", b"a", b"c", Type.READ))
-    before = auth.encode()
+    before = captured(auth)
     with pytest.raises(V3Error) as refused:
         run(auth, command)
     assert refused.value.args == error
-    assert auth.encode() == before
+    assert captured(auth) == before
 
 
 def test_auth_needs_user_root_with_role_root() -> None:
@@ -210,7 +209,7 @@ def test_restored_state_refuses_signed_tokens_of_earlier_revisions() -> None:
     for name in ("a", "b"):
         change_auth(auth, AddUser(name, "hash"), 0)
     assert auth.accepts_token_of("a", 2)
-    restored = V3Auth.decode(auth.encode())
+    restored = V3Auth.decode(captured(auth))
     assert not restored.accepts_token_of("a", 2)
     auth.install(restored)
     assert not auth.accepts_token_of("a", 2)
@@ -251,9 +250,9 @@ def test_restored_state_equals_the_captured_one() -> None:
         AddToken(b"\xff", "alice", 9),
     )
     restored = V3Auth()
-    restored.install(V3Auth.decode(msgpack.unpackb(msgpack.packb(auth.encode()))))
+    restored.install(V3Auth.decode(captured(auth)))
     restored.check()
-    assert restored.encode() == auth.encode()
+    assert captured(restored) == captured(auth)
     assert restored.revision_in_force == auth.revision_in_force
     assert restored.access_of("alice").readable.contain(b"\xff\xff")
 

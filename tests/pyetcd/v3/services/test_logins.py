@@ -13,6 +13,7 @@ from pyetcd.v3.messages.election import LeaderRequest
 from pyetcd.v3.messages.rpc import CompactionRequest, PutRequest, WatchCreateRequest, WatchRequest
 from pyetcd.v3.services.guard import Guard, Login
 from pyetcd.v3.services.tokens import SimpleTokens
+from tests.pyetcd.server.applied import captured
 from tests.pyetcd.v3.services.clients import RecordedCall
 from tests.pyetcd.v3.services.test_auth import Secured, secured
 
@@ -81,7 +82,7 @@ def test_watch_survives_token_expiry_other_changes_and_a_snapshot(world: Secured
     world.cluster.run(6)
     change(world, UNRELATED)
     auth = world.client.member.v3_state.auth
-    auth.install(V3Auth.decode(auth.encode()))
+    auth.install(V3Auth.decode(captured(auth)))
     put(world)
     assert len(call.take()[0].events) == 1
 

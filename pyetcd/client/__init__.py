@@ -1,7 +1,7 @@
 """Python clients for pyetcd and etcd.
 
 `Client` and `AsyncClient` use the v3 API, and `pyetcd.client.v2` has an asyncio client for the v2
-API. They share `endpoints`, which handles failover and retries, and `http`.
+API. All three are built on the modules `endpoints`, which handles failover and retries, and `http`.
 """
 
 from importlib import import_module
@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import pyetcd.system.installation  # noqa: F401 (checks it)
 from pyetcd.client import v3
 
-# `as` tells type checkers that programs can import them from here.
+# The redundant `as` tells type checkers that these names are re-exported.
 from pyetcd.client.errors import ClientError as ClientError
 from pyetcd.client.errors import Refused as Refused
 from pyetcd.client.errors import Unavailable as Unavailable
@@ -21,16 +21,16 @@ if TYPE_CHECKING:
 
 __all__ = v3.__all__ + ["ClientError", "Unavailable", "Refused", "tls_context"]  # noqa: RUF005
 
-# Names of release 0.1, whose client had the v2 API only
+# Names that release 0.1 exported from here and that now live in `pyetcd.client.v2`
 _MOVED = (
     *("Attempt", "BadSetting", "DEFAULT_ENDPOINTS", "Election", "LockLost", "NoEndpoints"),
     *("Node", "NotEtcd", "Role", "User", "Watcher", "discover"),
 )
 
-if not TYPE_CHECKING:  # Otherwise type checkers would accept any name.
+if not TYPE_CHECKING:  # Type checkers would accept any name if they saw `__getattr__`.
 
     def __getattr__(name):
-        """Import the other names on first use, because pyetcdctl starts faster without them."""
+        """Import public names on first use, because pyetcdctl starts faster without them."""
         if name in __all__:
             module = "tls" if name == "tls_context" else "v3"
             return getattr(import_module(f"{__name__}.{module}"), name)

@@ -24,12 +24,12 @@ _MAX_BUFFERED_BYTES: Final = 1 << 18
 
 
 class AsyncStream(asyncio.Protocol):
-    """An asyncio connection as a `pyetcd.client.http.ByteStream`."""
+    """Adapts an asyncio connection to `pyetcd.client.http.ByteStream`."""
 
     _transport: asyncio.Transport
 
     def __init__(self, sock: socket.socket | None = None) -> None:
-        """Without `sock`, the stream cannot be reused after its first request."""
+        """Create a stream. `sock` is its socket, without which it serves only one request."""
         self._socket = sock
         self._loop = asyncio.get_running_loop()
         self._pieces: deque[bytes] = deque()
@@ -52,7 +52,8 @@ class AsyncStream(asyncio.Protocol):
         self._has_changed.set()
 
     def eof_received(self) -> None:
-        # `connection_lost` would wait until the server has read the rest of the request.
+        # Report EOF now: `connection_lost` is not called until the server has read the rest of the
+        # request.
         self._is_lost = True
         self._has_changed.set()
 
@@ -136,13 +137,13 @@ class Resolver:
     def _forget(self, address: Address, lookup: asyncio.Future[list[Any]]) -> None:
         del self._lookups[address]
         if not lookup.cancelled():
-            lookup.exception()  # Keeps asyncio from logging it if all callers have given up.
+            lookup.exception()  # Mark it as retrieved, or asyncio logs it if no caller is left.
 
 
 async def open_stream(
     address: Address, tls: ssl.SSLContext | None, resolver: Resolver
 ) -> AsyncStream:
-    """Connect to an address, with TLS if there is a context. Raises OSError."""
+    """Connect to an address, using TLS unless `tls` is None. Raises OSError."""
     if address.path:
         sock = await _connect_to_file(address.path)
     else:

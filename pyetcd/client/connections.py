@@ -21,7 +21,7 @@ _OTHER_LOOP: Final = (
 
 
 class _LoopPool(Pool[AsyncStream]):
-    """The connections of a client, from its first request until it is closed."""
+    """A pool of asyncio connections, bound to the event loop that created it."""
 
     def __init__(
         self, tls: ssl.SSLContext | None, connect_seconds: float, answer_seconds: float
@@ -38,12 +38,11 @@ class _LoopPool(Pool[AsyncStream]):
 
 
 class Connections:
-    """The connections of one client; see `pyetcd.client.transport.Transport`."""
+    """The asyncio implementation of `pyetcd.client.transport.Transport`."""
 
     def __init__(
         self, tls: ssl.SSLContext | None, timeout_seconds: float, connect_seconds: float
     ) -> None:
-        """See `Endpoints` for the timeouts."""
         self._tls = tls
         self._timeout_seconds = timeout_seconds
         self._connect_seconds = connect_seconds
@@ -71,7 +70,7 @@ class Connections:
         headers: Mapping[str, str],
         on_header: OnHeader | None,
     ) -> tuple[Answer, str]:
-        """See `Pool.exchange`. The pool is created here because it needs a running loop."""
+        """Call `Pool.exchange`, creating the pool on first use because it needs a running loop."""
         if self._pool is None:
             self._pool = _LoopPool(self._tls, self._connect_seconds, self._timeout_seconds)
         elif self._pool.loop is not asyncio.get_running_loop():

@@ -11,7 +11,7 @@ from typing import Any, Final, cast
 
 from pyetcd.system import real_time as time
 
-# How long an address is tried alone before the next one starts (RFC 8305).
+# How long a connection attempt runs before the next address is tried in parallel (RFC 8305)
 HEAD_START_SECONDS: Final = 0.25
 
 

@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     import random
     import ssl
 
-# Receives each request as a curl command.
+# A callback that receives each request, formatted as a curl command
 Trace: TypeAlias = Callable[[str], None]
 
 # The port for an endpoint that has no scheme, such as localhost.
@@ -78,7 +78,7 @@ class Credentials(NamedTuple):
 
 
 class Ranked(tuple[str, ...]):
-    """A list of endpoints to try in the given order. Other lists are shuffled."""
+    """Endpoints that must be tried in the given order. Endpoints of other types are shuffled."""
 
 
 class Endpoints:
@@ -98,11 +98,11 @@ class Endpoints:
         rng: "random.Random | None" = None,
         transport: Transport | None = None,
     ) -> None:
-        """Raises BadSetting for an invalid URL or conflicting settings, or NoEndpoints.
+        """Validate the settings without connecting. Raises BadSetting or NoEndpoints.
 
         `timeout_seconds` limits the wait for response headers, except for watches, and
-        `connect_seconds` the wait for a connection; 0 means no limit. `transport` replaces the
-        asyncio connections, to which these two limits and `tls` apply.
+        `connect_seconds` limits the wait for a connection; 0 means no limit. These limits and `tls`
+        configure the default asyncio transport, which `transport` replaces.
 
         Endpoints without a scheme use `default_scheme`, or https if `tls` is set. A client with
         `tls` only sends its password to https endpoints.
@@ -111,11 +111,11 @@ class Endpoints:
         if password and not username:
             warn(_NO_USER)
         self._rng = rng
-        # Passed by the caller or taken from a URL
+        # The user name and password, from the arguments or else from an endpoint's URL
         self.credentials = Credentials(username, password) if username else None
         # The Authorization header sent with every request to the endpoints
         self.authorization = ""
-        self._tls = tls or None  # `uses_tls and tls_context()` can be False.
+        self._tls = tls or None  # Callers may pass False, as in `uses_tls and tls_context()`.
         self._default_scheme = default_scheme or ("http" if self._tls is None else "https")
         self.timeout_seconds = timeout_seconds
         self._connect_seconds = connect_seconds
@@ -132,7 +132,7 @@ class Endpoints:
 
     @property
     def has_tls(self) -> bool:
-        """Whether the client may have a certificate."""
+        """Whether the client has a TLS context, and thus possibly a client certificate."""
         return self._tls is not None
 
     @property
@@ -148,7 +148,7 @@ class Endpoints:
         parsed = [self._parse(url) for url in urls]
         if not parsed:
             raise NoEndpoints
-        # URLs that come from DNS or from the members were not typed by the user.
+        # URLs count as discovered if they come from DNS (`Ranked`) or replace earlier ones.
         parsed = self._encrypted(parsed, is_found=isinstance(urls, Ranked) or bool(self._urls))
         if sorted(parsed) != sorted(self._urls):
             if not isinstance(urls, Ranked) and len(parsed) > 1:
@@ -159,9 +159,10 @@ class Endpoints:
             self._urls, self._pinned = tuple(parsed), 0
 
     def _encrypted(self, urls: list[str], *, is_found: bool) -> list[str]:
-        """Filter out the URLs that would receive the password in plain text.
+        """Return the URLs, minus those that would expose a password meant to travel over TLS.
 
-        Raises BadSetting for such a URL, unless it was discovered (`is_found`).
+        Such a URL is dropped only if it was discovered (`is_found`) and an https URL remains.
+        Otherwise, this raises BadSetting.
         """
         secure = [url for url in urls if url.startswith("https:")]
         needs_tls = self._tls is not None or (
@@ -189,14 +190,16 @@ class Endpoints:
     async def send(self, request: EndpointRequest, on_header: OnHeader | None = None) -> Answer:
         """Return the response of the first endpoint that can execute the request.
 
-        A member that is temporarily unable to execute it rejects it, and the next one is tried. If
-        all do, each is tried again and allowed to wait for a leader. Raises Unavailable if all
-        endpoints fail, or as soon as a write that may have been applied fails.
+        If a member rejects the request because it is temporarily unable to execute it, the next
+        member is tried. If all of them reject it, each is tried again, and this time may wait for a
+        leader. Raises Unavailable if all endpoints fail, or as soon as a write fails that may have
+        been applied.
         """
         attempts: dict[str, Attempt] = {}
         urls, pinned = self._urls, self._pinned
         first = [*urls[pinned:], *urls[:pinned]]
-        # Endpoints to try a second time. Some proxies never send 100 Continue.
+        # Endpoints to try a second time: those that rejected the request without starting it, and
+        # those that never sent 100 Continue, which some proxies do not support.
         refusing: list[str] = []
         silent: list[str] = []
         for url in chain(first, refusing, silent):
@@ -227,14 +230,14 @@ class Endpoints:
         raise Unavailable(tuple(attempts.values()))
 
     async def ask(self, url: str, request: EndpointRequest) -> Answer:
-        """Return one specific server's response, even a 5xx. Raises Unavailable."""
+        """Send a request to `url` only, and return even a 5xx response. Raises Unavailable."""
         try:
             return await self._send_to(self._parse(url), request)
         except NoAnswer as none:
             raise Unavailable((none.attempt,)) from none
 
     def avoid(self, url: str) -> None:
-        """Send the next request to another endpoint first, if there is one."""
+        """Make the next request start at an endpoint other than `url`, if there is one."""
         if self._urls[self._pinned] == url:
             self._pinned = (self._pinned + 1) % len(self._urls)
 
@@ -248,7 +251,8 @@ class Endpoints:
     ) -> Answer:
         """Return one endpoint's response, following redirects. Raises NoAnswer.
 
-        With `is_careful`, an endpoint that is hung or has no leader never starts the request.
+        `is_careful` adds checks that keep a hung or leaderless member from starting the request, so
+        that it can safely be sent to another member.
         """
         if is_careful and not request.body and not request.repeatable:
             await self._check(endpoint)
@@ -326,7 +330,7 @@ class Endpoints:
             raise BadSetting(f"parse {url}: {error}") from None
         user, at, address = parts.netloc.rpartition("@")
         shown = url.replace(user + at, "", 1)
-        # "2379" and "http:/host" are typical mistakes.
+        # Catch typical mistakes such as "2379" and "http:/host".
         is_wrong = not host or (
             is_short and (host.isdigit() or (port is None and host in ("http", "https")))
         )
@@ -407,7 +411,7 @@ def _parse_socket(url: str) -> str:
 
 
 def _server_error(endpoint: str, answer: Answer, *, unsent: bool) -> Attempt:
-    """Describe a failed attempt, using the server's reason or else etcd's client wording."""
+    """Describe an error response, using the server's reason or else etcd's client's wording."""
     try:
         cause = reason_in(answer)
     except NotEtcd:

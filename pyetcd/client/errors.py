@@ -10,7 +10,7 @@ from typing import Final
 CLOSED: Final = "the client is closed"
 FORKED: Final = "this process was forked; create a new client after the fork"
 NO_QUORUM: Final = "the cluster may have lost quorum; for a diagnosis, run: pyetcdctl health"
-# How a request fails at a member that is running, but cannot get a quorum to confirm it
+# Error texts that suggest that a member is running but cannot reach a quorum
 _QUORUM_SYMPTOMS: Final = (
     "there is no connection available",
     "has no connection to a majority",
@@ -20,7 +20,7 @@ _QUORUM_SYMPTOMS: Final = (
     "etcdserver: request timed out",
     "context deadline exceeded",
     "exceeded header timeout",
-    "responded: Internal Server Error",  # the v2 API for users and roles
+    "responded: Internal Server Error",  # how the v2 auth API reports it
 )
 
 
@@ -81,7 +81,7 @@ class Attempt:
     reason: str
     # True if the request was never sent or was rejected up front, so it cannot have been applied.
     unsent: bool = False
-    # The client could not connect.
+    # True if the client could not connect to the endpoint.
     unreachable: bool = True
 
 
@@ -104,7 +104,7 @@ class Unavailable(ClientError):
 
     @property
     def lines(self) -> list[str]:
-        """The message in the wording of etcd's client, followed by the causes and advice."""
+        """The lines of the message: etcd's usual summary, then each endpoint's error and advice."""
         lines = ["client: etcd cluster is unavailable or misconfigured"]
         lines += (f"error #{number}: {it.reason}" for number, it in enumerate(self.attempts))
         if any(text in it.reason for it in self.attempts for text in _QUORUM_SYMPTOMS):

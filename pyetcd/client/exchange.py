@@ -34,7 +34,7 @@ def complete(action: Coroutine[object, None, T]) -> T:
 
 
 class _SocketStream:
-    """A blocking socket as a `pyetcd.client.http.ByteStream`."""
+    """Adapts a blocking socket to `pyetcd.client.http.ByteStream`."""
 
     def __init__(self, sock: socket.socket) -> None:
         self._socket = sock
@@ -62,11 +62,11 @@ class _SocketStream:
         try:
             self._socket.shutdown(socket.SHUT_RDWR)
         except OSError:
-            pass  # The server or the other thread has closed it already.
+            pass  # The server or another thread has already closed the connection.
 
 
 class BlockingTransport(Pool[_SocketStream]):
-    """The connections of one command or client; see `pyetcd.client.transport.Transport`.
+    """The blocking implementation of `pyetcd.client.transport.Transport`.
 
     It is safe to send requests from several threads at once.
     """
@@ -79,7 +79,7 @@ class BlockingTransport(Pool[_SocketStream]):
         total_seconds: float,
         answer_seconds: float = 0,
     ) -> None:
-        """`answer_seconds` limits each request and `total_seconds` their sum; see `limit`."""
+        """Create a transport whose requests may take `total_seconds` in total; see `limit`."""
         super().__init__(connect_seconds, answer_seconds)
         self._create_tls = create_tls
         self.limit(total_seconds)

@@ -1,7 +1,8 @@
 """`fetch` sends one request to any URL, on a connection of its own.
 
-Members use it for discovery tokens and pyetcdctl for backups. `Endpoints` suits neither: it has no
-support for HTTP proxies, and it either holds a response in memory or hides why its stream ended.
+Members use it for discovery tokens, and pyetcdctl uses it for backups. `Endpoints` is unsuitable
+for both: it does not support HTTP proxies, and it either buffers a whole response in memory or
+streams it without reporting why the stream ended.
 """
 
 import asyncio
@@ -20,12 +21,12 @@ from pyetcd.client.reasons import reason_of
 from pyetcd.client.transport import Address, NoAnswer, split_url
 
 _REDIRECTS: Final = (301, 302, 303, 307, 308)
-# Some firewalls in front of public services reject requests without it.
+# Some firewalls in front of public services reject requests without a User-Agent header.
 _USER_AGENT: Final = {"User-Agent": "pyetcd"}
 
 
 class FetchError(Exception):
-    """There was no complete response. The message says why, in one line."""
+    """No complete response was received. The message gives the reason in one line."""
 
 
 class Fetched(NamedTuple):
@@ -34,7 +35,7 @@ class Fetched(NamedTuple):
     status: int
     # Header names are in lower case.
     headers: Mapping[str, str]
-    # Raises FetchError.
+    # Iterating over the body can raise FetchError.
     body: AsyncIterator[bytes]
 
 
@@ -97,7 +98,7 @@ async def _open(
         raise first.failure(first.url, error) from error
     cleanup.callback(stream.close)
     if proxy and address.is_tls:
-        # Unlike the Host header, this must have the port, even if it is the default one.
+        # Unlike the Host header, a CONNECT target must include the port, even the default one.
         target = f"{address.host_header.removesuffix(f':{address.port}')}:{address.port}"
         headers = _USER_AGENT | _login("Proxy-Authorization", proxy)
         status, _ = await Connection(stream, target).request("CONNECT", target, headers, b"")
@@ -140,7 +141,7 @@ def _split(url: str) -> tuple[Address, str]:
 
 
 def _login(header: str, url: str) -> dict[str, str]:
-    """Return a header with the user and password in a URL, if it has any."""
+    """Return the user and password of a URL as a Basic `header`, or {} if it has neither."""
     parts = urlsplit(url)
     user, password = (
         unquote(it or "", errors="surrogateescape") for it in (parts.username, parts.password)

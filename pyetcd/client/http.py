@@ -1,7 +1,7 @@
-"""The HTTP/1.1 client of the Python clients, pyetcdctl, members and test servers.
+"""The HTTP/1.1 client that the Python clients, pyetcdctl, members and test servers use.
 
-Libraries cost too much here: importing `http.client` takes half as long as a whole pyetcdctl
-command, and a request through aiohttp needs twice the CPU time.
+Existing libraries are too slow for this: importing `http.client` takes half as long as a whole
+pyetcdctl command, and a request through aiohttp needs twice the CPU time.
 """
 
 import socket
@@ -14,11 +14,12 @@ from pyetcd.system import real_time as time
 
 _MAX_LINE_BYTES: Final = 1 << 16
 _MAX_HEADERS: Final = 1000
-# Proxies silently drop older connections, and a write sent there may or may not arrive.
+# How long an idle connection may be reused. Proxies silently drop idle connections, and a write
+# sent on a dropped connection would have an unknown outcome.
 _MAX_IDLE_SECONDS: Final = 15.0
 # The fields that this client reads and that may be repeated, because their values are lists
 _LIST_FIELDS: Final = ("connection", "transfer-encoding")
-# The constant of `ssl`, which is not imported here because it loads slowly
+# A copy of `ssl.SSL_ERROR_WANT_READ`, because `ssl` is slow to import
 _SSL_ERROR_WANT_READ: Final = 2
 
 
@@ -39,10 +40,10 @@ class ByteStream(Protocol):
         """Return the next bytes, or b"" at EOF. Raises OSError; safe to cancel."""
 
     def is_idle(self) -> bool:
-        """Return whether the stream is open and has no unread data. If not, it must be closed."""
+        """Return whether the stream is open with no unread data. Callers must close it if not."""
 
     def keep_alive(self) -> None:
-        """Enable TCP keepalive, to notice a lost server while a response is silent."""
+        """Enable TCP keepalive, to detect a dead server while a response is idle."""
 
     def close(self) -> None:
         """Close the stream at once."""
@@ -69,7 +70,7 @@ class Connection(Generic[S]):
     """Sends requests to one server, one at a time."""
 
     def __init__(self, stream: S, host: str, max_bytes: int = 0) -> None:
-        """`host` is the value of the Host header.
+        """Wrap an open stream. `host` is the value of the Host header.
 
         Unless `max_bytes` is 0, receiving more than that, including headers, raises OSError.
         """
@@ -77,7 +78,7 @@ class Connection(Generic[S]):
         self._host = host
         self._max_bytes = max_bytes
         self._total_bytes = 0
-        # Whether the server can take another request
+        # Whether the connection can carry another request
         self.is_open = True
         # Whether the server may have started to execute the last request
         self.has_sent = False
@@ -109,10 +110,11 @@ class Connection(Generic[S]):
         body: bytes,
         on_continue: Callable[[], None] | None = None,
     ) -> tuple[int, dict[str, str]]:
-        """Return the status and the headers, with lower-case names; `read` returns the body.
+        """Send a request, and return the response's status and headers, with lower-case names.
 
-        With an Expect header, the body is held back until the server asks for it, which calls
-        `on_continue`. Raises BadAnswer, OSError, and ValueError for a header with a line break.
+        Call `read` for the response body. With an Expect header, the request body is withheld until
+        the server asks for it, at which point `on_continue` is called. Raises BadAnswer, OSError,
+        or ValueError for a header that contains a line break.
         """
         self.has_sent = False
         lines = [f"{method} {target} HTTP/1.1", f"Host: {self._host}"]
@@ -154,7 +156,7 @@ class Connection(Generic[S]):
         return b""
 
     async def read_all(self, on_piece: Callable[[], None] | None = None) -> bytes:
-        """Return the rest of the body; `on_piece` is called whenever more of it is expected."""
+        """Return the rest of the body, calling `on_piece` after each piece if more may follow."""
         pieces = []
         while piece := await self.read():
             pieces.append(piece)
@@ -166,7 +168,8 @@ class Connection(Generic[S]):
         try:
             await self.stream.send(data)
         except ConnectionError:
-            # A server that rejects a large body may respond and close early (RFC 9112, 9.5).
+            # Go on to read the response: a server that rejects a large body may respond and close
+            # the connection early (RFC 9112, 9.5).
             self._is_last = True
 
     async def _head(self) -> tuple[int, dict[str, str]]:
@@ -187,7 +190,7 @@ class Connection(Generic[S]):
             line = (await self._line()).decode("latin-1")
             if not line:
                 return fields
-            if name and line[0] in " \t":  # It continues the previous line (RFC 9112, 5.2).
+            if name and line[0] in " \t":  # a folded header line (RFC 9112, 5.2)
                 fields[name] = f"{fields[name]} {line.strip()}".strip()
                 continue
             name, _colon, value = line.partition(":")
@@ -200,14 +203,16 @@ class Connection(Generic[S]):
         raise BadAnswer("the HTTP response has too many headers")
 
     def _begin_body(self, status: int, fields: Mapping[str, str]) -> None:
-        # If the request body was never sent, the server would mistake the next request for it.
+        # Don't reuse the connection if the request body was withheld: the server would mistake the
+        # next request for that body.
         self._is_last |= not self.has_sent
         codings = [it for it in _tokens(fields, "transfer-encoding") if it != "identity"]
         if status in (204, 304):
             self._end_body()
         elif codings == ["chunked"]:
             self._next = _Part.CHUNK_SIZE
-            # A proxy may disagree about where such a response ends (RFC 9112, 6.3).
+            # Don't reuse the connection if there is also a Content-Length: a proxy may disagree
+            # about where the response ends (RFC 9112, 6.3).
             self._is_last |= "content-length" in fields
         elif codings:
             raise BadAnswer(f"unsupported Transfer-Encoding {fields['transfer-encoding'][:80]!r}")
@@ -218,7 +223,7 @@ class Connection(Generic[S]):
             self._next, self._is_last = _Part.BODY_UNTIL_CLOSE, True
 
     def _read_chunk_line(self, line: bytes) -> None:
-        if self._next is _Part.CHUNK:  # the line break after its data
+        if self._next is _Part.CHUNK:  # Expect the line break that follows the chunk's data.
             if line:
                 raise BadAnswer("a chunk of the HTTP response is longer than its declared size")
             self._next = _Part.CHUNK_SIZE
@@ -290,7 +295,7 @@ def _tokens(fields: Mapping[str, str], name: str) -> list[str]:
 
 
 def _number(text: bytes, base: int) -> int:
-    # int() also accepts signs and underscores.
+    # Check the digits first, because int() also accepts signs and underscores.
     if text and set(text) <= set(b"0123456789abcdefABCDEF"[: 10 if base == 10 else None]):
         return int(text, base)
     raise BadAnswer(f"malformed size {text[:80]!r} in an HTTP response")

@@ -6,8 +6,8 @@ from typing import Final
 
 from pyetcd.system.socket_options import try_options
 
-# A watch may be silent for hours, so TCP keepalive checks the connection. It is closed after three
-# unacknowledged probes.
+# A watch may be idle for hours, so TCP keepalive checks its connection. The kernel closes the
+# connection after three unacknowledged probes.
 _KEEPALIVE_OPTIONS: Final = {
     "SO_KEEPALIVE": 1,
     "TCP_KEEPIDLE": 10,
@@ -23,7 +23,7 @@ class Lines:
     def __init__(
         self, read: Callable[[], Awaitable[bytes]], close: Callable[[], None], endpoint: str
     ) -> None:
-        """`read` returns the next bytes, or b"" once the connection is closed."""
+        """Wrap `read`, which returns the next bytes, or b"" once the connection is closed."""
         self.endpoint = endpoint
         self.close = close
         self._read = read

@@ -26,11 +26,11 @@ class _Deadline:
     """The time by which the server must next make progress with one request."""
 
     def __init__(self, latest: float) -> None:
-        """No restart extends the deadline beyond `latest`, unless that is 0."""
+        """Create a deadline that `restart` never moves past `latest`; 0 means no such cap."""
         self._latest = self._at = latest
 
     def restart(self, seconds: float) -> None:
-        """Allow this much time from now on; 0 means no limit."""
+        """Set the deadline to `seconds` from now; 0 means no limit."""
         at = time.monotonic() + seconds if seconds else 0.0
         self._at = min(at or self._latest, self._latest or at)
 
@@ -48,14 +48,14 @@ class Pool(ABC, Generic[S]):
     """A `pyetcd.client.transport.Transport` whose subclasses only have to open streams."""
 
     def __init__(self, connect_seconds: float, answer_seconds: float) -> None:
-        """`answer_seconds` limits each wait for the server; 0 means no limit.
+        """Create a pool in which each wait for the server may take `answer_seconds` (0: no limit).
 
-        `connect_seconds` replaces it while a connection is being opened, unless it is 0.
+        Unless `connect_seconds` is 0, it applies instead while a connection is being opened.
         """
         self._connect_seconds = connect_seconds
         self._answer_seconds = answer_seconds
         self._ends_at = 0.0
-        # The most recently used connection comes last. Threads share these without a lock.
+        # Idle connections, most recently used last. Threads share the lists without a lock.
         self._idle: dict[Address, list[Connection[S]]] = {}
         self._busy: set[Connection[S]] = set()
         self._is_closed = False
@@ -145,7 +145,7 @@ class Pool(ABC, Generic[S]):
         return None
 
     def _release(self, address: Address, connection: Connection[S]) -> None:
-        """Keep a connection for reuse, and close those left over from a burst of requests."""
+        """Keep a connection for reuse, and close any that have been idle for too long."""
         self._busy.discard(connection)
         idle = self._idle[address]
         if connection.is_open:
@@ -165,7 +165,8 @@ class Pool(ABC, Generic[S]):
         try:
             data = await connection.read()
         except (OSError, BadAnswer) as error:
-            # A TimeoutError with an errno comes from the kernel, and means a lost connection.
+            # Propagate only our own deadline. A TimeoutError with an errno comes from the kernel,
+            # and means that the connection is lost.
             if isinstance(error, TimeoutError) and error.errno is None:
                 raise
             data = b""
@@ -199,6 +200,6 @@ async def _event(connection: Connection[S]) -> bytes:
     try:
         return await connection.read_all()
     except (OSError, BadAnswer):
-        # No retry here: the response header tells the caller at which index to continue.
+        # Don't retry here: the caller knows from the response header at which index to resume.
         connection.close()
         return b""

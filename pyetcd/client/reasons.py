@@ -48,9 +48,10 @@ def closed(endpoint: str) -> str:
 
 
 def refuses_certificate(error: Exception) -> bool:
-    """Return whether the server rejected the client certificate, and with it the request.
+    """Return whether the server rejected the client certificate, and thus the request.
 
-    Servers verify it after the handshake, so the alert arrives in response to the first request.
+    Servers verify the certificate after the handshake, so the TLS alert arrives in response to the
+    first request.
     """
     text = str(error)
     return "_ALERT_" in text and ("CERTIFICATE" in text or "UNKNOWN_CA" in text)

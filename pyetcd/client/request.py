@@ -23,13 +23,13 @@ class EndpointRequest(NamedTuple):
     body: bytes = b""
     content_type: str = ""
     headers: tuple[tuple[str, str], ...] = ()
-    # A long poll, whose response arrives with the next event.
+    # Whether this is a long poll, whose response arrives with the next event.
     waits: bool = False
-    # The response is an unbounded stream of lines.
+    # Whether the response is an unbounded stream of lines.
     streams: bool = False
-    # The body contains a password, which traces must not show.
+    # Whether the body contains a password, which traces must not show.
     secret: bool = False
-    # Executing it twice has the same effect as once.
+    # Whether executing the request twice has the same effect as executing it once.
     idempotent: bool = False
     # The timeout per endpoint, or 0 for the client's default.
     timeout_seconds: float = 0
@@ -50,7 +50,8 @@ class EndpointRequest(NamedTuple):
         line = f"curl -X {self.method} {socket}{url}"
         if self.body:
             text = HIDDEN if self.secret else self.body.decode(errors="replace")
-            # Double quotes, as etcdctl prints them, do not stop a shell from expanding these.
+            # etcdctl prints the body in double quotes, but a shell would still expand these
+            # characters, so a body that contains them gets single quotes.
             expands = any(sign in text for sign in "$`!")
             line += f" -d {shlex.quote(text) if expands else json.dumps(text, ensure_ascii=False)}"
         return line
@@ -63,7 +64,7 @@ class Answer(NamedTuple):
     body: bytes
     # The X-Etcd-Index header, or 0 if it is missing.
     etcd_index: int = 0
-    # Replaces the body for a successful streaming request. The caller must close it.
+    # The stream of a successful streaming request, in place of `body`. The caller must close it.
     lines: Lines | None = None
 
 
@@ -88,7 +89,8 @@ def plain_reason(answer: Answer) -> str:
 
     For example, the request may be too large or have the wrong Host header.
     """
-    # JSON comes from etcd, HTML from another server, and 404 from both.
+    # Accept only plain text. JSON comes from etcd and HTML from another server, and a 404 could
+    # come from either.
     line = re.match(rb"[^\n<{]{1,200}(?=\n|$)", answer.body.lstrip())
     if line is None or answer.status == 404:
         return ""

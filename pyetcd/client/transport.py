@@ -13,7 +13,7 @@ from pyetcd.client.errors import Attempt
 from pyetcd.client.reasons import is_tls_error, not_connected
 from pyetcd.client.request import Answer, EndpointRequest
 
-# Called with X-Etcd-Index as soon as the response headers arrive.
+# A callback that receives X-Etcd-Index as soon as the response headers arrive
 OnHeader: TypeAlias = Callable[[int], None]
 
 UNIX: Final = "unix://"
@@ -51,8 +51,9 @@ class Transport(Protocol):
     ) -> tuple[Answer, str]:
         """Send one request, and return the response and its Location header. Raises NoAnswer.
 
-        The connection uses `socket_path`, if there is one. With `EXPECT` in the headers, the body
-        is withheld until the endpoint asks for it, for at most `CONTINUE_SECONDS`.
+        If `socket_path(endpoint, url)` is not empty, the request goes to that unix socket. With
+        `EXPECT` in the headers, the body is withheld until the endpoint asks for it, which it must
+        do within `CONTINUE_SECONDS`.
         """
 
     async def close(self) -> None:
@@ -70,14 +71,15 @@ class Address(NamedTuple):
 
     @property
     def ascii_host(self) -> bytes:
-        """The host for DNS. An ASCII name avoids the IDNA codec, which is slow to import."""
+        """The host encoded for DNS. ASCII names skip the IDNA codec, which is slow to import."""
         return self.host.encode("ascii" if self.host.isascii() else "idna")
 
     @property
     def host_header(self) -> str:
-        """The value of the Host header, without an IPv6 zone, which is only meaningful here.
+        """The value of the Host header.
 
-        The default port is omitted, because some proxies route by the exact value.
+        It omits an IPv6 zone, which is only meaningful on this machine, and the default port,
+        because some proxies route by the exact value.
         """
         name = f"[{self.host.partition('%')[0]}]" if ":" in self.host else self.ascii_host.decode()
         is_default = self.port == _PORTS["https" if self.is_tls else "http"]

@@ -56,12 +56,12 @@ class Auth:
         await self.add_user(name, password)
 
     async def grant_user(self, name: str, roles: str | Iterable[str]) -> User:
-        """Grant roles to a user and return the changed user."""
+        """Grant roles to a user and return the updated user."""
         fields = {"user": name, "roles": None, "grant": listed(roles)}
         return user_from(json_object(await self._send("PUT", f"users/{name}", fields)))
 
     async def revoke_user(self, name: str, roles: str | Iterable[str]) -> User:
-        """Revoke roles from a user and return the changed user."""
+        """Revoke roles from a user and return the updated user."""
         fields = {"user": name, "roles": None, "revoke": listed(roles)}
         return user_from(json_object(await self._send("PUT", f"users/{name}", fields)))
 
@@ -92,7 +92,7 @@ class Auth:
     async def revoke_role(
         self, name: str, *, read: str | Iterable[str] = (), write: str | Iterable[str] = ()
     ) -> Role:
-        """Remove key patterns from a role and return the changed role."""
+        """Remove key patterns from a role and return the updated role."""
         return await self._change_role(name, "revoke", _permissions(read, write))
 
     async def _change_role(self, name: str, change: str, permissions: object) -> Role:

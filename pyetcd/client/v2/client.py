@@ -57,7 +57,7 @@ class Client:
         receive the password in plain text. Raises NoEndpoints if the list is empty.
         """
         if endpoints is DEFAULT_ENDPOINTS:
-            # The scheme depends on `tls`.
+            # Drop the scheme, so that `Endpoints` chooses it according to `tls`.
             endpoints = [url.removeprefix("http://") for url in DEFAULT_ENDPOINTS]
         self._endpoints = Endpoints(
             endpoints,

@@ -1,7 +1,7 @@
 """Leader election among programs that use the same cluster.
 
-Candidates compete for a `Lock`, and its holder is the leader. The value of a candidate's key tells
-others how to reach it, such as its address. The limits of `Lock` apply.
+Candidates compete for a `Lock`, and its holder is the leader. Each candidate stores a value, such
+as its address, that tells other programs how to reach it. The caveats of `Lock` apply.
 """
 
 from collections.abc import AsyncIterator
@@ -26,7 +26,7 @@ class Election:
         ttl_seconds: int = DEFAULT_TTL_SECONDS,
         prefix: str = PREFIX,
     ) -> None:
-        """All programs that use the same name and prefix take part in one election.
+        """Refer to the election that all programs with the same `name` and `prefix` share.
 
         A crashed leader is replaced after `ttl_seconds`.
         """
@@ -38,7 +38,7 @@ class Election:
     async def campaign(self, value: str) -> Lock:
         """Wait to become the leader, and return the lock that represents the leadership.
 
-        Release the lock to resign, and monitor its `lost` attribute to notice losing it.
+        Release the lock to resign. Its `lost` event is set if the leadership is lost.
         """
         lock = Lock(
             self._client,
@@ -72,7 +72,7 @@ class Election:
             try:
                 await anext(watcher)
             except EventIndexCleared:
-                pass  # the loop reads the leader again, as after an event
+                pass  # The loop reads the leader again, as it does after an event.
 
     async def _look(self) -> tuple[str | None, int]:
         """Return the leader's value and the index of the store at that time."""

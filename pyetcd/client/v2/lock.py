@@ -5,7 +5,7 @@ key holds the lock, and every other program watches the key just before its own.
 crashes, its key expires.
 
 A paused process can lose the lock without noticing. Monitor `lost`, and pass `token` to the
-protected resource as a fencing token, so that it can reject older ones.
+protected resource as a fencing token, so that the resource can reject former holders.
 """
 
 import asyncio
@@ -20,7 +20,7 @@ from pyetcd.client.v2.wire import Node
 from pyetcd.errors import EtcdError, EventIndexCleared, KeyExists, KeyNotFound
 
 DEFAULT_TTL_SECONDS: Final = 30
-# One refresh may fail without losing the lock.
+# With three refreshes per TTL, one may fail without losing the lock.
 REFRESHES_PER_TTL: Final = 3
 # Actions of events that remove a key.
 REMOVALS: Final = frozenset({"delete", "expire", "compareAndDelete"})
@@ -42,14 +42,14 @@ class Lock:
         ttl_seconds: int = DEFAULT_TTL_SECONDS,
         prefix: str = "/_locks",
     ) -> None:
-        """All programs that use the same name and prefix compete for one lock.
+        """Refer to the lock that all programs with the same `name` and `prefix` compete for.
 
-        `value` is the value of this program's key.
+        `value` is stored in this program's key.
         """
         self.directory = f"{prefix}/{name}"
         # Set when this program loses the lock.
         self.lost = asyncio.Event()
-        # Each holder has a larger token than the one before; 0 before the first `acquire`.
+        # The fencing token, which increases with each holder; 0 before the first `acquire`.
         self.token = 0
         self._client = client
         self._value = value
@@ -160,7 +160,7 @@ class Lock:
             except KeyNotFound:
                 break
             except (ClientError, EtcdError, TimeoutError):
-                pass  # the next refresh may succeed within the TTL
+                pass  # The next refresh may still succeed within the TTL.
         self.lost.set()
 
     async def _give_up(self) -> None:
@@ -190,7 +190,7 @@ async def _first_of(*calls: Coroutine[Any, Any, object]) -> None:
 
 
 async def wait_gone(client: Client, key: str, *, after_index: int) -> None:
-    """Wait until a key is deleted or expires; may return early, so check again."""
+    """Wait until a key is deleted or expires. This may return early, so callers must recheck."""
     try:
         async for event in Watcher(client, key, after_index=after_index):
             if event.action in REMOVALS:

@@ -11,7 +11,7 @@ from pyetcd.client.errors import BadSetting
 if TYPE_CHECKING:
     import dns.asyncresolver
 
-# Service and URL scheme; secure endpoints come first.
+# SRV service names and their URL schemes, with the secure one first
 SERVICES: Final = (("etcd-client-ssl", "https"), ("etcd-client", "http"))
 LIFETIME_SECONDS: Final = 5.0
 
@@ -43,7 +43,7 @@ async def discover(
             reasons.append(f"lookup {name}: {error}")
             continue
         assert answer.rrset is not None, "an answer without records"
-        record: Any  # dnspython has no type for the records of one kind.
+        record: Any  # dnspython does not type the records as SRV.
         for record in answer.rrset.processing_order():
             host = record.target.to_text(omit_final_dot=True)
             endpoints.append(f"{scheme}://{host}:{record.port}")

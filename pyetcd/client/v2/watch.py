@@ -61,10 +61,10 @@ class Watcher:
         return await anext(self)
 
     def _note_index(self, etcd_index: int) -> None:
-        """Remember where to resume if the first wait returns without an event.
+        """Check the index in a response header, and resume from there if there is no index yet.
 
-        Later waits already have an index. Their response header may be ahead of an event that is
-        still pending in the history, so it must not replace that index.
+        Only the first wait can lack an index. The header of a later wait may be ahead of an event
+        that is still to be delivered from the history, so it must not replace `_wait_index`.
         """
         if etcd_index:
             if etcd_index < self._reached:
@@ -76,7 +76,8 @@ class Watcher:
     async def _check_history(self) -> int:
         """Raise EventIndexCleared if the cluster has lost events that this watch has seen.
 
-        Otherwise the member is merely lagging, so return 0 to make the next wait accept it.
+        Otherwise the member is merely lagging. Return 0 as the new `_reached`, so that the next
+        wait accepts that member.
         """
         try:
             index = (await self._client.get(self._key, quorum=True)).etcd_index

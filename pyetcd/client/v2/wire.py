@@ -36,7 +36,7 @@ class Node:
     # "" for a directory and for a deleted key.
     value: str = ""
     is_dir: bool = False
-    # Sorted by key if the request asked for it.
+    # The children of a directory, sorted by key if the request asked for that.
     nodes: tuple["Node", ...] = ()
     created_index: int = 0
     modified_index: int = 0
@@ -61,7 +61,7 @@ class Event:
 class Member:
     """A member of the cluster."""
 
-    # Hexadecimal, as etcd prints it.
+    # The member ID in hexadecimal, as etcd prints it.
     id: str
     # "" until the member has started.
     name: str = ""

@@ -254,7 +254,7 @@ class Admin:
         `access` is "read", "write" or "readwrite".
         """
         kind = access.upper()
-        if kind not in _ACCESS:  # The server would treat it as READ.
+        if kind not in _ACCESS:  # The server would treat an unknown value as READ.
             raise ValueError(f"unknown access {access!r}; use {', '.join(_ACCESS.values())}")
         permission = {"permType": kind, **_key_range(key, prefix)}
         await self._gateway.call("auth/role/grant", {"name": name, "perm": permission})

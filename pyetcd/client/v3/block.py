@@ -1,7 +1,7 @@
 """The context managers that the clients return for locks, watches and the like.
 
 Other client libraries return the lock or iterator directly, so it is easy to forget the `with`.
-These classes report that mistake, which would otherwise silently lock nothing.
+These classes report that mistake; otherwise, the program would run unaware that it holds no lock.
 """
 
 import warnings
@@ -22,7 +22,7 @@ class _Explained:
 
     usage = "use a block: `with client.lock(…) as lock:` or `with client.watch(…) as events:`"
     is_used = False
-    # Created by `contextmanager` or `asynccontextmanager`, so it also works as a decorator
+    # The wrapped result of `contextmanager` or `asynccontextmanager`, which is also a decorator
     _manager: object
 
     def __call__(self, function: F) -> F:

@@ -1,8 +1,8 @@
 """`Client`, the blocking client for etcd's v3 API.
 
-Each method calls the `AsyncClient` method of the same name. They are written out rather than
-generated, because editors and documentation tools only read source code. A test keeps the
-signatures in step.
+Each method calls the `AsyncClient` method of the same name. The methods are written out rather than
+generated, because editors and documentation tools only read source code. A test checks that the
+signatures match.
 """
 
 import asyncio
@@ -158,7 +158,7 @@ class Client(BlockingAdmin):
         keys_only: bool = False,
         revision: int = 0,
     ) -> Iterator[KeyValue]:
-        """Iterate over any number of keys that start with `prefix`, in ascending order.
+        """Iterate over the keys that start with `prefix`, page by page, in ascending order.
 
         It reads `page_size` keys at a time, all at the same revision: `revision`, or else the
         current one. The iterator raises Refused if that revision gets compacted.
@@ -180,7 +180,7 @@ class Client(BlockingAdmin):
         keys_only: bool = False,
         revision: int = 0,
     ) -> Iterator[KeyValue]:
-        """Iterate over any number of keys of a range, as in `get_range`, in ascending order.
+        """Iterate over the keys that `get_range` selects, page by page, in ascending order.
 
         It reads `page_size` keys at a time, all at the same revision: `revision`, or else the
         current one. The iterator raises Refused if that revision gets compacted.
@@ -309,9 +309,9 @@ class Client(BlockingAdmin):
     def mapping(self, prefix: str, *, on_change: OnChange | None = None) -> LiveMapping:
         """Return a read-only dictionary of the keys with `prefix` that stays up to date.
 
-        It is updated until it or the client is closed. `on_change` is called with an `Event` for
-        each later change, in a background thread. If it falls behind, it receives only the latest
-        change to each key.
+        Updates continue until the mapping or the client is closed. `on_change` is called with an
+        `Event` for each later change, in a background thread. If the callback falls behind, it
+        receives only the latest change to each key.
         """
         callback = _in_thread(on_change) if callable(on_change) else on_change
         mapping = self._run(self._client.mapping(prefix, on_change=callback))
@@ -389,8 +389,9 @@ class Client(BlockingAdmin):
         """
         return self._iterate(self._client.observe(name, wait_seconds=wait_seconds))
 
-    if not TYPE_CHECKING:  # Otherwise type checkers would accept any name.
-        # In release 0.1, `pyetcd.client.Client` was an asyncio client of the v2 API.
+    if not TYPE_CHECKING:  # Type checkers would accept any name if they saw `__getattr__`.
+        # These methods explain the change to programs written for release 0.1, in which
+        # `pyetcd.client.Client` was an asyncio client of the v2 API.
 
         def __getattr__(self, name):
             hint = f"; {_V2_CLIENT} has it" if name in _V2_NAMES else ""

@@ -20,7 +20,7 @@ class BlockingAdmin(LoopThread):
         return self._call(AsyncClient.lease_grant, ttl_seconds)
 
     def lease_renew(self, lease: Lease | int) -> int:
-        """Restart the TTL of a lease, and return it in seconds. Raises LeaseLost if it is gone."""
+        """Renew a lease and return its TTL in seconds. Raises LeaseLost if it no longer exists."""
         return self._call(AsyncClient.lease_renew, lease)
 
     def lease_revoke(self, lease: Lease | int) -> bool:

@@ -92,7 +92,7 @@ class AsyncClient(LeaseCalls, Past, Admin):
         super().__init__(GatewayClient(self._endpoints))
         # The tasks that update open mappings
         self._tasks: set[asyncio.Task[None]] = set()
-        # For a namespace, the client that it came from
+        # If this client is a namespace view, the client from which it was created
         self._owner: Self | None = None
 
     def __repr__(self) -> str:
@@ -105,7 +105,7 @@ class AsyncClient(LeaseCalls, Past, Admin):
         await self.close()
 
     async def close(self) -> None:
-        """Close all connections and mappings. It has no effect on a namespace."""
+        """Close all connections and mappings. Closing a namespace has no effect."""
         if self._owner is not None:
             return
         for task in self._tasks:
@@ -187,7 +187,7 @@ class AsyncClient(LeaseCalls, Past, Admin):
         state. `RangeOptions` describes how to sort and filter. The keys are in the `kvs` attribute
         of the result.
         """
-        encoded(end)  # Rejects None, which `Get` would take for a single key.
+        encoded(end)  # Rejects None, with which `Get` would read a single key.
         get = Get(first, end=end, limit=limit, keys_only=keys_only, revision=revision, **options)
         return await read(self._gateway, get)
 
@@ -199,7 +199,7 @@ class AsyncClient(LeaseCalls, Past, Admin):
         keys_only: bool = False,
         revision: int = 0,
     ) -> AsyncIterator[KeyValue]:
-        """Iterate over any number of keys that start with `prefix`, in ascending order.
+        """Iterate over the keys that start with `prefix`, page by page, in ascending order.
 
         It reads `page_size` keys at a time, all at the same revision: `revision`, or else the
         current one. The iterator raises Refused if that revision gets compacted.
@@ -217,12 +217,12 @@ class AsyncClient(LeaseCalls, Past, Admin):
         keys_only: bool = False,
         revision: int = 0,
     ) -> AsyncIterator[KeyValue]:
-        """Iterate over any number of keys of a range, as in `get_range`, in ascending order.
+        """Iterate over the keys that `get_range` selects, page by page, in ascending order.
 
         It reads `page_size` keys at a time, all at the same revision: `revision`, or else the
         current one. The iterator raises Refused if that revision gets compacted.
         """
-        encoded(end)  # Rejects None, which `Get` would take for a single key.
+        encoded(end)  # Rejects None, with which `Get` would read a single key.
         return Scan(
             self._gateway, Get(first, end=end, keys_only=keys_only, revision=revision), page_size
         )
@@ -354,9 +354,9 @@ class AsyncClient(LeaseCalls, Past, Admin):
     async def mapping(self, prefix: str, *, on_change: OnChange | None = None) -> LiveMapping:
         """Return a read-only dictionary of the keys with `prefix` that stays up to date.
 
-        It is updated until it or the client is closed. `on_change` is called with an `Event` for
-        each later change, and may be a coroutine function. If it falls behind, it receives only the
-        latest change to each key.
+        Updates continue until the mapping or the client is closed. `on_change` is called with an
+        `Event` for each later change, and may be a coroutine function. If the callback falls
+        behind, it receives only the latest change to each key.
         """
         if on_change is not None and not callable(on_change):
             raise TypeError(f"on_change must be a function, not {on_change!r}")
@@ -423,7 +423,8 @@ class AsyncClient(LeaseCalls, Past, Admin):
         wait_seconds = check_wait(wait_seconds)
         async with self.lease(ttl_seconds) as lease:
             try:
-                # 0 must not cancel the requests that find out whether the lock is free.
+                # With `wait_seconds=0`, set no timeout: it would cancel the requests that check
+                # whether the lock is free.
                 async with asyncio.timeout(wait_seconds or None):
                     can_wait = wait_seconds != 0
                     lock = await acquire(self._gateway, name, value, lease, can_wait=can_wait)

@@ -32,7 +32,8 @@ _LOGIN_NEEDED: Final = (
     USER_NAME_EMPTY,
     "etcdserver: revision of auth store is old",
 )
-# Without a token, the client certificate determines the user, who may lack permission.
+# This error may also call for a login: without a token, the server uses the client certificate's
+# user, who may lack the permission.
 _PERMISSION_DENIED: Final = "etcdserver: permission denied"
 _AUTH_NOT_ENABLED: Final = "etcdserver: authentication is not enabled"
 # Makes a leaderless member close the stream, so that the client fails over.
@@ -78,7 +79,8 @@ class GatewayClient:
             timeout_seconds=timeout_seconds,
             prefers_leader=True,
         )
-        # Reading the status needs no login, so it works without the quorum that a token requires.
+        # With TLS, log in before the first request, or it could run as the certificate's user.
+        # Status requests are exempt, so that they work without the quorum that a login requires.
         if (
             self.has_user
             and self._endpoints.has_tls
@@ -124,11 +126,12 @@ class GatewayClient:
     ) -> Lines:
         """Open a response stream. Raises Refused or Unavailable.
 
-        With `needs_leader`, a member without a leader rejects it and the next one is tried.
+        With `needs_leader`, a leaderless member rejects the request, and the next member is tried.
         `timeout_seconds` overrides the client's timeout for opening the stream.
         """
         if self.has_user:
-            # Refresh the token, because on a stream etcd reports a stale one as permission denied.
+            # Refresh the token first, because on a stream etcd reports a stale token as "permission
+            # denied".
             await self._log_in(self._endpoints.authorization)
         headers = _NEEDS_LEADER if needs_leader else ()
         request = _request(
@@ -168,7 +171,7 @@ class GatewayClient:
             request = _request("auth/authenticate", fields, secret=True, idempotent=True)
             answer = await self._endpoints.send(request)
             if answer.status != 200 and reason_in(answer) == _AUTH_NOT_ENABLED:
-                # An old token would be refused.
+                # Drop the old token, which the server would now reject.
                 self._endpoints.authorization = ""
                 return
             self._endpoints.authorization = text_of(json_object(_accepted(answer).body), "token")
@@ -182,7 +185,7 @@ def _new_lock() -> "asyncio.Lock":
 
 
 async def until_answered(attempt: Callable[[], Awaitable[T]]) -> T:
-    """Retry an attempt for as long as it raises Unavailable, and return its result."""
+    """Call `attempt` until it no longer raises Unavailable, and return its result."""
     import asyncio
     import logging
 
@@ -205,7 +208,7 @@ def _request(path: str, fields: "Json", **options: Any) -> EndpointRequest:
 
 
 def _accepted(answer: Answer) -> Answer:
-    """Return a successful response. Raises Refused for an error."""
+    """Return the response if it is successful, and raise Refused otherwise."""
     if answer.status != 200:
         raise Refused(answer.status, reason_in(answer))
     return answer

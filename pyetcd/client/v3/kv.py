@@ -23,7 +23,6 @@ DEFAULT_PAGE_SIZE: Final = 1000
 
 
 async def read(gateway: GatewayClient, get: Get) -> Listing:
-    """Read a key or a range."""
     answer = await gateway.call("kv/range", get.to_json()["request_range"], idempotent=True)
     return listing_from(answer, get)
 
@@ -31,7 +30,7 @@ async def read(gateway: GatewayClient, get: Get) -> Listing:
 async def execute(
     gateway: GatewayClient, txn: Txn, *, idempotent: bool = False, timeout_seconds: float = 0
 ) -> TxnResult:
-    """Execute a transaction. If it can write, it is sent only once, unless it is `idempotent`."""
+    """Execute a transaction. One that can write is never executed twice, unless `idempotent`."""
     answer = await gateway.call(
         "kv/txn",
         txn.to_json()["request_txn"],
@@ -48,14 +47,14 @@ def _only_reads(operation: Operation) -> bool:
 
 
 class Scan(AsyncIterator[KeyValue]):
-    """The keys of a range at one revision, which are read one page at a time.
+    """Iterates over the keys of a range at one revision, reading one page at a time.
 
     Unlike a generator, it can continue after an exception.
     """
 
     def __init__(self, gateway: GatewayClient, get: Get, page_size: int) -> None:
         self._gateway = gateway
-        # None after the last page
+        # The request for the next page, or None after the last page
         self._next: Get | None = replace(get, limit=int(counted("page_size", page_size, 1)))
         # The keys that were read but not returned yet
         self.kvs: deque[KeyValue] = deque()

@@ -19,7 +19,7 @@ log = logging.getLogger(__name__)
 DEFAULT_TTL_SECONDS: Final = 10
 # The delay before a lost registration is retried
 _RETRY_SECONDS: Final = 1.0
-# A renewal may fail at two endpoints without losing the lease.
+# With four renewals per TTL, two endpoints may fail to respond without the lease being lost.
 RENEWALS_PER_TTL: Final = 4
 _EXISTS: Final = "etcdserver: lease already exists"
 NOT_FOUND: Final = "etcdserver: requested lease not found"
@@ -48,9 +48,10 @@ class Lease:
         # The client chooses the ID so that the grant can be retried. It must not use `random`,
         # because programs with the same seed would share their leases and locks.
         self.id = secrets.randbits(62) + 1
-        # `grant` can change it, because the server raises a short TTL to its minimum.
+        # `grant` may increase this, because the server enforces a minimum TTL.
         self.ttl_seconds = int(counted("ttl_seconds", ttl_seconds))
-        # Checked at each renewal. If it fails, as when a lock's key is gone, the lease is lost.
+        # A comparison that each renewal checks, such as that a lock's key still exists. If it
+        # fails, the lease counts as lost.
         self.condition: Compare | None = None
         # True if `revoke` failed, so that the keys may linger until the TTL expires
         self.is_left = False
@@ -73,7 +74,7 @@ class Lease:
         try:
             answer = await self._gateway.call("lease/grant", fields, idempotent=True)
         except Refused as error:
-            # An earlier attempt created the lease, but its response was lost.
+            # _EXISTS means that an earlier attempt created the lease, but its response was lost.
             if error.message != _EXISTS:
                 raise
         else:
@@ -93,13 +94,13 @@ class Lease:
             self._ends_at = asked_at + seconds
 
     async def _renew_once(self) -> int:
-        """Return the seconds that are left, or 0 if the lease or the key it guards is gone."""
+        """Renew the lease and return its TTL, or 0 if it is gone or `condition` has failed."""
         limit = self.ttl_seconds / RENEWALS_PER_TTL
         if self.condition is not None:
             with suppress(Refused):  # The user may have write-only access to the key.
                 txn = Txn([self.condition], [])
                 result = await execute(self._gateway, txn, timeout_seconds=limit)
-                # The lock may have been released in the meantime.
+                # Recheck `condition`: releasing the lock during the request clears it.
                 if not result.succeeded and self.condition is not None:
                     return 0
         return await keep_alive(self._gateway, self.id, limit)
@@ -121,8 +122,8 @@ class Lease:
                         return False
                     raise
                 except Unavailable:
-                    # The first attempt may have succeeded, so "not found" doesn't mean a lost
-                    # lease.
+                    # Retry. The first attempt may have succeeded, so this time "not found" does not
+                    # mean that the lease was lost.
                     await self._gateway.call("lease/revoke", fields, idempotent=True)
         except (ClientError, TimeoutError) as error:
             self.is_left = seconds_left > 0 and str(error) != NOT_FOUND
@@ -171,7 +172,7 @@ async def hold(gateway: GatewayClient, ttl_seconds: int) -> AsyncIterator[Lease]
 
 
 async def _renew(lease: Lease, user: asyncio.Task[Any]) -> None:
-    """Keep a lease alive, and cancel the task that uses it when it is lost."""
+    """Keep a lease alive, and cancel the task `user` if the lease is lost."""
     await lease.renew()
     user.cancel()
 

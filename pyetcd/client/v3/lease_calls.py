@@ -33,13 +33,13 @@ class LeaseCalls:
 
     async def lease_grant(self, ttl_seconds: int) -> int:
         """Create a lease and return its ID. It expires unless you call `lease_renew` in time."""
-        # 0 could be mistaken for "never expires".
+        # Reject a TTL of 0, which callers might expect to mean "never expires".
         lease = Lease(self._gateway, int(counted("ttl_seconds", ttl_seconds, 1)))
         await lease.grant()
         return lease.id
 
     async def lease_renew(self, lease: Lease | int) -> int:
-        """Restart the TTL of a lease, and return it in seconds. Raises LeaseLost if it is gone."""
+        """Renew a lease and return its TTL in seconds. Raises LeaseLost if it no longer exists."""
         seconds = await keep_alive(self._gateway, id_of(lease))
         if seconds <= 0:
             raise LeaseLost(id_of(lease))

@@ -41,7 +41,7 @@ class Lock:
 
     @property
     def is_held(self) -> bool:
-        """Whether the lease was renewed within its TTL. Only `condition` checks with the server."""
+        """Whether the lease was renewed within its TTL. To ask the server, use `condition`."""
         return self.lease.is_held
 
     @property
@@ -51,7 +51,7 @@ class Lock:
 
 
 def check_name(name: object) -> None:
-    """Reject or warn about a lock or election name whose string form is not what was meant."""
+    """Reject None as the name of a lock or election, and warn if the name is bytes."""
     if name is None:
         raise TypeError("the name of a lock or election must be a str, not None")
     if isinstance(name, bytes):
@@ -88,7 +88,8 @@ async def acquire(
     existing = next(iter(result.found), None)
     lock = Lock(key, result.revision if existing is None else existing.create_revision, lease)
     lease.condition = lock.condition
-    # Check our key and its predecessor atomically, because a deleted key has no queue position.
+    # Look up our predecessor in the same transaction that checks our key, because our place in the
+    # queue is only valid while the key exists.
     older = replace(oldest_candidate(name), descending=True, max_create_revision=lock.token - 1)
     while True:
         result = await until_answered(lambda: execute(gateway, Txn([lock.condition], [older])))
@@ -134,7 +135,6 @@ class Leaders(AsyncIterator[KeyValue | None]):
     """Yields an election's leader and then each change. Short terms may be skipped."""
 
     def __init__(self, candidates: Mirror, wait_seconds: float | None) -> None:
-        """`wait_seconds` limits the wait for a change."""
         self._candidates = candidates
         self._wait_seconds = check_wait(wait_seconds)
         self._is_first = True

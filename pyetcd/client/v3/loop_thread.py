@@ -34,7 +34,7 @@ P = ParamSpec("P")
 T = TypeVar("T")
 U = TypeVar("U")
 
-# Endpoints that need no DNS lookup, which could block for longer than a call's timeout
+# Matches endpoints that need no DNS lookup. A lookup could block beyond a call's timeout.
 _WITHOUT_LOOKUP: Final = re.compile(r"unix:|http://(localhost|[\d.]+|\[[^]%]*\])(:|/|$)")
 
 # How long garbage collection and interpreter exit wait for a client to close
@@ -44,7 +44,7 @@ _NEVER: Final = object()
 
 
 class LoopThread:
-    """The base class of `Client`: an `AsyncClient`, whose event loop has its own thread."""
+    """The base class of `Client`, which runs an `AsyncClient` in a background thread."""
 
     def __init__(self, client: AsyncClient) -> None:
         self._client = client
@@ -55,7 +55,7 @@ class LoopThread:
         )
         self._thread.start()
         self._direct = _direct_client(client._endpoints)
-        # For a namespace, the client that it came from, which must not be garbage-collected
+        # If this is a namespace view, the parent client, which this reference keeps alive
         self._owner: Self | None = None
         self._finalizer = weakref.finalize(
             self, _close, self._client, self._loop, self._thread, self._direct
@@ -68,13 +68,13 @@ class LoopThread:
         self.close()
 
     def close(self) -> None:
-        """Close all connections and mappings. It has no effect on a namespace or if repeated."""
+        """Close all connections and mappings. Closing twice, or closing a namespace, is a no-op."""
         if self._owner is None:
             self._finalizer()
             self._thread.join()
 
     def _namespace(self, prefix: str) -> Self:
-        """Return a client for a prefix that shares this one's thread and connections."""
+        """Return a view for `prefix` that shares this client's thread and connections."""
         view = copy.copy(self)
         view._owner = self
         view._client = self._client.namespace(prefix)
@@ -82,7 +82,7 @@ class LoopThread:
         return view
 
     def _check_open(self) -> None:
-        """Raise Closed, or RuntimeError in a forked process."""
+        """Raise Closed if the client is closed, or RuntimeError in a forked process."""
         if not self._finalizer.alive:
             raise Closed
         if os.getpid() != self._process:
@@ -125,7 +125,7 @@ class LoopThread:
         *args: P.args,
         **options: P.kwargs,
     ) -> Iterator[KeyValue]:
-        """Return the keys of a scan, whose pages are read as in `_call`."""
+        """Return a blocking iterator over a scan, which reads each page through `_call`."""
         scan = method(self._client if self._direct is None else self._direct, *args, **options)
         assert isinstance(scan, Scan), "not a scan"
 
@@ -136,7 +136,7 @@ class LoopThread:
         return self._pull(scan.kvs.popleft, read_page)
 
     def _run(self, call: Coroutine[Any, Any, T]) -> T:
-        """Wait for a result. An exception such as KeyboardInterrupt cancels the call."""
+        """Run a call on the event loop and wait for it. Interrupting the wait cancels the call."""
         future = self._start(call)
         try:
             return future.result()
@@ -146,7 +146,7 @@ class LoopThread:
             future.cancel()
 
     def _enter(self, manager: AbstractAsyncContextManager[T]) -> AbstractContextManager[T]:
-        """Wrap an async context manager, which must be entered and exited in the same task."""
+        """Return a blocking wrapper that enters and exits an async context manager in one task."""
         return self._enter_as(lambda value: value, manager)
 
     @contextmanager
@@ -162,7 +162,7 @@ class LoopThread:
                 await left.wait()
 
         held = self._start(hold())
-        # This has no effect once the context has been entered.
+        # Wake the caller if `hold` fails to enter the context. After entry, this has no effect.
         held.add_done_callback(lambda _: entered.cancel())
         try:
             value = entered.result()
@@ -178,7 +178,7 @@ class LoopThread:
         finally:
             # After a fork, the loop's thread no longer exists to finish `hold`.
             if os.getpid() == self._process:
-                with suppress(RuntimeError):  # The block closed the client, which cancelled `hold`.
+                with suppress(RuntimeError):  # The loop is closed if the block closed the client.
                     self._loop.call_soon_threadsafe(left.set)
                 wait([held])
         if os.getpid() != self._process:
@@ -192,7 +192,7 @@ class LoopThread:
     def _iterate(
         self, manager: AbstractAsyncContextManager[AsyncIterator[T]]
     ) -> AbstractContextManager[Iterator[T]]:
-        """Wrap the async context manager of an endless iterator."""
+        """Return a blocking wrapper for a context manager that provides an endless iterator."""
 
         def convert(items: AsyncIterator[T]) -> Iterator[T]:
             arrived: deque[T] = deque()
@@ -207,7 +207,6 @@ class LoopThread:
     def _watch(
         self, manager: AbstractAsyncContextManager[AsyncWatch]
     ) -> AbstractContextManager[Watch]:
-        """Wrap the async context manager of a watch."""
 
         def convert(stream: AsyncWatch) -> Watch:
             assert isinstance(stream, EventStream), "not a watch"
@@ -241,8 +240,9 @@ class LoopThread:
     def _pull(self, pop: Callable[[], T], fill: Callable[[], None]) -> Iterator[T]:
         """Return an iterator over a buffer. When `pop` raises IndexError, `fill` is called.
 
-        `fill` does not return the items, because an exception such as KeyboardInterrupt would lose
-        them. It buffers as many as it can, because each call to the loop's thread is expensive.
+        `fill` adds items to the buffer instead of returning them, so that an exception such as
+        KeyboardInterrupt cannot lose any. It adds as many as it can, because each call to the
+        loop's thread is expensive.
         """
 
         def next_item() -> T:
@@ -252,7 +252,7 @@ class LoopThread:
                     return pop()
                 fill()
 
-        # A generator would be finished by its first exception.
+        # Unlike a generator, this iterator remains usable after an exception.
         return iter(next_item, _NEVER)
 
 
@@ -262,9 +262,10 @@ def _run_loop(loop: asyncio.AbstractEventLoop) -> None:
 
 
 def _direct_client(endpoints: Endpoints) -> AsyncClient | None:
-    """Return a client for the same endpoints that needs no event loop, if possible.
+    """Return a client for the same endpoints that needs no event loop, or None.
 
-    Clients with TLS or credentials get none, because they must share connections and logins.
+    With TLS or credentials it returns None, because all calls must then share the same connections
+    and login.
     """
     if endpoints.has_tls or endpoints.credentials is not None:
         return None
@@ -292,7 +293,8 @@ def _close(
         if direct is not None:
             complete(direct._endpoints.close())
         asyncio.run_coroutine_threadsafe(_end(client), loop)
-        # Garbage collection can run on any thread, even one holding a lock that the loop needs.
+        # Limit the wait: garbage collection can run on any thread, even one that holds a lock that
+        # the loop needs.
         if thread is not threading.current_thread():
             thread.join(_CLOSE_SECONDS)
 
@@ -301,7 +303,7 @@ async def _end(client: AsyncClient) -> None:
     """Cancel all calls, close all connections, and stop the event loop."""
     calls = asyncio.all_tasks() - {asyncio.current_task()}
     for call in calls:
-        # A call that is already being cancelled may be revoking its lease.
+        # Don't cancel a call twice, because that could interrupt it while it revokes its lease.
         if not call.cancelling():
             call.cancel()
     await asyncio.gather(*calls, return_exceptions=True)

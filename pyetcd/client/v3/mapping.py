@@ -15,7 +15,7 @@ log = logging.getLogger(__name__)
 # The retry delay after the server rejects the watch, for example for lack of permission
 _RETRY_SECONDS: Final = 1.0
 
-# Receives each change; can be a coroutine function.
+# A callback that receives each change. It may be a coroutine function.
 OnChange: TypeAlias = Callable[[Event], Awaitable[object] | object]
 
 
@@ -31,7 +31,7 @@ class LiveMapping(Mapping[str, bytes]):
         self.client: object = None
         self._mirror = mirror
         self._on_change = on_change
-        # Copied on every change, so that running iterations are not disturbed.
+        # Replaced by a copy on every change, so that iterations in progress are not disturbed.
         self._values = {key: kv.value for key, kv in mirror.kvs.items()}
         # The latest change to each key that has not been passed to `on_change` yet
         self._pending: dict[str, Event] = {}
@@ -73,7 +73,7 @@ class LiveMapping(Mapping[str, bytes]):
     def stale_seconds(self) -> float:
         """The time in seconds since the connection to the cluster was lost, or 0 if connected.
 
-        A closed connection is noticed immediately, and a member that hangs within ten seconds.
+        A closed connection is detected immediately; a hung member is detected within ten seconds.
         """
         self._present()
         return self._mirror.silent_seconds

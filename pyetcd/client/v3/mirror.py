@@ -8,7 +8,7 @@ from pyetcd.client.v3.wire import Event, Json, KeyValue, kvs_from, range_request
 
 
 class Mirror:
-    """The keys with a prefix, which `changes` keeps up to date."""
+    """A local copy of the keys under a prefix. Call `changes` to keep it up to date."""
 
     def __init__(self, gateway: GatewayClient, prefix: str) -> None:
         self.kvs: dict[str, KeyValue] = {}

@@ -1,6 +1,6 @@
 """`Namespace` confines all requests to the keys under a prefix, which it hides from the caller.
 
-It translates the JSON messages, so that locks, watches and other features need no code for it.
+It translates the JSON messages, so locks, watches and other features need not know about it.
 """
 
 import json
@@ -15,9 +15,10 @@ from pyetcd.client.v3.wire import Json, bytes_of, encoded, messages_of, prefix_e
 
 
 class Namespace(GatewayClient):
-    """A gateway that passes its requests on to another one, which has the connections and token.
+    """A gateway that prefixes keys and delegates to `outer`, which owns the connections and token.
 
-    As there is no empty key, the key that equals the prefix lies outside the namespace.
+    The key that equals the prefix lies outside the namespace, because its relative key would be
+    empty.
     """
 
     def __init__(self, outer: GatewayClient, prefix: str) -> None:

@@ -83,7 +83,8 @@ class Past:
         more = True
         while more and (not limit or len(found) < limit):
             if found:
-                # A page can end in the middle of a revision.
+                # A page can end in the middle of a revision, so resume at that revision and skip
+                # the changes already received.
                 last = found[-1].kv.mod_revision
                 skip = sum(change.kv.mod_revision == last for change in found)
                 request = {**request, "max_revision": str(last), "skip": str(skip)}

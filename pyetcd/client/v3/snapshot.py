@@ -16,7 +16,7 @@ from pyetcd.client.request import json_object, text_of
 from pyetcd.client.v3.gateway import GatewayClient
 from pyetcd.client.v3.wire import bytes_of
 
-# How long the server may be silent. A large store takes a while to prepare.
+# How long the server may send nothing. It is generous, because a large snapshot is slow to prepare.
 _STALL_SECONDS: Final = 60.0
 _CHECKSUM_BYTES: Final = 32
 

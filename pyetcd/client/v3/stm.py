@@ -1,7 +1,8 @@
 """Optimistic transactions, which etcd's Go client calls software transactional memory (STM).
 
 A function reads keys at one revision while its writes are buffered. One transaction then applies
-the writes, provided that none of the keys that were read has changed. Otherwise, it runs again.
+the writes, provided that none of the keys that were read has changed. If one has, the function runs
+again.
 """
 
 import inspect
@@ -37,19 +38,19 @@ _COMPACTED: Final = "etcdserver: mvcc: required revision has been compacted"
 
 
 class AsyncStm:
-    """The keys as the function passed to `AsyncClient.stm` sees them.
+    """The view of the keys that `AsyncClient.stm` passes to its function.
 
     Reads are coroutines. `put` and `delete` are not, because they only buffer a write.
     """
 
     def __init__(self, txn: _Txn) -> None:
         self._txn = txn
-        # The revision of all reads, which the first one determines
+        # The revision at which all keys are read, fixed by the first read
         self._revision = 0
         self._reads: dict[str, KeyValue | None] = {}
-        # None stands for a deletion.
+        # The buffered writes; None stands for a deletion.
         self._writes: dict[str, KeyValue | None] = {}
-        # What the previous attempt read, as of `_revision`
+        # The keys that the previous attempt read, with their values as of `_revision`
         self._prefetched: dict[str, KeyValue | None] = {}
         self._is_compacted = False
         self._has_returned = False
@@ -83,7 +84,7 @@ class AsyncStm:
         self._writes[self._checked(key)] = None
 
     def _checked(self, key: str) -> str:
-        """Return a key as the server would, so that each key has only one spelling."""
+        """Return a key in the form that the server uses, so that it has only one spelling."""
         if self._has_returned:
             raise RuntimeError("this transaction is over; use it only inside its function")
         return a2b_base64(encoded(key)).decode(errors="surrogateescape")
@@ -97,7 +98,8 @@ class AsyncStm:
                 self._is_compacted |= error.message == _COMPACTED
                 raise
             self._revision = self._revision or result.revision
-            # Of several concurrent first reads, only one determines the revision.
+            # If several first reads ran concurrently, only one has fixed the revision. Repeat any
+            # that saw a different revision.
             if revision or result.revision == self._revision:
                 return result.found[0]
 
@@ -107,7 +109,7 @@ class AsyncStm:
         if self._is_compacted:
             return retry
         if not self._writes:
-            return None  # The reads were consistent and current when the first one was made.
+            return None  # Nothing to verify: all reads saw one revision, current at the time.
         unchanged = [
             Compare(key, "mod_revision", "==", 0 if kv is None else kv.mod_revision)
             for key, kv in self._reads.items()
@@ -125,7 +127,7 @@ class AsyncStm:
 
 
 class Stm:
-    """The keys as the function passed to `Client.stm` sees them."""
+    """The view of the keys that `Client.stm` passes to its function."""
 
     def __init__(self, stm: AsyncStm) -> None:
         self._stm = stm
@@ -162,7 +164,8 @@ async def run(
         try:
             results.append(await function(stm))
         except Exception:
-            # The function may have wrapped the error of the read in one of its own.
+            # Retry after a compaction whatever the exception, because the function may have wrapped
+            # the read's error in its own.
             if not stm._is_compacted:
                 raise
         finally:

@@ -33,8 +33,8 @@ from pyetcd.system import real_time as time
 class Compacted(ClientError):
     """The server no longer has the events that a watch needs.
 
-    Either they were compacted, or the cluster was restored from a backup. Read the keys again and
-    start a new watch at the revision after that of the read.
+    Either they were compacted, or the cluster was restored from a backup. Read the keys again, and
+    start a new watch at the revision of that read plus one.
     """
 
     def __init__(self, revision: int) -> None:
@@ -91,7 +91,7 @@ class Watch(Iterator[Event]):
 
 
 class _Batches(AsyncIterator[Batch]):
-    """An iterator class rather than a generator, so that it survives a TimeoutError."""
+    """Iterates over a stream's batches. Unlike a generator, it survives a TimeoutError."""
 
     def __init__(self, stream: "EventStream", progress: bool) -> None:
         self._stream = stream
@@ -103,7 +103,7 @@ class _Batches(AsyncIterator[Batch]):
 
 
 class EventStream(AsyncWatch):
-    """The events of a range, each exactly once and in order."""
+    """Delivers the events of a key range exactly once and in order."""
 
     def __init__(
         self,
@@ -115,7 +115,7 @@ class EventStream(AsyncWatch):
         wait_seconds: float | None = None,
         with_previous: bool = False,
     ) -> None:
-        """`key_range` holds the request's `key` and `range_end` fields.
+        """Prepare a watch on `key_range`, which holds the request's `key` and `range_end` fields.
 
         `start_revision` may be in the future. `after` is a revision that the store has already
         reached, and the watch starts at the next one. `wait_seconds` limits the wait for an event.
@@ -126,15 +126,16 @@ class EventStream(AsyncWatch):
         self._gateway = gateway
         self._key_range = key_range
         self._with_previous = bool(with_previous)
-        # All events before this revision are buffered in `_events` or already delivered. For a
-        # watch that starts with the next event, it is 0 until the first connection.
+        # The revision at which to resume: all earlier events are in `_events` or already delivered.
+        # For a watch that starts with the next event, it is 0 until the first connection.
         self._next_revision = after + 1 if after else start_revision
-        # If a member is behind this revision, the cluster may have lost the history of the watch.
+        # A revision that the store is known to have reached. If a member reports a lower one, the
+        # cluster may have lost history.
         self._reached = after
         self._events: deque[Event] = deque()
         # The revision of a progress notification that followed the buffered events, or 0
         self._progress = 0
-        # Raised once the buffered events have been delivered
+        # An error to raise once the buffered events have been delivered
         self._error: ClientError | None = None
         self._lines: Lines | None = None
         self._has_ended = False
@@ -197,7 +198,7 @@ class EventStream(AsyncWatch):
         return 0.0 if self._lines is not None else time.monotonic() - self._heard_at
 
     async def wait(self, progress: bool = False) -> None:
-        """Wait for an event or, with `progress`, a notification. Raises TimeoutError."""
+        """Wait for an event or, with `progress`, a progress notification. Raises TimeoutError."""
         try:
             async with asyncio.timeout(None if self._events else self._wait_seconds):
                 while not (self._events or (progress and self._progress)):
@@ -218,7 +219,8 @@ class EventStream(AsyncWatch):
         request = {
             **self._key_range,
             "start_revision": str(self._next_revision),
-            # Otherwise an idle watch would resume at an old revision, which may be compacted.
+            # Without notifications, an idle watch would resume at an old revision, which may have
+            # been compacted.
             "progress_notify": True,
             "prev_kv": self._with_previous,
         }
@@ -240,7 +242,8 @@ class EventStream(AsyncWatch):
     async def _receive(self, lines: Lines) -> None:
         """Handle the next message, or the end of the connection."""
         line = await self._next_line(lines)
-        # After an error, such as a lost leader, the next connection shows whether it persists.
+        # Treat an error message, such as a lost leader, like a closed connection. If the problem
+        # persists, reconnecting will report it.
         message = None if line is None else json_object(line).get("result")
         if not isinstance(message, dict):
             self._disconnect()
@@ -250,7 +253,8 @@ class EventStream(AsyncWatch):
             if compacted:
                 raise Compacted(compacted)
             reason = text_of(message, "cancel_reason")
-            # Authentication was enabled after the watch started, so reconnect and log in.
+            # USER_NAME_EMPTY means that authentication was enabled after the watch started. If the
+            # client has a user, it reconnects and logs in instead of failing.
             if not (self._gateway.has_user and reason.endswith(USER_NAME_EMPTY)):
                 raise Refused(400, reason)
         else:
@@ -276,7 +280,8 @@ class EventStream(AsyncWatch):
     async def _check_history(self) -> None:
         """Raise Compacted if the cluster has lost revisions that this watch has seen.
 
-        That happens after a restore from a backup, as opposed to a single member lagging.
+        That happens after a restore from a backup. A linearizable read tells this case apart from a
+        member that is merely lagging.
         """
         answer = await self._gateway.read("kv/range", {**self._key_range, "count_only": True})
         revision = revision_of(answer)
@@ -289,7 +294,8 @@ class EventStream(AsyncWatch):
         if events:
             self._events += events
             self._progress = 0
-            # When past events span several messages, the header's revision can be ahead of them.
+            # Use the last event's revision: when past events span several messages, the header's
+            # revision can be ahead of them.
             self._reached = events[-1].kv.mod_revision
         elif not self._next_revision or not message.get("created"):
             # This watch has received all events up to the revision of the header.

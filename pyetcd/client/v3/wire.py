@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal, Protocol, TypeAlias, Type
 from pyetcd.client.endpoints import warn
 from pyetcd.client.errors import NotEtcd
 
-# A message as `json` returns it
+# A message as parsed by `json.loads`
 Json: TypeAlias = dict[str, Any]
 # The attributes that a transaction can compare or a read can sort by
 Target: TypeAlias = Literal["value", "version", "create_revision", "mod_revision", "lease"]
@@ -66,7 +66,7 @@ class _Keyed:
     key: str
 
     def __repr__(self) -> str:
-        """Omit the many options that have their default value."""
+        """Show the fields, omitting keyword options that have their default value."""
         shown = (
             f"{it.name}={getattr(self, it.name)!r}"
             for it in sorted(dataclasses.fields(self), key=lambda it: bool(it.kw_only))
@@ -136,7 +136,7 @@ AnyLease: TypeAlias = HasId | int
 
 
 class RangeOptions(TypedDict, total=False):
-    """Further keyword arguments of `get_prefix`, `get_range` and `Get`.
+    """Additional keyword arguments of `get_prefix`, `get_range` and `Get`.
 
     Attributes:
         serializable: Read one member's local state, which works without a quorum but may be stale.
@@ -203,7 +203,7 @@ class Get(_Ranged):
 class Put(_Keyed):
     """A transaction operation that sets a key, optionally attaching it to a lease.
 
-    `with_previous` adds the key that it replaces to `TxnResult.previous`.
+    `with_previous` adds the key's previous state to `TxnResult.previous`.
     """
 
     value: str | bytes
@@ -283,7 +283,8 @@ class TxnResult:
     succeeded: bool
     revision: int
     found: tuple[KeyValue | None, ...]
-    # The remaining fields are left out of repr and ==, whose results existing programs rely on.
+    # The remaining fields are excluded from repr and ==, so that existing programs get the same
+    # results from both.
     _: KW_ONLY
     listings: tuple["Listing", ...] = field(default=(), repr=False, compare=False)
     previous: tuple[KeyValue, ...] = field(default=(), repr=False, compare=False)
@@ -328,7 +329,8 @@ class Listing:
     if not TYPE_CHECKING:  # Type checkers should still reject `for kv in listing`.
 
         def __getitem__(self, index):
-            # `for` ends up here too. With __iter__, a listing would count as an Iterable.
+            # `for` falls back to this method. Defining `__iter__` would make a Listing look like an
+            # Iterable.
             raise TypeError("a Listing is not a sequence; its keys are in `.kvs`")
 
 
@@ -342,7 +344,7 @@ def encoded(text: str | bytes) -> str:
 
 
 def counted(name: str, number: Any, least: int | None = None) -> str:
-    """Format an integer for the API. Raises ValueError for anything that is not one.
+    """Format an integer for the API. Raises ValueError if `number` is not a whole number.
 
     Numbers below `least` are rejected. Without `least`, a negative number means 0, as in etcd.
     Whole floats such as 60 / 2 and numeric strings are accepted, because programs pass those too.
@@ -361,7 +363,7 @@ def counted(name: str, number: Any, least: int | None = None) -> str:
 def prefix_end(prefix: bytes) -> bytes:
     """Return the end of the range of all keys that start with a prefix."""
     data = prefix.rstrip(b"\xff")
-    # A zero byte stands for the end of all keys.
+    # As a range end, a zero byte means that there is no upper bound.
     return data[:-1] + bytes([data[-1] + 1]) if data else b"\0"
 
 

@@ -9,7 +9,7 @@ from pyetcd.certificates.clients import client_context
 
 
 class Authority:
-    """A certificate authority, and the files that it issues."""
+    """A certificate authority (CA) that writes the certificates it issues to files."""
 
     def __init__(self, directory: Path, name: str = "ca") -> None:
         """Write the CA certificate into `directory`."""
@@ -25,7 +25,7 @@ class Authority:
         self._ca.cert_pem.write_to_path(self.path)
 
     def issue(self, name: str, *hosts: str) -> tuple[str, str]:
-        """Issue a certificate for this machine and `hosts`, and return its path and its key's.
+        """Issue a certificate for this machine and `hosts`. Return the certificate and key paths.
 
         It replaces any earlier certificate with the same name.
         """
@@ -49,7 +49,7 @@ class Certificates:
         self.flags = [f"--cert-file={cert_file}", f"--key-file={key_file}"]
 
     def context(self) -> ssl.SSLContext:
-        """Return a context for clients."""
+        """Return a TLS context for clients that trusts the CA."""
         return client_context(self.ca_file)
 
 

@@ -18,7 +18,8 @@ from pyetcd.testing.server import Backend, Server
 from pyetcd.testing.startable import Startable
 from pyetcd.testing.thread import sleep
 
-# Short, so that failover tests run quickly, but with slack for delayed heartbeats under load.
+# Raft timing: short, so that failover tests run quickly, but with slack for heartbeats that are
+# delayed under load.
 _HEARTBEAT_MILLISECONDS: Final = 50
 _ELECTION_MILLISECONDS: Final = 500
 _POLL_SECONDS: Final = 0.002
@@ -119,7 +120,7 @@ class Cluster(Startable):
         return [member for member in self._answering() if member is not leader]
 
     def wait_leader(self, seconds: float = 20) -> Server:
-        """Wait until a quorum follows one leader, and return it. Raises TimeoutError."""
+        """Wait until a quorum follows one leader, and return that leader. Raises TimeoutError."""
         deadline = time.monotonic() + seconds
         while (leader := self._find_leader()) is None:
             if time.monotonic() > deadline:
@@ -141,7 +142,7 @@ class Cluster(Startable):
         return None
 
     def _catch_up(self) -> None:
-        """Wait until all members that reach the leader have applied what it has applied."""
+        """Wait until every member that can reach the leader has caught up with it."""
         leader = self.leader
         for member in self._answering():
             if self._network.connects(member.member_id, leader.member_id):
@@ -221,12 +222,12 @@ class Cluster(Startable):
         self._catch_up()
 
     def _check_in_process(self, action: str) -> None:
-        """Skip the test if the cluster runs real etcd, which does not offer this much control."""
+        """Skip the test if the cluster runs real etcd, which does not support `action`."""
         if self._command:
             raise SkipTest(f"only clusters in the process of the tests can be {action}")
 
     def _change_leaders(self, random: Random) -> None:
-        """Keep transferring leadership to random members until the faults are ended."""
+        """Keep transferring leadership to random members until `end_faults` is called."""
         while not self._faults_ended.wait(random.uniform(*_TERM_SECONDS)):
             leader = self._find_leader()
             successors = [member for member in self._answering() if member is not leader]

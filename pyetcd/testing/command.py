@@ -23,7 +23,7 @@ lost at the end. The command finds the server in these variables:
 
 The flags are those of pyetcd, such as --max-txn-ops=1000.
 """
-# The exit statuses that shells use.
+# The exit statuses with which shells report a command that they cannot run
 _NOT_EXECUTABLE: Final = 126
 _NOT_FOUND: Final = 127
 
@@ -33,7 +33,7 @@ if sys.platform != "win32":
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Run the command in these arguments, and return the exit status."""
+    """Start a server, run the command that follows `--`, and return its exit status."""
     end = arguments.index("--") if "--" in arguments else len(arguments)
     flags, command = arguments[:end], arguments[end + 1 :]
     if not {"-h", "-help", "--help"}.isdisjoint(flags):
@@ -65,7 +65,7 @@ def _run(command: Sequence[str], environment: dict[str, str]) -> int:
     def forward(signum: int, _frame: FrameType | None) -> None:
         if process is None:
             early_signals.append(signum)
-        # The terminal sends Ctrl-C to the command as well.
+        # In the foreground, the command already gets signals such as Ctrl-C from the terminal.
         elif signum == signal.SIGTERM or not _is_in_foreground():
             process.send_signal(signum)
 

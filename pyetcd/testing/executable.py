@@ -20,7 +20,7 @@ from pyetcd.testing.other_process import OtherProcess
 from pyetcd.testing.thread import sleep
 from pyetcd.testing.write_relay import WriteRelay
 
-# A server starts in less than a second, but the machine may be busy.
+# How long to wait for startup, which takes under a second unless the machine is busy
 _START_SECONDS: Final = 30.0
 _POLL_SECONDS: Final = 0.01
 _SHOWN_LINES: Final = 300
@@ -30,7 +30,7 @@ class Executable(OtherProcess):
     """Runs a real etcd for `pyetcd.testing.Server`."""
 
     def __init__(self, command: str, name: str, flags: Iterable[str]) -> None:
-        """`command` can have flags, too, such as "/usr/bin/etcd --enable-v2"."""
+        """Prepare a server. `command` may include flags, as in "/usr/bin/etcd --enable-v2"."""
         self.name = name
         self._ports = [Port(), Port(), Port()]
         url, flags = client_flags(self._ports[0], flags)
@@ -39,7 +39,7 @@ class Executable(OtherProcess):
         if url.startswith("http:"):
             self.next_write = NextWrite()
             self._own_url = f"http://{self._ports[2].address}"
-            # If a flag is repeated, the last value wins.
+            # Move etcd to a private port behind the relay. Of repeated flags, the last one wins.
             flags.append(f"--listen-client-urls={self._own_url}")
         self._directory = Path(mkdtemp(prefix="etcd-"))
         self._log_path = self._directory / "log"
@@ -57,7 +57,8 @@ class Executable(OtherProcess):
                 f"--initial-advertise-peer-urls={peer_url}",
                 f"--initial-cluster={name}={peer_url}",
             ]
-        # Saved for restarts, because tests can change both, and etcd reads flags from variables.
+        # Restarts use the original directory and environment, which tests may change later. etcd
+        # also reads its flags from environment variables.
         self._working_directory = Path.cwd()
         self._variables = dict(os.environ)
         self._process: subprocess.Popen[bytes] | None = None

@@ -18,7 +18,7 @@ from pyetcd.testing.certificates import certificates
 if TYPE_CHECKING:
     from pyetcd.client import Client
 
-# Base64 of a zero byte. As a key and a range end, it means all keys.
+# A zero byte in base64. Used as both key and range end, it selects all keys.
 _ZERO: Final = "AA=="
 _SECONDS: Final = 5.0
 
@@ -118,7 +118,7 @@ def _leases(url: str, token: str = "") -> list[str]:
 
 
 def revoke(url: str, leases: Iterable[str], password: str = "") -> None:
-    """Revoke those of the leases that still exist. Raises OSError or ValueError."""
+    """Revoke the leases, ignoring any that no longer exist. Raises OSError or ValueError."""
     token = _log_in(url, password)
     for lease in leases:
         try:
@@ -141,8 +141,8 @@ def _keys_of_v2(url: str) -> list[str]:
 
 def client_of(url: str, password: str) -> "Client":
     """Return a client, which logs in as root if a password is given."""
-    # Imported lazily: it takes half as long as starting a server, and many tests bring their own
-    # client.
+    # Imported lazily, because the import takes half as long as starting a server, and many tests
+    # bring their own client.
     from pyetcd.client import Client
 
     tls = certificates().context() if url.startswith("https") else None

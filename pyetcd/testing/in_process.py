@@ -53,7 +53,7 @@ class InProcess:
         network: Network | None = None,
         holders: LeaseHolders | None = None,
     ) -> None:
-        """The members of a cluster share `clock`, `network` and `holders`."""
+        """Prepare a member. Members of one cluster must share `clock`, `network` and `holders`."""
         self.name = name
         self._port = Port()
         self.url, flags = client_flags(self._port, flags)
@@ -62,13 +62,15 @@ class InProcess:
         self._network = network or Network()
         self.holders = holders or LeaseHolders()
         self._watch_streams = WatchStreams()
-        # Parsed at the first start, because tests can change the working directory later
+        # The flags are parsed only once, at the first start, because tests may change the working
+        # directory later.
         self._config: Config | None = None
         self._files = MemoryFiles()
         self.next_write = NextWrite()
         # None while the server is not running.
         self._thread: LoopThread | None = None
-        # `close` raises it, even if a reset has replaced the failed member since.
+        # The error that crashed the member. `close` raises it even if a reset has since replaced
+        # the member.
         self._failure: BaseException | None = None
         self._has_failed = False
         # The membership at the first start of a standalone server. A cluster tracks its own.
@@ -147,7 +149,7 @@ class InProcess:
         return [v2, v3, self._resetting]
 
     def _on_removed(self) -> None:
-        # The thread keeps running until `stop` is called.
+        # Abort only the member. Its thread keeps running until `stop` is called.
         self._removal = asyncio.ensure_future(self._member.abort())
 
     def _fail(self, error: BaseException) -> None:
@@ -183,7 +185,8 @@ class InProcess:
 
     def reset(self) -> None:
         self.holders.clear()
-        # An added member that is not running would block all later writes.
+        # Start afresh if the membership has changed, because an added member that is not running
+        # would block all later writes.
         has_other_members = self._first_membership not in (None, self.membership())
         if self._has_failed or has_other_members or self._running.predates_gevent:
             self.erase()
@@ -239,7 +242,7 @@ class InProcess:
         steps, rest = divmod(nanoseconds, longest_step)
         sync = encode(0, Sync(SYNC_LIMIT))
         renew = self._renew_connected if keep_alive else lambda: math.inf
-        # The shortest TTL is longer than a step, so one renewal per step is always enough.
+        # Renew at most once per step, which suffices because every TTL is longer than a step.
         due_in = renew()
         for number in range(1, steps + 1):
             clock.ahead += longest_step

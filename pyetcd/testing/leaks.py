@@ -10,10 +10,11 @@ from pyetcd.system import real_time as time
 from pyetcd.testing.server import Server
 from pyetcd.testing.thread import sleep
 
-# Clients need a moment to close their watches and stop their threads.
+# How long clients get to close their watches and stop their threads before a leak is reported
 _GRACE_SECONDS: Final = 0.2
 _POLL_SECONDS: Final = 0.005
-# The threads of servers, and the thread pools that event loops keep for reuse
+# Name prefixes of threads that are not leaks: those of servers, and the thread pools that event
+# loops keep for reuse
 _OTHER_THREADS: Final = ("etcd", "wal", "snapshot_", "bcrypt_", "asyncio_", "AnyIO ", "Trio ")
 
 # A watched key, or a thread
@@ -21,10 +22,10 @@ Resource: TypeAlias = str | threading.Thread
 
 
 class LeakCheck:
-    """Compares what exists before and after each test.
+    """Detects leaks by comparing the watches and threads before and after each test.
 
-    A program that outlives the tests can start watches and threads during any of them. With such a
-    program, only what remains after it has stopped is a leak.
+    A program that outlives the tests can start watches and threads during any of them. In that
+    case, only what remains after the program has stopped counts as a leak.
     """
 
     def __init__(self, server: Server) -> None:
@@ -34,11 +35,11 @@ class LeakCheck:
         self._suspects: dict[Resource, str] = {}
 
     def begin_test(self) -> None:
-        """Call this before the server is reset, because clients recreate their watches then."""
+        """Record what exists now. Call this before the reset, which makes clients watch again."""
         self._before = self._find(self._server.watched)
 
     def end_test(self, test: str, *, has_program: bool) -> list[str]:
-        """Return a warning if the test has leaked anything, unless a program may own it."""
+        """Return warnings about the test's leaks, or postpone them if a program is running."""
 
         def new() -> list[Resource]:
             return [it for it in self._find(self._server.watched) if it not in self._before]

@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 
 
 class LeaseHolders:
-    """The members of a cluster share one instance, because clients move between them."""
+    """Maps leases to links. A cluster's members share one instance, because clients fail over."""
 
     def __init__(self) -> None:
         # Keyed by member name and the connection's source port
@@ -21,7 +21,7 @@ class LeaseHolders:
 
     @contextmanager
     def connection(self, member: str, port: int, link: "ClientLink") -> Iterator[None]:
-        """Attribute a member's calls from this port to a link."""
+        """Within the block, attribute the calls that `member` receives from `port` to `link`."""
         self._connections[member, str(port)] = link
         try:
             yield

@@ -96,7 +96,7 @@ class Route(Relay):
         self.update()
 
     def update(self) -> None:
-        """Follow a change in the state of the link or the server."""
+        """Apply a change in the state of the link or the server."""
         self._thread.call(self._update())
 
     def close(self) -> None:
@@ -112,7 +112,8 @@ class Route(Relay):
         if self.link._state == "crashed":
             await self._close()
         elif self.link.is_connected and not self._target.is_running:
-            # Clients retry a write on another member only if the connection was refused.
+            # Stop listening while the server is down, because clients retry a write on another
+            # member only if the connection was refused.
             await close_ports(self._listeners)
         elif not self._listeners:
             await self._listen(urlsplit(self.url).hostname or "", self._port.number)
@@ -129,13 +130,13 @@ class Route(Relay):
         return cast("StreamReader", _GatedReader(source, self._flowing))
 
     async def _identify(self, port: int) -> None:
-        """Tell the server whose connection comes from this port, for as long as it is open."""
+        """Record that the connection from `port` belongs to this link, until it is closed."""
         with self._target._backend.holders.connection(self._target.name, port, self.link):
             await asyncio.Event().wait()
 
 
 class _GatedReader:
-    """Holds back data, and the end of the connection, until an event is set."""
+    """A reader that delivers data and EOF only while the `flowing` event is set."""
 
     def __init__(self, source: StreamReader, flowing: asyncio.Event) -> None:
         self._source = source

@@ -11,7 +11,7 @@ from raft.transport.addresses import address_text
 
 # A private generator, so that servers don't affect tests that seed `random`.
 _random: Final = SystemRandom()
-# If this many ports fail, the problem is not a port collision.
+# How many ports to try. If all of them fail, the cause is not a port collision.
 _ATTEMPTS: Final = 100
 
 
@@ -87,7 +87,7 @@ class Clock:
 
 
 def wall_clock() -> int:
-    """Return nanoseconds since 1970, within 64 bits even if time-machine has moved the date."""
+    """Return Unix time in nanoseconds, clamped to 63 bits in case a test has faked the date."""
     return min(max(time.time_ns(), 0), 2**63 - 1)
 
 

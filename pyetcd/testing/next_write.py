@@ -20,7 +20,7 @@ class Plan(NamedTuple):
     """A fault to inject into the next write, optionally restricted to a key or prefix."""
 
     fault: Fault
-    # b"" for all keys
+    # The key or prefix, or b"" to match all keys
     key: bytes
     is_prefix: bool
     delay_seconds: float
@@ -29,7 +29,7 @@ class Plan(NamedTuple):
         return key.startswith(self.key) if self.is_prefix else self.key in (b"", key)
 
     async def disturb_answer(self) -> None:
-        """Delay a late response, or raise EOFError to drop the connection for a lost one."""
+        """Delay the response for a "late" fault, or raise EOFError to drop it for a "lost" one."""
         if self.fault == "lost":
             raise EOFError
         await asyncio.sleep(self.delay_seconds)
@@ -42,7 +42,7 @@ class NextWrite:
         self._plan: Plan | None = None
 
     def plan(self, fault: Fault, key: str, delay_seconds: float, *, is_prefix: bool) -> None:
-        """See `Server.disturb_next_write`."""
+        """Plan a fault for the next matching write; see `Server.disturb_next_write`."""
         if fault not in get_args(Fault):
             raise ValueError(f"unknown fault {fault!r}; use {', '.join(get_args(Fault))}")
         self._plan = Plan(fault, key.encode(errors="surrogateescape"), is_prefix, delay_seconds)

@@ -11,7 +11,7 @@ from pyetcd.testing.lease_holders import LeaseHolders
 from pyetcd.testing.next_write import NextWrite
 from pyetcd.testing.thread import sleep
 
-# etcd can delete an expired lease half a second late.
+# Extra time for `advance` to sleep, because etcd can delete an expired lease half a second late
 _EXPIRY_SECONDS: Final = 1.0
 
 
@@ -30,7 +30,7 @@ class OtherProcess:
     def __init__(self, url: str) -> None:
         self.url = url
         self.member_id = 0
-        # Stays empty, because clients renew their own leases while `advance` sleeps.
+        # No holders are recorded, because clients renew their own leases while `advance` sleeps.
         self.holders = LeaseHolders()
         # The root password, or "" if authentication is disabled
         self._password = ""
@@ -48,7 +48,7 @@ class OtherProcess:
         self._password = password
 
     def advance(self, seconds: float, *, keep_alive: bool) -> None:
-        """Sleep. Without `keep_alive`, then revoke the leases that only renewals have preserved."""
+        """Sleep. Unless `keep_alive` is set, then revoke leases that survived only by renewal."""
         try:
             leases = (
                 [] if keep_alive else gateway.expiring_leases(self.url, seconds, self._password)

@@ -26,10 +26,10 @@ class Relay:
     """Listens on its own port and forwards all traffic to a server."""
 
     def __init__(self, server_url: str, url: str = "") -> None:
-        """If `url` is empty, the OS chooses the port for clients."""
+        """Start relaying from `url` to `server_url`. If `url` is empty, the OS picks a port."""
         self._server = urlsplit(server_url)
         own = urlsplit(url)
-        # Empty while connections are refused
+        # The listening servers; empty while the relay refuses connections
         self._listeners: list[asyncio.Server] = []
         self._thread = LoopThread("etcd relay")
         try:

@@ -9,7 +9,7 @@ from pyetcd.testing.other_process import OtherProcess
 
 
 class Remote(OtherProcess):
-    """Uses the server at a URL for `pyetcd.testing.Server`. It must be empty at the start."""
+    """The `pyetcd.testing.Server` backend for a server at a URL, which must start out empty."""
 
     name = "remote"
     log = ""
@@ -42,7 +42,7 @@ class Remote(OtherProcess):
     kill = pause = resume = erase = stop
 
     def close(self) -> None:
-        """Leave the server as it was."""
+        """Delete what the tests have created, leaving the server empty again."""
         if self._was_empty:
             self.reset()
 

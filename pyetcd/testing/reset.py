@@ -14,7 +14,7 @@ from pyetcd.v3.machine.state import V3State
 
 
 class Reset(NamedTuple):
-    """Returns to the state of a new cluster, and cancels all watches."""
+    """The command that restores the state of a new cluster and cancels all watches."""
 
     # The number of membership writes in a new cluster, which count toward the v2 index.
     hidden_keys: int
@@ -27,7 +27,7 @@ class Resetting:
     copied_size: Final = 0
 
     def __init__(self, v2: V2State, v3: V3State) -> None:
-        """Both states must still be empty."""
+        """Capture `v2` and `v3`, which must still be empty, as the state that `Reset` restores."""
         self.commands = _COMMANDS
         self._v2 = v2
         self._v3 = v3
@@ -57,10 +57,11 @@ class Resetting:
             polling.on_lost()
         for watcher in self._v3.store.watchers:
             self._v3.store.unwatch(watcher)
-            # This revision counts as compacted, so the client is told that its watch is cancelled.
+            # Make the watch's revision look compacted, so that its client is told of the
+            # cancellation.
             watcher.next_revision = -sys.maxsize
             watcher.on_outdated()
-        # Otherwise the store would refuse to restore a lower index.
+        # Clear the index first, because the store refuses to restore a lower one.
         self._v2.store.index = 0
         for state, chunks in self._empty:
             finish(state.restore_in_steps(iter(chunks)))()

@@ -89,7 +89,7 @@ class Server(Startable):
     @property
     def client(self) -> "Client":
         """A client that is closed along with the server, and is unaffected by `inject_faults`."""
-        # A test may have closed it, for example with `with etcd.client:`.
+        # Replace the client if a test has closed it, for example through `with etcd.client:`.
         if self._client is None or not self._client._finalizer.alive:
             self._client = gateway.client_of(self._backend.url, self._password)
         return self._client
@@ -173,8 +173,8 @@ class Server(Startable):
     def advance(self, seconds: float, *, keep_alive: bool = False) -> None:
         """Advance the clock for leases and TTLs. Anything that expires is gone on return.
 
-        Clients get no chance to renew their leases in that time. With `keep_alive`, the server does
-        so for every lease that was last granted or renewed through a `link` that is connected.
+        Clients get no chance to renew their leases in that time. With `keep_alive`, the server
+        itself renews every lease that was last granted or renewed through a connected `link`.
         """
         self._check_answers()
         self._backend.advance(seconds, keep_alive=keep_alive)
@@ -268,7 +268,7 @@ class Server(Startable):
     def _heal_links(self) -> None:
         for route in self._routes:
             if not route.link.is_connected:
-                route.link.crash()  # Requests that were held up must not arrive after a reset.
+                route.link.crash()  # Discard held-up requests, which must not arrive after a reset.
                 route.link.heal()
 
     def _close_links(self, keep: Collection[Route] = ()) -> None:

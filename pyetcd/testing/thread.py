@@ -13,7 +13,7 @@ from typing import Any, Final, TypeVar
 
 from pyetcd.client.event_loop import new_event_loop
 
-# Longer than any call from a test should take, even on a busy machine.
+# The timeout for calls into the thread. No call should take this long, even on a busy machine.
 PATIENCE_SECONDS: Final = 30.0
 _YIELD_SECONDS: Final = 0.005
 
@@ -53,7 +53,7 @@ class _Signal:
 
 
 class LoopThread:
-    """Runs coroutines for the other threads of a program."""
+    """An event loop in its own thread, on which other threads can run coroutines."""
 
     def __init__(self, name: str) -> None:
         self._resumed: _Signal | None = None
@@ -95,7 +95,7 @@ class LoopThread:
                 self._thread.join()
 
     def pause(self) -> None:
-        """Stop the thread, as SIGSTOP stops a process. Its connections stay open."""
+        """Freeze the thread, as SIGSTOP freezes a process. Its connections stay open."""
         paused, resumed = _Signal(), _Signal()
         self._resumed = resumed
 
@@ -129,7 +129,7 @@ class LoopThread:
         return wait
 
     def _yield_to_greenlets(self) -> None:
-        """Yield to the threads started by the shutdown, which gevent has made greenlets."""
+        """Keep yielding to threads started during shutdown, which gevent turns into greenlets."""
         sys.modules["gevent"].sleep(0)
         self._loop.call_later(_YIELD_SECONDS, self._yield_to_greenlets)
 
@@ -142,7 +142,8 @@ class LoopThread:
                 self._loop.run_forever()
             if self._had_gevent:
                 gevent = sys.modules["gevent"]
-                # Helper threads are greenlets of this one, and must exit before their hub.
+                # Let helper threads exit before destroying the hub: they are greenlets that run on
+                # it.
                 gevent.sleep(_YIELD_SECONDS)
                 gevent.get_hub().destroy()
         finally:

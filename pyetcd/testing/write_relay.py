@@ -161,7 +161,7 @@ def _plan(
     try:
         request = kind.from_json(json.loads(content)) if is_json else kind.decode(content)
     except ValueError:
-        return None  # The server will reject it.
+        return None  # The server will reject the malformed request.
     return next_write.take(request)
 
 

@@ -7,7 +7,7 @@ class Actor:
     """Acts repeatedly until it is stopped. `_act` must call `_rest` to schedule the next action."""
 
     def __init__(self, world: World, name: str, mean_us: float) -> None:
-        """`mean_us` is the mean pause between two actions."""
+        """Schedule the first action. `mean_us` is the mean pause between two actions."""
         self._world = world
         self._random = world.stream(name)
         self._mean_us = mean_us

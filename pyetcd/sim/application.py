@@ -57,7 +57,7 @@ _MAX_MEMBERS: Final = 5
 _NANOSECONDS: Final = 1_000_000_000
 # The largest jump of a wall clock.
 _JUMP_SECONDS: Final = 20.0
-# Longer than the request timeout
+# How long an outage lasts, which is longer than the request timeout
 _OUTAGE_US: Final = 9 * SECOND
 
 
@@ -144,7 +144,7 @@ class Etcd:
         if overdue := self.v3_history.find_overdue(lease.id for lease in leases):
             return f"{overdue} has not expired"
         for server_id in leader.core.configuration.servers:
-            # Proposals whose outcome is unknown remain until they time out.
+            # Wait for proposals with an unknown outcome, which remain until they time out.
             server = self.members[server_id].server
             if server.pending.count:
                 return f"{server_id:x} still has proposals"
@@ -157,7 +157,7 @@ class Etcd:
 
     def verify(self, leader: Process) -> None:
         for member in self.members.values():
-            # Otherwise, members could encode the same state as different bytes.
+            # Finish pending compactions, or members could encode the same state as different bytes.
             member.v3_state.store.discard(sys.maxsize)
         own = self.members[leader.server_id]
         state = list(own.capture())
@@ -198,7 +198,7 @@ class Etcd:
         """Add a member, remove one, or change its URL."""
         members = self.members[process.server_id].server.cluster.in_order()
         if not members:
-            return  # it has just joined and does not know any members yet
+            return  # The member has just joined and does not know any members yet.
         if self.load.learners and rng.random() < 0.5:
             self._change_learners(process, members)
             return

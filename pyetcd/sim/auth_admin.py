@@ -16,22 +16,22 @@ USERS: Final = ("alice", "bob")
 # Each user has one of these passwords, and clients try both.
 PASSWORDS: Final = ("p1", "p2")
 
-# At first, guests have access to all keys except the private ones.
+# The key patterns that guests may access at first: everything except the private keys
 _OPEN: Final = ("/r/*", "/t/*", "/c/*", "/q*", "/d/*", "/h/*", "/p/*")
 _TIMEOUT_US: Final = 10 * SECOND
 
 
 class AuthAdmin(Actor):
-    """Sends requests as the user root."""
+    """Enables v2 authentication as root, and then keeps changing users and roles."""
 
     def __init__(
         self, world: World, checker: RequestChecker, find: Find, mean_seconds: float
     ) -> None:
-        """`mean_seconds` is the mean time between changes. `find` returns a running member."""
+        """Start making changes, `mean_seconds` apart on average, on members that `find` picks."""
         super().__init__(world, "accountant", mean_seconds * SECOND)
         self._checker = checker
         self._find = find
-        # The requests that enable auth.
+        # The remaining setup requests, the last of which enables auth.
         self._steps = [
             _put("users/root", user="root", password=ROOT[1]),
             _put("roles/guest", role="guest", permissions=_rights(_OPEN, _OPEN)),
@@ -100,7 +100,7 @@ class AuthAdmin(Actor):
 
     def _draw_pattern(self, rng: Random, user: str) -> tuple[str, str, str]:
         role, pattern = rng.choice((("owner", "/a/*"), ("owner", "/a/1"), ("guest", "/c/*")))
-        # "/a" does not permit recursive reads.
+        # Unlike "/a*", the pattern "/a" does not permit recursive reads.
         reads = (rng.choice(("/a", "/a*")),) if role == "owner" else ()
         change = _rights(reads, (pattern,))
         if rng.random() < 0.5:

@@ -16,7 +16,7 @@ from raft.sim import MILLISECOND, SECOND, Unsafe, World
 # The grace period for a response beyond the request timeout
 _PATIENCE_US: Final = 1 * SECOND
 
-# The kinds of keys; see `Client.draw`.
+# The paths of the different kinds of keys; see `Client.draw`.
 TTL_KEYS: Final = "/t/"
 FILES: Final = "/c/"
 QUEUE: Final = "/q"
@@ -38,7 +38,7 @@ class Client(Actor):
         find: Find,
         credentials: tuple[Credential | None, ...],
     ) -> None:
-        """`find` returns a running member. `credentials` are used for the private keys."""
+        """Start a client that picks members with `find` and uses `credentials` for private keys."""
         super().__init__(world, f"client {number}", world.options.think_us)
         self._checker = checker
         self._number = number
@@ -74,7 +74,7 @@ class Client(Actor):
         server = session.member.server
         seconds = server.config.request_timeout_seconds
         if not server.is_ready:
-            # The timeout begins when the member is ready.
+            # The request timeout starts only once the member is ready, so allow for that wait too.
             seconds += PATIENCE_SECONDS
         patience = round(seconds * SECOND) + _PATIENCE_US
         now, rights_index = self._world.clock.now, self._checker.history.rights_index
@@ -104,7 +104,8 @@ class Client(Actor):
     ) -> None:
         """Move on after a timeout. Raises Unsafe if the member was running the whole time.
 
-        If permissions have changed, the member checks them again, so the response may take longer.
+        A timeout is also excused if permissions have changed, because the member then checks them
+        again, which delays the response.
         """
         if attempt != self._attempt or call.is_over:
             return

@@ -11,7 +11,7 @@ from pyetcd.v2.store import Event
 from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.messages.rpc import RangeRequest
 
-# The same limit as in the v2 store
+# The number of events that the v2 store keeps in its history
 _HISTORY_EVENTS = 1000
 
 

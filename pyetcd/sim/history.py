@@ -35,7 +35,7 @@ class History:
     """
 
     def __init__(self, on_event: Callable[[Event], None]) -> None:
-        """`on_event` receives each event once, in order."""
+        """Create an empty history that passes each new event to `on_event` once, in order."""
         self.events: list[Event | None] = [None]
         self._on_event = on_event
         self._versions: dict[str, list[tuple[int, Version | None]]] = {}
@@ -91,7 +91,7 @@ class History:
         return found
 
     def rights(self, etcd_index: int) -> Rights:
-        """Return the permissions after this index."""
+        """Return the permissions in effect once this index has been applied."""
         position = bisect_right(self._rights, etcd_index, key=lambda it: it[0])
         return self._rights[position - 1][1]
 

@@ -1,6 +1,6 @@
 """The client's end of an HTTP/2 connection. It checks that the member respects flow control.
 
-Requests are far smaller than the member's windows, so it does not track those.
+The client does not track the member's windows, because requests are far smaller than they are.
 """
 
 from collections.abc import Callable
@@ -35,12 +35,12 @@ class _Stream:
 
 
 class Http2Client(Link):
-    """A connection with any number of requests."""
+    """An HTTP/2 connection that carries any number of concurrent requests."""
 
     def __init__(
         self, world: World, delay_us: int, capacity: Capacity, user: str, window: int
     ) -> None:
-        """`window` is the flow-control window of each stream."""
+        """Create a connection whose streams each have a flow-control window of `window` bytes."""
         super().__init__(world, delay_us, capacity, user)
         self._window = window
         self._used_bytes = 0
@@ -141,7 +141,7 @@ class Http2Client(Link):
             raise Unsafe(f"a member rejects a valid connection: {payload[8:]!r}")
 
     def _replenish(self, stream_id: bytes, used: int, window: int) -> int:
-        """Send WINDOW_UPDATE once a quarter is used, as Go does. Return the bytes in use."""
+        """Send WINDOW_UPDATE once a quarter of `window` is used, as Go does; return the usage."""
         if used > window:
             raise Unsafe(f"a member sends {used} bytes into a window of {window}")
         if 4 * used < window:

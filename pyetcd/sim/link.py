@@ -9,16 +9,16 @@ from typing import Any, Final, NamedTuple
 
 from raft.sim import SECOND, Process, World
 
-# v3 clients authenticate with the common name of their certificate.
+# A fake TLS context, so that members identify v3 clients by their certificate's common name
 _CONTEXT: Final = SimpleNamespace(names_users=True)
 _EOF: Final = b""
 
 
 class Capacity(NamedTuple):
-    """What each direction of a link can carry."""
+    """The bandwidth and buffer sizes of each direction of a link."""
 
     bytes_per_second: int = 1 << 40
-    # The most that one read returns.
+    # The maximum number of bytes that one read returns.
     segment_bytes: int = 1 << 30
     # How much unread data the kernels buffer. This is also the high-water mark of the member's
     # transport.
@@ -30,7 +30,7 @@ UNLIMITED: Final = Capacity()
 
 class _Pipe:
     def __init__(self, link: "Link", on_arrival: Callable[[], None]) -> None:
-        # Written, but not accepted by the kernel yet.
+        # Data that has been written, but that the kernel has not accepted yet.
         self.unsent = bytearray()
         self.arrived: deque[bytes] = deque()
         self._clock = link.world.clock
@@ -80,7 +80,7 @@ class _Pipe:
 
 
 class Link(asyncio.Transport):
-    """A connection that the member sees as an asyncio transport. Subclasses are the client.
+    """A connection that the member sees as an asyncio transport. Subclasses implement the client.
 
     Bytes that the kernel has accepted are delivered even if the member's process has exited since.
     """
@@ -90,7 +90,7 @@ class Link(asyncio.Transport):
     _protocol: asyncio.Protocol
 
     def __init__(self, world: World, delay_us: int, capacity: Capacity, user: str) -> None:
-        """`user` is the common name in the client's certificate."""
+        """Create a link for a client whose certificate has the common name `user`."""
         super().__init__()
         self.world = world
         self.delay_us = delay_us

@@ -9,9 +9,9 @@ from pyetcd.server.replacement import ReplaceRequest
 from pyetcd.sim.member import SimulatedMember
 from raft.sim import MILLISECOND, SECOND, SimulatedCluster, World
 
-# How often a member without data asks to replace its previous member ID
+# The interval at which a member without data asks to replace its previous member ID
 _ASK_US: Final = 100 * MILLISECOND
-# Higher than the IDs of all other members.
+# The first ID for replacement members, which is higher than those of all other members
 _FIRST_ID: Final = 0xD000
 
 
@@ -55,9 +55,10 @@ class LostDisks:
         self.plan(seconds)
 
     def _has_published(self, member: int) -> bool:
-        """Return whether the others know which command version a member supports.
+        """Return whether a running member knows which command version `member` supports.
 
-        Two members lost before that point would wait for each other until an operator removes one.
+        If two members lost their disks before that is known, they would wait for each other until
+        an operator removed one.
         """
         known = (self._members[it.server_id].server.cluster for it in self._cluster.running())
         return any(member in it.members and it.members[member].command_version for it in known)

@@ -36,13 +36,13 @@ if TYPE_CHECKING:
     from pyetcd.sim.application import Etcd
 
 CLUSTER_ID: Final = 0xC1
-# 2016-01-26, in nanoseconds since the epoch.
+# The wall-clock time at which simulations start, in nanoseconds since 1970
 _EPOCH: Final = 1_453_748_462_000_000_000
 _NANOSECONDS: Final = 1_000_000_000
 _HASHING_US: Final = 3 * MILLISECOND
 # The mean time that it takes to send a response or apply a change
 _WORK_SECONDS: Final = 0.001
-# How the names of the commands on users and roles end, in both APIs
+# The name suffixes of the commands that change users and roles, in both APIs
 _AUTH_NAMES: Final = ("Auth", "Password", "Permission", "Role", "Token", "User")
 
 
@@ -51,7 +51,7 @@ class WallClock:
     """The wall clock of one machine: virtual time plus an error."""
 
     world: World
-    # In nanoseconds.
+    # The clock's error in nanoseconds.
     offset: int = 0
 
     def now(self) -> int:
@@ -76,7 +76,7 @@ class SimulatedMember:
         self._first_answer_index = world.facts.last_committed
         # Open connections, oldest first.
         self._links: dict[Link, None] = {}
-        # The class is left abstract because the server does not need its other methods.
+        # ProcessLoop is abstract because it implements only the methods that the server needs.
         loop = ProcessLoop(world, process)  # type: ignore[abstract]
 
         def connect(server: MemberServer) -> tuple[Peers, RaftNode]:
@@ -115,12 +115,12 @@ class SimulatedMember:
             )
             if etcd.load.connection_bytes:
                 self._listener.budget.limit = etcd.load.connection_bytes
-            # Without sockets, this only starts its timers.
+            # Run `start` synchronously: without sockets, it only starts the listener's timers.
             with suppress(StopIteration):
                 self._listener.start().send(None)
         self.applier = self.server.applier
-        # Simulate the duration of work with a seeded clock. With a real one, the order of responses
-        # would differ between repeated runs.
+        # Simulate the duration of work with a seeded clock. With a real clock, the order of
+        # responses would differ between runs with the same seed.
         random = world.stream(f"work {process.server_id} {world.clock.now}")
         times = accumulate(random.expovariate(1 / _WORK_SECONDS) for _ in count())
         self.applier.clock = self.server.scheduler.clock = partial(next, times)

@@ -12,8 +12,8 @@ from raft.transport import MemberRemoved, PeerStats
 
 # How often a member redials a peer that rejects it
 _DIAL_US: Final = SECOND
-# A client may disconnect during its password check. Its first proposal then follows within this
-# many sweeps.
+# The number of sweeps for which a request may still be proposed after its client has left, which
+# happens if the client disconnects during its password check.
 _SWEEPS_OF_PASSWORDS: Final = 1
 
 
@@ -87,7 +87,7 @@ class SimulatedPeers:
     """
 
     def __init__(self, process: Process, directory: "Directory", server: MemberServer) -> None:
-        """`server` receives rejections."""
+        """Create the peers of `server`, which is notified when one of them rejects it."""
         self.removed: set[int] = set()
         self._process = process
         self._directory = directory

@@ -6,15 +6,19 @@ from typing import Final
 
 from raft.sim import MILLISECOND, Options, draw, read, show
 
-# Larger than the largest request, so that every request can eventually be accepted.
+# The minimum for `max_uncommitted_bytes`. It exceeds the largest request, so that every request can
+# eventually be accepted.
 _LEAST_UNCOMMITTED_BYTES: Final = 20_000
-# Longer than a member waits for a stalled download.
+# The longest client stall, which exceeds the time that a member waits for a stalled download
 _LONGEST_STALL_SECONDS: Final = 1_000
 
 
 @dataclass(slots=True)
 class Load:
-    """The parameters of clients and members. A rate is the mean interval in seconds, or 0."""
+    """The parameters of clients and members.
+
+    A rate is given as the mean interval between two events in seconds, or 0 for never.
+    """
 
     # The number of watching clients. `Options.clients` is the number that read and write.
     watchers: int = 4
@@ -82,7 +86,8 @@ def draw_bad_clients(seed: int) -> World:
 
     It has either tiny steps or large values, so that responses have to wait for their clients.
     """
-    # Not random, so that a few consecutive seeds cover the combinations.
+    # Derive the settings from the seed arithmetically, so that a few consecutive seeds cover all
+    # combinations.
     stall_seconds = 40 if seed % 25 else _LONGEST_STALL_SECONDS
     options = Options(
         seed,
@@ -106,7 +111,7 @@ def draw_bad_clients(seed: int) -> World:
 
 
 def draw_bystanders(seed: int) -> World:
-    """Return a run whose only fault is a greedy client, with a small budget or the default one."""
+    """Return a run whose only fault is a greedy client; the connection budget varies by seed."""
     options = Options(seed, fault_seconds=40, snapshot_entries=0, segment_bytes=1 << 20, clients=0)
     streams, budget = ((40, 0), (60, 4 << 20), (200, 16 << 20))[seed % 3]
     return World(options, Load(watchers=0, greedy_streams=streams, connection_bytes=budget))
@@ -127,7 +132,7 @@ def draw_world(seed: int) -> World:
     options = draw(seed)
     options = replace(
         options,
-        # As in production.
+        # Enable the features that production uses.
         pre_vote=True,
         check_quorum=True,
         probe_disk=True,

@@ -34,7 +34,7 @@ REGISTERS = "/r/"
 
 @dataclass(slots=True)
 class Session:
-    """The newest index that a client has seen on a member."""
+    """A client's session with one member, and the newest index that it has seen there."""
 
     member: SimulatedMember
     etcd_index: int = 0
@@ -66,7 +66,7 @@ class RequestChecker:
         self._by_value: dict[str, KeyRequest] = {}
         self._happened_values: set[str] = set()
         self._refused_values: set[str] = set()
-        # The write request whose response had each index
+        # Maps each index to the write request whose response carried it
         self._owners: dict[int, KeyRequest] = {}
         self._histories: dict[str, list[Operation]] = {}
 

@@ -44,12 +44,12 @@ class KeyRequest:
 
     @property
     def is_write(self) -> bool:
-        """Whether it may change a key."""
+        """Whether the request may change a key."""
         return self.method != "GET"
 
     @property
     def is_recursive(self) -> bool:
-        """Whether it includes everything below a directory."""
+        """Whether the request covers everything below a directory."""
         return "recursive" in self.fields
 
     def encode(self) -> bytes:

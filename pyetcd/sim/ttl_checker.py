@@ -10,7 +10,8 @@ from pyetcd.sim.requests import KeyRequest
 from pyetcd.v2.store import Event
 from raft.sim import SECOND, Unsafe, World
 
-# A leader looks for expired keys four times a second, and then has to commit their removal.
+# How late a key may expire. The leader looks for expired keys four times a second, and then has to
+# commit their removal.
 _MOST_LATE_US: Final = 1 * SECOND
 
 
@@ -20,7 +21,7 @@ class TtlChecker:
     def __init__(self, world: World) -> None:
         self._world = world
         self._until: dict[int, int] = {}
-        # Expired keys whose last refresh has not received a response yet
+        # The expiry times, by index, of keys that expired before their last refresh got a response
         self._ends: dict[int, int] = {}
 
     def asked(self, request: KeyRequest) -> None:

@@ -29,7 +29,8 @@ from pyetcd.v3.messages.rpc import (
 )
 from raft.sim import MILLISECOND, SECOND, Unsafe, World
 
-# The list has more keys than a page, and more bytes than a window.
+# The key range that clients list. It has more keys than fit in a page, and more bytes than fit in a
+# flow-control window.
 _LIST: Final = (b"list/", b"list0")
 _VALUE_SIZES: Final = ([300_000, *[30_000] * 15], [10] * 128, [10] * 128)
 _KEY_COUNT: Final = sum(map(len, _VALUE_SIZES))
@@ -49,7 +50,8 @@ _START_US: Final = 3 * SECOND
 _PRESSURE_US: Final = 10 * SECOND
 _RELIEF_US: Final = 2 * SECOND
 _PATIENCE_US: Final = 2 * SECOND
-# On the greedy client's connection, a large response may be queued behind the others.
+# The deadline for a list on the greedy client's connection, where it may be queued behind that
+# client's responses
 _TURN_US: Final = _PRESSURE_US + _PATIENCE_US
 
 
@@ -81,7 +83,7 @@ class Bystanders:
             actor.stop()
 
     def unrest(self) -> str:
-        """Return what the bystanders are waiting for. If nothing, disconnect all clients."""
+        """Return what the bystanders still await. Once they are idle, disconnect all clients."""
         if any(actor.is_busy for actor in self._actors):
             return "a bystander still waits"
         for channel in self._channels:

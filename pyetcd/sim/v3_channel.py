@@ -13,7 +13,7 @@ RETRY_US: Final = 25 * MILLISECOND
 MAX_ATTEMPTS: Final = 100
 _NEVER_SENT: Final = ("there is no address available", "there is no connection available")
 
-# Receives a response or a V3Error.
+# A callback that receives a response or a V3Error.
 OnAnswer: TypeAlias = Callable[[Any], None]
 
 
@@ -41,8 +41,8 @@ Find: TypeAlias = Callable[[], Channel | None]
 def is_retried(name: str, response: object) -> bool:
     """Return whether Go's client would retry a request whose deadline has not passed.
 
-    Go also treats lease requests like reads. The simulation does not, because it could then no
-    longer tell when a lease must exist.
+    Go also retries lease requests as it does reads. The simulation does not, because it could then
+    no longer tell when a lease must exist.
     """
     if not isinstance(response, V3Error):
         return False

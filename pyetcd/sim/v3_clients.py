@@ -47,17 +47,18 @@ from pyetcd.v3.messages.rpc import (
 )
 from raft.sim import Unsafe, World
 
-# After any other error, the request may or may not have been applied.
+# The error codes that guarantee that a request was not applied. After any other error, its outcome
+# is unknown.
 _REFUSALS: Final = (INVALID_ARGUMENT, NOT_FOUND, FAILED_PRECONDITION, OUT_OF_RANGE)
 # Clients use only this many of the newest leases, because most older ones have expired.
 _LEASES: Final = 3
 
 
 class V3Client(Actor):
-    """A client with one request at a time. It changes members periodically and after failures.
+    """Sends one request at a time, and switches members periodically and after failures.
 
-    Every third client only reads, because a write would block for as long as its member is
-    isolated.
+    Every third client only reads, so that reads continue on an isolated member, where a write would
+    block.
     """
 
     def __init__(
@@ -70,7 +71,10 @@ class V3Client(Actor):
         kept_revisions: int,
         value_bytes: int = 0,
     ) -> None:
-        """`find` picks a member. Compactions keep `kept_revisions`, so that watches can resume."""
+        """Start a client that picks members with `find`.
+
+        Its compactions keep at least `kept_revisions` revisions, so that watches can resume.
+        """
         super().__init__(world, f"v3 client {number}", world.options.think_us)
         self._history = history
         self._find = find
@@ -204,7 +208,8 @@ class V3Client(Actor):
     def _see(self, response: RangeResponse | TxnResponse, least: int) -> int:
         """Check and return the revision of a linearizable response. Raises Unsafe.
 
-        It must cover every earlier response, and a write must create a new revision.
+        The revision must be at least `least`: that of the newest earlier response, plus one for a
+        write.
         """
         assert response.header is not None, "a response without a header"
         revision = response.header.revision
@@ -223,7 +228,7 @@ class V3Client(Actor):
         self._ask("KV.Range", RangeRequest(ALL, ALL), answered)
 
     def _read_here(self, rng: Random) -> None:
-        """Read all keys of one member, sometimes at a past revision."""
+        """Read all keys from the member's local state, sometimes at a past revision."""
         back = rng.choice((0, 0, rng.randint(1, 2 * self._kept_revisions)))
         first_revision = self._history.first_revision
         revision = max(first_revision, self._history.revision - back) if back else 0

@@ -1,6 +1,7 @@
 """A client that downloads snapshots and lists keys.
 
-What it receives must be a gapless prefix of the right response, and all of it if the status is OK.
+It must receive a gapless prefix of the correct response, and the whole response if the status is
+OK.
 """
 
 from functools import partial
@@ -107,7 +108,8 @@ def require_list(
     if found != (expected if is_complete else expected[: len(found)]):
         raise Unsafe(f"a list of revision {revision} has other keys")
     if is_complete:
-        # Kubernetes stops reading when it has as many keys as it asked for.
+        # The revision must arrive with the last keys, because Kubernetes stops reading once it has
+        # as many keys as it asked for.
         if found and not last.kvs:
             raise Unsafe("the revision of a list comes after its last key")
         if (last.count, last.more) != (len(every), len(every) > len(found)):

@@ -19,8 +19,8 @@ from raft.sim import SECOND, Unsafe, World
 ALL: Final = b"\0"
 # The prefix of keys that are written only once
 ONCE: Final = b"once/"
-# The leader looks for expired leases four times a second, and an unacknowledged renewal may still
-# be applied until it times out.
+# How late a lease may expire. The leader looks for expired leases four times a second, and an
+# unacknowledged renewal may still be applied until it times out.
 _MOST_LATE_US: Final = 10 * SECOND
 
 
@@ -28,7 +28,7 @@ class V3Lease:
     """What the clients know about a lease. Times are in microseconds."""
 
     def __init__(self, ttl: int, asked_at: int) -> None:
-        # Seconds
+        # In seconds, unlike the other times
         self.ttl = ttl
         # When the most recent grant or renewal was sent, and when the most recent acknowledged one
         # was sent. The lease might not exist before the first acknowledgement.
@@ -49,14 +49,14 @@ class V3Lease:
 
 
 class V3History:
-    """The committed revisions since the first one that matters.
+    """The committed revisions, from `first_revision` onward.
 
     Invariants:
       1. `changes[r]` and `contents[r]` belong to revision r, from `first_revision` to `revision`.
     """
 
     def __init__(self, world: World, revision: int = 1, contents: Iterable[KeyValue] = ()) -> None:
-        """`contents` has all keys at the first revision."""
+        """Start the history at `revision`, at which the store holds exactly `contents`."""
         self.first_revision = revision
         self.revision = revision
         # The key and the encoded event of each change, by revision
@@ -125,20 +125,21 @@ class V3History:
     def _check_value(self, kv: KeyValue) -> None:
         """Check that a put was permitted and not refused, and is applied for the first time."""
         if kv.key.startswith(PRIVATE[0]):
-            # The member may already have applied later permission changes.
+            # Start from the permissions before this revision, because the member may already have
+            # applied later changes.
             first = self.rights.change_before(kv.mod_revision)
             self.rights.require(first, write=True, permitted=True)
         if (kv.key, kv.value) in self._refused:
             raise Unsafe(f"the put of {kv.value!r} was refused and applied")
         if kv.key.startswith(ONCE) and kv.version != 1:
             raise Unsafe(f"{kv.key!r} was written once, but has version {kv.version}")
-        # A lock has an empty value, and can be taken again with the same lease.
+        # Exempt empty values: locks use them, and can be acquired again with the same lease.
         if kv.value and (kv.key, kv.value) in self._written:
             raise Unsafe(f"the put of {kv.value!r} was applied twice")
         self._written.add((kv.key, kv.value))
 
     def _check_end(self, lease_id: int, contents: dict[bytes, KeyValue]) -> None:
-        """Check a lease whose keys were deleted: it has expired, and none of its keys is left."""
+        """Check a lease whose keys were deleted: it must be allowed to end, with no keys left."""
         self.require_expired(lease_id)
         self._world.count("v3 leases ended")
         left = [kv.key for kv in contents.values() if kv.lease == lease_id]
@@ -184,7 +185,7 @@ class V3History:
         return ""
 
     def require_contents(self, kvs: Iterable[KeyValue], revision: int) -> None:
-        """Check a response that has all keys of a revision. Raises Unsafe."""
+        """Check that a response contains exactly the keys of a revision. Raises Unsafe."""
         found = [kv.encode() for kv in kvs]
         if found != [kv.encode() for _, kv in sorted(self.contents[revision].items())]:
             raise Unsafe(f"a read of revision {revision} returned other keys")

@@ -34,7 +34,7 @@ class V3Load:
         history: V3History,
         find: Callable[[], SimulatedMember | None],
     ) -> None:
-        """`find` picks a running member."""
+        """Start the clients, which pick running members with `find`."""
         self._history = history
         self._make_process = partial(ClientProcess, world, load=load, find=find)
         self._processes: list[ClientProcess] = []
@@ -97,7 +97,7 @@ class V3Load:
             self._bystanders.stop()
 
     def unrest(self, members: tuple[int, ...]) -> str:
-        """Return what the clients are waiting for from these members. If nothing, disconnect."""
+        """Return what the clients still await from `members`. Once idle, they are disconnected."""
         if any(process.is_stalled for process in self._processes):
             return "a client is stalled"
         for process in self._processes:

@@ -51,12 +51,15 @@ class Profile(NamedTuple):
 
 
 class MemberChannel:
-    """Calls either share one HTTP/2 connection or each use their own HTTP/1.1 connection."""
+    """A client's channel to one member.
+
+    Its calls either share one HTTP/2 connection or each use their own HTTP/1.1 connection.
+    """
 
     def __init__(
         self, world: World, clock: Clock, member: SimulatedMember, profile: Profile
     ) -> None:
-        """`clock` runs the client's timers."""
+        """Create a channel whose deadlines and retries run on the client's `clock`."""
         self.member = member
         self._world = world
         self._clock = clock

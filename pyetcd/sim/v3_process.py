@@ -54,7 +54,10 @@ class ClientProcess:
         user: str,
         stall_seconds: float = 0.0,
     ) -> None:
-        """`find` picks a member. If `stall_seconds` is set, some stalls last that long."""
+        """Create a process that picks members with `find`.
+
+        If `stall_seconds` is not 0, some of its stalls last that long.
+        """
         self.world = copy(world)
         self.world.clock = self._clock = _StallingClock(world.clock)
         self._outside = world
@@ -73,7 +76,7 @@ class ClientProcess:
         choice = self._random.choice
         capacity, window = UNLIMITED, DEFAULT_WINDOW
         if load.bad_clients:
-            # Smaller than most responses, but not so small that a run takes long.
+            # A size below that of most responses, but large enough to keep runs fast.
             small = 100 + load.value_bytes
             capacity = Capacity(
                 bytes_per_second=small * choice((500, 4_000, 1_000_000)),
@@ -87,7 +90,7 @@ class ClientProcess:
             self._random.randrange(3 * MILLISECOND),
             capacity,
             window,
-            # A member times out after seven seconds.
+            # Deadlines both below and above the member's own timeout of seven seconds.
             patience_us=choice((3, 8, 20)) * SECOND,
         )
 

@@ -24,12 +24,12 @@ NO_RESPONSE: Final = (UNAVAILABLE, "no response")
 _RESETS: Final = {REFUSED_STREAM: NOT_SENT, CANCEL: (CANCELED, "the stream was reset")}
 
 OnMessage: TypeAlias = Callable[[Any], None]
-# Receives None for the status OK.
+# A callback that receives a call's error, or None if its status is OK.
 OnEnd: TypeAlias = Callable[[V3Error | None], None]
 
 
 class Rpc:
-    """One call. It turns the bytes of the response into messages and a status."""
+    """One v3 call, which decodes the bytes of its response into messages and a status."""
 
     content_type: bytes
 
@@ -97,7 +97,7 @@ class GrpcRpc(Rpc):
         buffer = self._input
         buffer += data
         while len(buffer) >= _PREFIX_BYTES:
-            # The prefix begins with the flag for compression, which is 0.
+            # The compression flag and the high byte of the length must both be 0.
             if buffer[0] or buffer[1]:
                 raise self._invalid(f"a message begins with {bytes(buffer[:_PREFIX_BYTES])!r}")
             end = _PREFIX_BYTES + int.from_bytes(buffer[:_PREFIX_BYTES], "big")

@@ -1,7 +1,7 @@
 """A model of a v3 user's permissions over time, independent of the production code.
 
-A request takes effect at some point between being sent and its response. Its result must match the
-permissions that were in effect at one such point.
+A request takes effect at some point between being sent and receiving its response. Its result must
+match the permissions that were in effect at some point in that interval.
 """
 
 from typing import Final, NamedTuple
@@ -36,7 +36,7 @@ class V3Rights:
     """The permissions of `USER` after each change."""
 
     def __init__(self) -> None:
-        # Each entry is paired with the store's revision at the time of the change.
+        # Pairs of the store's revision at the time of a change and the resulting access.
         self._changes = [(0, Access())]
         self._raft_index = 0
 

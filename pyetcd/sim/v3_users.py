@@ -32,9 +32,9 @@ class V3Admin(Actor):
     """Enables auth, and then changes what `USER` may do."""
 
     def __init__(self, world: World, find: Find, root: Credential, mean_seconds: float) -> None:
-        """`find` returns a channel for the user `root`, which the first step creates.
+        """Start making changes, `mean_seconds` apart on average.
 
-        `mean_seconds` is the mean time between changes.
+        `find` must return a channel for the user `root`, whom the first step creates.
         """
         super().__init__(world, "v3 admin", mean_seconds * SECOND)
         self._find = find
@@ -51,8 +51,8 @@ class V3Admin(Actor):
         if channel is None:
             self._rest()
         elif self._first_steps:
-            # Repeat until acknowledged, because the next step depends on it. Duplicates are
-            # rejected.
+            # Repeat each step until it is acknowledged, because the next step depends on it. The
+            # member rejects duplicates.
             channel.ask(*self._first_steps[0], self._prepared)
         else:
             channel.ask(*self._draw(self._random), lambda _: self._rest())
@@ -84,7 +84,7 @@ class V3User(Actor):
     """Reads and writes private keys as `USER`, and checks whether that was permitted."""
 
     def __init__(self, world: World, history: V3History, find: Find) -> None:
-        """`find` returns a channel that is authenticated as `USER`."""
+        """Start the user. `find` must return a channel that is authenticated as `USER`."""
         super().__init__(world, "v3 user", world.options.think_us)
         self._history = history
         self._find = find

@@ -33,9 +33,10 @@ class V3Watcher:
         *,
         trusts_headers: bool = True,
     ) -> None:
-        """`find` picks a member.
+        """Start watching `key_range` on a member that `find` picks.
 
-        With `trusts_headers`, it resumes after the revision in the last header, not the last event.
+        With `trusts_headers`, the watcher resumes after the revision in the last response header,
+        rather than after the last event.
         """
         self._trusts_headers = trusts_headers
         self._is_staying = False
@@ -123,7 +124,7 @@ class V3Watcher:
                 self.next_revision = response.header.revision + 1
             return
         events = response.events
-        # A response announces that there are no other events up to its revision.
+        # A response implies that there are no other events up to the revision in its header.
         last = response.header.revision
         if events:
             newest = kv_of(events[-1]).mod_revision
@@ -140,7 +141,7 @@ class V3Watcher:
         self.next_revision = max(self.next_revision, last + 1)
 
     def _require_permission(self, first_change: int, *, permitted: bool, reason: str = "") -> None:
-        """Check that a watch was permitted, or refused, since a change. Raises Unsafe."""
+        """Check that the permissions since `first_change` justify a watch being allowed or not."""
         if self._range == PRIVATE:
             self._history.rights.require(first_change, permitted=permitted)
         elif not permitted:

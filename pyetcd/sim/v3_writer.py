@@ -11,13 +11,16 @@ from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest, RequestOp, Tx
 from raft.sim import MILLISECOND, SECOND
 
 _MEAN_US: Final = 400 * MILLISECOND
-# Longer than the member's timeout, so that the client sees that error.
+# The request deadline. It exceeds the member's timeout, so that the client sees that timeout error.
 _PATIENCE_US: Final = 10 * SECOND
 _KEPT_KEYS: Final = 3
 
 
 class V3Writer(Actor):
-    """Each attempt has its own value, so the history notices if a retried one is ever applied."""
+    """Writes each key once, retrying as etcd's Go client does.
+
+    Each attempt writes a different value, so the history notices if a failed attempt is applied.
+    """
 
     def __init__(self, process: ClientProcess, history: V3History, number: int) -> None:
         super().__init__(process.world, f"v3 writer {number}", _MEAN_US)
@@ -29,7 +32,7 @@ class V3Writer(Actor):
     def _act(self) -> None:
         self._keys += 1
         self._write(self._keys, attempt=1)
-        # Don't wait for the response, so the leader has a write in flight if it loses its
+        # Don't wait for the response, so that the leader has a write in flight if it loses its
         # followers.
         self._rest()
 
@@ -41,7 +44,7 @@ class V3Writer(Actor):
         if channel is None or self._is_over or attempt > MAX_ATTEMPTS:
             return
         put = PutRequest(self._key(number), b"attempt %d" % attempt)
-        # Without the deletion, every read of all keys would take longer and longer.
+        # Delete old keys, or every read of all keys would take longer and longer.
         old = DeleteRangeRequest(self._prefix, self._key(number - _KEPT_KEYS))
         request = TxnRequest(
             success=[RequestOp(request_put=put), RequestOp(request_delete_range=old)]

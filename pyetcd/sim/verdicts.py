@@ -1,9 +1,9 @@
 """Checks the health verdict against reality, while faults persist on an idle cluster.
 
-1. A member that sees a leader reports that writes work if and only if a test write succeeds. If one
-   succeeds, at least one member reports that.
-2. Each verdict with a leader names the faulty members and the causes.
-3. If a verdict claims a failure tolerance, writes survive the loss of another member.
+1. A member that sees a leader reports that writes work if and only if a test write succeeds. If a
+   test write succeeds, at least one member reports that writes work.
+2. Each verdict that sees a leader names the faulty members and the causes.
+3. If a verdict claims to tolerate a failure, writes survive the loss of another member.
 4. Once the faults are healed, all verdicts are healthy again.
 """
 
@@ -35,7 +35,8 @@ FAULTS: Final = {
 }
 # How long a verdict may take to notice a change
 _NOTICE_US: Final = 10 * SECOND
-# Longer than the request timeout, so that it includes an election and a retry
+# How long test writes are attempted. It exceeds the request timeout, to allow for an election and a
+# retry.
 _WRITE_US: Final = 15 * SECOND
 _STEP_US: Final = SECOND // 2
 _SLOW_US: Final = 220 * MILLISECOND
@@ -60,7 +61,7 @@ class VerdictCheck:
         self.run({it: rng.choice(list(FAULTS)) for it in victims}, rng.choice(members))
 
     def run(self, faults: dict[int, str], next_victim: int) -> None:
-        """Check the faults of some members, then the loss of `next_victim`. Raises Unsafe."""
+        """Inject `faults`, check the verdicts, and then kill `next_victim`. Raises Unsafe."""
         self._etcd.world.trace(f"lasting faults: {faults}")
         # Inject full disks first, because filling them requires writes.
         in_order = sorted(faults.items(), key=lambda it: it[1] != "full disk")
@@ -132,14 +133,14 @@ class VerdictCheck:
             # A second fault can cut the member off, which hides the state of its disk.
             checks = FAULTS[fault] + (("member_down", "no_report") if is_partitioned else ())
             if not any(it.check in checks and name in it.text for it in verdict.issues):
-                # If two members cannot talk, it suffices to name the one that is left out.
+                # If two members cannot reach each other, the verdict may name either one.
                 if fault != "cut from one" or not any(it.check in checks for it in verdict.issues):
                     raise Unsafe(f"{name} ({fault}) is missing from {verdict}")
 
     def _check_recovery(self) -> None:
         self._cluster.heal()
         if any(it.is_spoiled for it in self._cluster.servers.values()):
-            return  # A restart may have found an earlier bit flip.
+            return  # A restart may have exposed an earlier bit flip, so recovery is not required.
         deadline = self._clock.now + 2 * _NOTICE_US
         while unhealthy := [it for it in self._verdicts() if it.status != HEALTHY]:
             if self._clock.now > deadline:
@@ -190,7 +191,7 @@ class VerdictCheck:
         return False
 
     def _write(self, member_id: int, succeeded: Callable[[], None]) -> None:
-        """Propose a command that changes nothing, because the histories know no other writers."""
+        """Propose a no-op, because the histories would reject a write that no client made."""
         member = self._etcd.members[member_id]
 
         def done(result: object) -> None:

@@ -33,7 +33,7 @@ class Wanted(NamedTuple):
     path: str
     recursive: bool
     stream: bool
-    # 0 for events from now on.
+    # The index to watch from, or 0 for future events only.
     wait_index: int
 
     def target(self) -> str:
@@ -73,7 +73,7 @@ class Wanted(NamedTuple):
 
 
 class Watch:
-    """One watch on one member, and its events so far."""
+    """One watch on one member, which checks the events that it receives."""
 
     def __init__(self, wanted: Wanted, member: SimulatedMember, history: History) -> None:
         self.wanted = wanted
@@ -123,7 +123,7 @@ class Watch:
 
     @property
     def _is_done(self) -> bool:
-        """Whether the last event closed the watch. As in etcd, an event from history does."""
+        """Whether the last event closed the watch. As in etcd, one from the history always does."""
         if self.last is None:
             return False
         return not self.wanted.stream or self.last.etcd_index <= self.start_index
@@ -135,7 +135,7 @@ class Watch:
             raise Unsafe(f"{self.wanted} is told of {event.etcd_index} first")
 
     def _require_nothing_in_history(self) -> None:
-        """Check that history had no event for the watch. Raises Unsafe."""
+        """Check that the history held no event that the watch should have got. Raises Unsafe."""
         missed = next(self._found_in_history(), None) if self.wanted.wait_index else None
         if missed is not None:
             raise Unsafe(f"{self.wanted} was not told of {missed.etcd_index}, which was there")
@@ -157,7 +157,7 @@ class V2Watcher:
     """A client that always has a watch open, and resumes on any member after each event."""
 
     def __init__(self, world: World, checker: RequestChecker, number: int, find: Find) -> None:
-        """`find` returns a running member."""
+        """Start a watcher that picks running members with `find`."""
         self._world = world
         self._history = checker.history
         self._number = number
@@ -201,7 +201,7 @@ class V2Watcher:
             self._world.clock.after(after, partial(self._leave, call, watch))
 
     def _leave(self, call: Call | None, watch: Watch | None) -> None:
-        """Close a watch, after checking that all events up to now are still delivered."""
+        """Close a watch after a delay, checking that all events up to now were delivered."""
         if call is None or watch is None or watch is not self._watch:
             return
         self._watch = None
@@ -236,7 +236,7 @@ class V2Watcher:
         elif watch.last is not None and not wanted.stream:
             self._next(wanted._replace(wait_index=watch.last.etcd_index + 1))
         else:
-            # The member has skipped events with a snapshot.
+            # A watch may end without an event only if a snapshot made the member skip events.
             missed = watch.member.etcd_index - watch.start_index
             if missed < _HISTORY:
                 raise Unsafe(f"{wanted} ends without an event, and only {missed} were missed")
@@ -254,7 +254,8 @@ class V2Watcher:
         if watch is not self._watch:
             return
         if not watch.member.process.ended:
-            # A member that exits may have applied a change without having time to send its event.
+            # Check only running members: one that exited may have applied a change without having
+            # time to send its event.
             watch.require_told(watch.member.etcd_index)
         self._world.count("watches cut off")
         last = watch.last

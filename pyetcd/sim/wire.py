@@ -48,7 +48,7 @@ class Call(Link):
         user: str = "",
         hiccups: bool = False,
     ) -> None:
-        """`on_head` is called after the headers, `on_body` for each part of the body.
+        """Create a call. `on_head` receives the headers, and `on_body` each part of the body.
 
         With `hiccups`, the member sees megabytes of unread data half of the time, so that a few
         small events are enough to cause back pressure.

@@ -49,7 +49,8 @@ class Faults:
         others = [self._crash, self._partition, self._heal, self._jump_clocks]
         for _ in range(_FAULTS):
             self._note_recovered()
-            # The first machine of a grown cluster lists only itself, which is the riskiest case.
+            # Favor the first machine. In a grown cluster it lists only itself, which is the
+            # riskiest case.
             machine = rng.choice([site.machines[0], *site.machines])
             fault = rng.choice(on_disks + others if self._can_harm(machine) else others)
             name = fault.__name__.strip("_").replace("_", " ")
@@ -132,7 +133,7 @@ class Faults:
                 return
 
     async def _roll_back(self, machine: Machine) -> None:
-        """Restore an earlier copy of the disk while the leader that can detect it stays in place.
+        """Restore an earlier copy of the disk, under a leader that is able to detect the rollback.
 
         Raft cannot survive a stale copy that goes undetected; see docs/recovery.md.
         """
@@ -172,6 +173,6 @@ class Faults:
         machine.monotonic_offset += self._rng.uniform(0, 3600)
         loop = asyncio.get_running_loop()
         assert isinstance(loop, VirtualLoop), f"{loop} has real time"
-        # All machines are suspended, so that every timer is overdue at once.
+        # Simulate a suspension of all machines, after which every timer is overdue at once.
         loop.jump(self._rng.uniform(0, 20))
         self._site.note_restart()

@@ -42,7 +42,8 @@ class Machine:
         # The machines listed in --initial-cluster, and any additional flags
         self.listed: list[Machine] = [self]
         self.flags: list[str] = []
-        # How far its clocks are ahead, in seconds. The monotonic one must never go back.
+        # How far the machine's clocks are ahead, in seconds. `monotonic_offset` must never
+        # decrease.
         self.wall_offset = 0.0
         self.monotonic_offset = 0.0
         # The errors with which its processes have exited
@@ -149,7 +150,7 @@ class Machine:
         finally:
             self._process = None
             notifying.cancel()
-            # A kill must not interrupt this, because the files would stay locked.
+            # Shield the abort from `kill`, because interrupting it would leave the files locked.
             aborting = asyncio.create_task(process.abort())
             try:
                 await asyncio.shield(aborting)

@@ -24,14 +24,18 @@ from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.messages.rpc import PutRequest, PutResponse, RangeRequest
 from raft.testing.network import MemoryNetwork
 
-# Longer than it takes for a connection attempt made during a partition to time out
+# How long a second cluster may keep acknowledging writes after a partition heals. It is longer than
+# a connection attempt made during the partition takes to time out.
 SPLIT_SECONDS: Final = 15.0
 _REQUEST_SECONDS: Final = 0.25
 _ALL_KEYS: Final = RangeRequest(key=b"\0", range_end=b"\0", keys_only=True)
 
 
 class Site:
-    """An async context manager that stops the machines on exit and raises any failed check."""
+    """The machines of one simulation.
+
+    Used as an async context manager, it stops the machines on exit and raises if a check failed.
+    """
 
     def __init__(self, root: Path, size: int, seed: int = 0) -> None:
         """Create stopped machines, each of which lists all of them in `--initial-cluster`."""
@@ -73,7 +77,7 @@ class Site:
 
     @property
     def leader(self) -> Machine | None:
-        """The leader of the original cluster with the highest term."""
+        """The original cluster's leader. If several members claim to lead, the latest term wins."""
         terms = {
             machine: server.term
             for machine in self.machines

@@ -14,7 +14,7 @@ from typing import Final, NamedTuple, Protocol, TypeAlias
 
 import bcrypt
 
-# Leaves one processor for the event loop.
+# The number of hashing threads, which leaves one CPU for the event loop
 THREADS: Final = max(1, (os.cpu_count() or 1) - 1)
 # The cost and prefix match etcd's. bcrypt ignores everything after the first 72 bytes.
 ROUNDS: Final = 10
@@ -24,12 +24,12 @@ VISIBLE_BYTES: Final = 72
 # password has this hash.
 HASH_OF_NOBODY: Final = "$2a$10$" + 53 * "."
 
-# The address that a password came from, and the name of the user.
+# Identifies who asked for a password check: the client's address and the user name
 Requester: TypeAlias = tuple[str, str]
 
 
 def hash_and_requester(stored: str | None, remote_address: str, user: str) -> tuple[str, Requester]:
-    """Return the arguments for `Passwords.check` for a client at this `host:port`.
+    """Return the hash and requester for `Passwords.check`, given a client's `host:port`.
 
     `stored` is None for unknown users. They all count as one requester, because a client can invent
     any number of them. Likewise, an IPv6 /64 counts as one host, since a machine can use all of it.
@@ -75,7 +75,7 @@ class Bcrypt:
         self, password: bytes, stored: str, requester: Requester, done: Callable[[bool], None]
     ) -> Callable[[], None]:
         if stored == HASH_OF_NOBODY:
-            # The check must take as long as it would for a newly created user.
+            # Use the configured cost, so that the check takes as long as for a real user.
             stored = stored.replace("$10$", f"${self._rounds:02}$")
         check = _Check(password, stored, requester, done)
         self._waiting.add(check)
@@ -142,7 +142,7 @@ class _Queue:
         address, users = next(iter(self._checks.items()))
         user, checks = next(iter(users.items()))
         check = next(iter(checks))
-        # The address and the user go to the end of their queues.
+        # Move the address and the user to the back of their queues.
         self._checks[address] = self._checks.pop(address)
         users[user] = users.pop(user)
         self.remove(check)

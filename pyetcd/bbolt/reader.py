@@ -60,7 +60,7 @@ class Database:
 
     @property
     def size(self) -> int:
-        """The size in bytes. The file can be larger."""
+        """The size of the database in bytes. The file can be larger."""
         return self._meta.page_count * self._meta.page_size
 
     def buckets(self) -> Iterator[bytes]:
@@ -92,7 +92,7 @@ class Database:
     def _find_meta(self) -> _Meta:
         """Return the newest valid meta page."""
         first = self._load_meta(0)
-        # The second meta starts one page in, so try every page size if the first is invalid.
+        # The second meta page's offset is the page size, so try all sizes if the first is invalid.
         sizes = _PAGE_SIZES if first is None else (first.page_size,)
         metas = [first, *(self._load_meta(size) for size in sizes)]
         valid = [meta for meta in metas if meta is not None]

@@ -24,11 +24,11 @@ from pyetcd.bbolt.page import (
 from pyetcd.step_size import StepSize
 
 PAGE_BYTES: Final = 4096
-# Encoding a chunk of this size takes about 1 ms.
+# The size of the chunks that `chunks` yields, each of which takes about 1 ms to encode
 CHUNK_BYTES: Final = 8 * PAGE_BYTES
 _MEASURED_AT_ONCE: Final[StepSize] = 8
-# A page can overflow into the following ones. Rows are added for as long as more than a sixteenth
-# of it would be padding, because rows of just over 4 KiB would otherwise double the file size.
+# A page keeps taking rows, overflowing into the following pages, as long as more than a sixteenth
+# of it would be padding. Otherwise, rows of just over 4 KiB would double the file size.
 _PADDING_DIVISOR: Final = 16
 
 # A leaf row with its flags, or a page's first key with its page number
@@ -43,7 +43,10 @@ class DatabaseWriter:
     """
 
     def __init__(self, buckets: Mapping[bytes, Callable[[], Iterable[Row]]]) -> None:
-        """Each bucket's function is called twice and must return the same rows in key order."""
+        """Take a function for each bucket that returns its rows in key order.
+
+        Each function is called twice, and must return the same rows both times.
+        """
         self.buckets = dict(buckets)
         # The file size in bytes, or 0 until `measure` has finished
         self.size = 0
@@ -52,7 +55,7 @@ class DatabaseWriter:
         self._page_count = 0
 
     def measure(self) -> Iterator[None]:
-        """Determine the size. A step takes as long as encoding a chunk."""
+        """Compute `size` in steps, each of which takes about as long as encoding a chunk."""
         for count, _ in enumerate(self._encode()):
             if count % _MEASURED_AT_ONCE == 0:
                 yield
@@ -87,7 +90,7 @@ class DatabaseWriter:
         above: list[_Item] = []
         page: list[_Item] = []
         size = PAGE.size
-        # With only one item per branch page, long keys would add levels forever.
+        # Branch pages need two items: with only one, long keys would add levels forever.
         min_items = 2 if kind == BRANCH else 1
         for item in items:
             item_size = LEAF_ITEM.size + len(item[0]) + len(item[1])

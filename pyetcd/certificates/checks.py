@@ -30,9 +30,9 @@ Certificate = Mapping[str, Any]
 
 
 class Checks(NamedTuple):
-    """Further conditions that a port imposes on certificates signed by its CAs."""
+    """The additional conditions that a port imposes on certificates signed by its CAs."""
 
-    # If not empty, the certificate needs one of these common names.
+    # If not empty, the certificate must have one of these common names.
     common_names: frozenset[str] = frozenset()
     # If not empty, the certificate must be valid for one of these hosts.
     hosts: frozenset[str] = frozenset()
@@ -58,7 +58,8 @@ class CheckedContext(ssl.SSLContext):
     """A TLS context that checks certificates, and logs the connections that it refuses."""
 
     checks: Checks
-    # "client" or "peer", for the log; "" for outgoing connections, whose caller logs the error.
+    # The port's name for the log, "client" or "peer". It is "" for outgoing connections, whose
+    # errors the caller logs.
     port: str
     # Recent rejections, and when each may be logged again
     _logged: dict[str, float]
@@ -91,7 +92,7 @@ class CheckedContext(ssl.SSLContext):
             )
 
     def _is_news(self, text: str) -> bool:
-        """Return whether to log a rejection. A rejected member retries several times a second."""
+        """Return whether to log a rejection, suppressing the repeats that retries cause."""
         now = time.monotonic()
         self._logged = {it: until for it, until in self._logged.items() if until > now}
         if text in self._logged or len(self._logged) >= _MAX_LOGGED:
@@ -122,9 +123,9 @@ class _Connection(ssl.SSLObject):
         except ssl.SSLError as error:
             context.log_refusal(error, self.remote)
             if context.port and self.outgoing.pending:
-                # Event loops drop the alert that explains the failure to the client if we raise
-                # now. Ask for more data instead, until the client closes or the handshake times
-                # out.
+                # If we raised now, the event loop would drop the alert that tells the client why
+                # the handshake failed. Ask for more data instead, until the client disconnects or
+                # the handshake times out.
                 self._refusal = error
                 raise ssl.SSLWantReadError(ssl.SSL_ERROR_WANT_READ, "refused") from error
             raise
@@ -141,8 +142,8 @@ class _Connection(ssl.SSLObject):
 def common_name_in(certificate: Certificate) -> str:
     """Return a certificate's common name, or "" if it has none.
 
-    If there are several, the last one is used, as in Go. Active Directory lists a user's groups
-    before the user.
+    If there are several, the last one is used, as in Go. This matters for Active Directory, which
+    lists a user's groups before the user.
     """
     names = [
         value
@@ -167,9 +168,9 @@ def is_valid_for(certificate: Certificate, host: str) -> bool:
 
 
 def read_revoked(content: bytes) -> frozenset[int]:
-    """Return the serial numbers in certificate revocation lists: PEM, or a single one in DER.
+    """Return the serial numbers revoked by one or more CRLs in PEM, or a single CRL in DER.
 
-    Raises ValueError. As in etcd, a list applies to all CAs and stays in effect after it expires.
+    Raises ValueError. As in etcd, a CRL applies to all CAs and stays in effect after it expires.
     """
     # Imported lazily, because it is slow to load and few servers use a CRL.
     from cryptography import x509
@@ -181,7 +182,7 @@ def read_revoked(content: bytes) -> frozenset[int]:
 
 def _serials(connection: ssl.SSLObject) -> frozenset[int]:
     """Return the serial numbers of all certificates that the other side has sent."""
-    # The public method for this requires Python 3.13.
+    # Use the private `_sslobj`, because the public method requires Python 3.13.
     chain = connection._sslobj.get_unverified_chain() or ()  # type: ignore[attr-defined]
     return frozenset(int(certificate.get_info()["serialNumber"], 16) for certificate in chain)
 

@@ -12,7 +12,7 @@ from pyetcd.certificates.pem import load_cert_chain, load_verify_locations
 
 log = logging.getLogger(__name__)
 
-# The context attributes that a program may change
+# The context attributes that a program may change, which are copied to each renewed context
 _SETTINGS: Final = (
     *("options", "verify_flags", "verify_mode", "check_hostname", "hostname_checks_common_name"),
     *("minimum_version", "maximum_version", "keylog_filename"),
@@ -56,7 +56,7 @@ def _recorded(method: Callable[..., None]) -> Any:
 class RenewingContext(ssl.SSLContext):
     """A client context that picks up changed certificate files for new connections.
 
-    As long as the changed files are inconsistent, the old ones stay in use.
+    While the changed files are inconsistent with each other, the old certificates stay in use.
     """
 
     load_cert_chain = _recorded(load_cert_chain)
@@ -68,7 +68,7 @@ class RenewingContext(ssl.SSLContext):
     calls: list[tuple[Any, tuple[Any, ...], dict[str, Any]]]
     # The state of the files in use, or None if they must be reloaded
     state: "list[FileState] | None"
-    # Replaces this context after the first change
+    # The context built from the changed files, or None until they first change
     renewed: ssl.SSLContext | None
     _logged_error: str
 
@@ -105,7 +105,7 @@ class RenewingContext(ssl.SSLContext):
                 for method, args, options in self.calls:
                     method(renewed, *args, **options)
             except (OSError, EncryptedKey) as error:
-                # Only some of the files may have been replaced so far. The next connection retries.
+                # The files may be only partly replaced, so the next connection tries again.
                 if str(error) != self._logged_error:
                     log.warning("cannot use the new certificates, keeping the old ones: %s", error)
                 self._logged_error = str(error)
@@ -113,7 +113,7 @@ class RenewingContext(ssl.SSLContext):
                 self.renewed, self.state, self._logged_error = renewed, state, ""
         if self.renewed is None:
             return self
-        # Clear this first, because verification cannot be disabled while it is set.
+        # Clear `check_hostname` first, because `verify_mode` cannot be disabled while it is set.
         self.renewed.check_hostname = False
         for name in _SETTINGS:
             setattr(self.renewed, name, getattr(self, name))
@@ -124,7 +124,8 @@ def verify_as_go_does(context: ssl.SSLContext) -> None:
     """Accept the certificates that Go accepts, and no others."""
     # Trust every certificate in the CA file, even if its own issuer is missing.
     context.verify_flags |= ssl.VerifyFlags.VERIFY_X509_PARTIAL_CHAIN
-    # Since Python 3.13, the default rejects CAs created with `openssl req -x509`.
+    # Disable strict mode, the default since Python 3.13, because it rejects CAs created with
+    # `openssl req -x509`.
     context.verify_flags &= ~ssl.VerifyFlags.VERIFY_X509_STRICT
     # Match servers only by their subject alternative names (RFC 9110, section 4.3.4). Otherwise, a
     # user whose common name equals a server's name could impersonate that server.

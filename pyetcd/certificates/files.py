@@ -66,14 +66,14 @@ class TlsFiles(NamedTuple):
     ca_file: str = ""
     trusted_ca_file: str = ""
     client_cert_auth: bool = False
-    # Prefix of the flags: "" or "peer-".
+    # The prefix of this port's flags: "" or "peer-".
     prefix: str = ""
     protocol: TlsProtocol = TlsProtocol()
-    # For outgoing connections, instead of `cert_file` and `key_file`.
+    # If set, outgoing connections use these instead of `cert_file` and `key_file`.
     client_cert_file: str = ""
     client_key_file: str = ""
     crl_file: str = ""
-    # If not empty, the other side's certificate needs one of these names.
+    # If not empty, the other side's certificate must have one of these names.
     allowed_names: frozenset[str] = frozenset()
     allowed_hosts: frozenset[str] = frozenset()
     # If set, a self-signed certificate is generated at startup.
@@ -126,7 +126,7 @@ class TlsFiles(NamedTuple):
         return [pair for pair in self.named() if pair[0].endswith(("cert-file", "ca-file"))]
 
     def with_absolute_paths(self) -> "TlsFiles":
-        """Return the same files, for a program that may change its working directory."""
+        """Return a copy with absolute paths, which survive a change of the working directory."""
         paths: dict[str, Any] = {
             name: path and os.path.abspath(path)
             for name, path in self._asdict().items()
@@ -135,7 +135,7 @@ class TlsFiles(NamedTuple):
         return self._replace(**paths)
 
     def __str__(self) -> str:
-        """Return the text that etcd logs."""
+        """Format the settings as etcd logs them."""
         demanded = "true" if self.client_cert_auth else "false"
         return (
             f"cert = {self.cert_file}, key = {self.key_file}, ca = {self.ca_file},"

@@ -21,7 +21,7 @@ _WHOLE_LINE: Final = re.compile(rb"^-----(?:BEGIN|END) [A-Z0-9 ]+-----\s*?$", re
 
 
 def read_blocks(content: bytes) -> list[bytes]:
-    """Return every PEM block in normalized form, or none if any of them is truncated."""
+    """Return every PEM block in normalized form, or an empty list if any is truncated."""
     if content.startswith((b"\xff\xfe", b"\xfe\xff")):
         content = content.decode("utf-16", "replace").encode()
     blocks = []
@@ -55,7 +55,7 @@ def load_verify_locations(
 
 @contextmanager
 def _readable(path: Path | None) -> Iterator[Path | None]:
-    """Yield `path`, or that of a normalized copy if OpenSSL needs one. Raises OSError."""
+    """Yield `path`, or the path of a normalized copy if OpenSSL needs one. Raises OSError."""
     content = b"" if path is None else read_file(path)
     blocks = read_blocks(content)
     if len(_WHOLE_LINE.findall(content)) == 2 * len(blocks) or sys.platform == "win32":
@@ -64,7 +64,7 @@ def _readable(path: Path | None) -> Iterator[Path | None]:
     # Imported lazily, because it is slow to load and most files are well-formed.
     from tempfile import TemporaryFile
 
-    # The file is anonymous, so other programs cannot find the key.
+    # The copy may contain a private key, so use an unnamed file that other programs cannot find.
     with TemporaryFile() as copy:
         copy.write(b"".join(blocks))
         copy.seek(0)

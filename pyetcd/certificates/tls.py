@@ -43,17 +43,18 @@ class TlsError(Exception):
 
 def common_name(transport: asyncio.BaseTransport) -> str:
     """Return the user named by a client's certificate, or "" without `--client-cert-auth`."""
-    # Only this module's contexts and the simulator's have this attribute.
+    # Only this module's contexts and the simulator's have a `names_users` attribute.
     if not getattr(transport.get_extra_info("sslcontext"), "names_users", False):
         return ""
     return common_name_in(transport.get_extra_info("peercert") or {})
 
 
 class _NewestContext(ssl.SSLContext):
-    """A context that uses the newest certificates for each connection.
+    """A server context that delegates each new connection to the newest certificates' context.
 
     OpenSSL resumes a TLS 1.2 session without verifying the client's certificate again, but only in
-    the context that created it. Replacing the files therefore invalidates existing sessions.
+    the context that created the session. Replacing the files therefore invalidates existing
+    sessions.
     """
 
     newest: ssl.SSLContext
@@ -91,11 +92,12 @@ class Certificates:
         # When the certificates in use expire, by path.
         self.expiries: dict[str, Expiry] = {}
         self._reminded_at = 0.0
-        # Listeners keep this object, so it stays the same when certificates are replaced.
+        # The context for incoming connections. Listeners hold a reference to it, so it is updated
+        # in place when certificates change.
         self.server = None if files.is_empty else _NewestContext(files)
         self._state = _state_of(files)
-        # Without files, there is nothing to validate, and loading the system's CAs would take a
-        # third of a member's startup time.
+        # Skip loading if no files are configured: there is nothing to validate, and loading the
+        # system's CAs would take a third of a member's startup time.
         if files.named():
             self._load()
 
@@ -134,8 +136,8 @@ class Certificates:
         try:
             self._load()
         except TlsError as error:
-            # Keep the old state so that the next check retries, because the files may be incomplete
-            # only briefly.
+            # Leave `_state` unchanged so that the next check retries, because the files may be only
+            # partly replaced.
             if str(error) != self._logged_error:
                 self._logged_error = str(error)
                 log.warning("cannot use the new certificates, keeping the old ones: %s", error)
@@ -146,7 +148,7 @@ class Certificates:
         log.info("loaded the new certificates for %s: %s", users, self._files)
 
     def _load(self) -> None:
-        """Replace both contexts, or neither if it raises TlsError."""
+        """Replace both contexts, or raise TlsError and replace neither."""
         client = _client_context(self._files)
         if self.server is not None:
             self.server.newest = _server_context(self._files)
@@ -211,13 +213,13 @@ def weakness_of(path: str) -> str:
     Returns "" if OpenSSL accepts it, and for a file without a certificate, such as a key.
     """
     try:
-        # This always fails because the file has no key, but a weak certificate fails earlier with a
-        # different error.
+        # Loading always fails, because the file has no key. For a weak certificate, however, it
+        # fails earlier and with a different error.
         load_cert_chain(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), path, path)
     except ssl.SSLError as error:
         return _WEAKNESSES.get(error.reason or "", "")
     except OSError:
-        pass  # the caller reports a file that cannot be read
+        pass  # The caller reports unreadable files.
     return ""
 
 
@@ -271,20 +273,21 @@ def _server_context(files: TlsFiles) -> ssl.SSLContext:
     _load(context, files, ssl.Purpose.CLIENT_AUTH)
     _load_pair(context, files.prefix, files.cert_file, files.key_file)
     if not files.prefix:
-        # The first of these that the client also offers is chosen. As in etcd, a proxy that offers
-        # both gets HTTP/2, because it may be forwarding gRPC.
+        # The server picks the first of these protocols that the client offers. As in etcd, a proxy
+        # that offers both gets HTTP/2, because it may be forwarding gRPC.
         protocols = ["h2", "http/1.1"]
         context.set_alpn_protocols(protocols[::-1] if files.prefers_http1 else protocols)
     if files.demands_client_certificates:
         context.verify_mode = ssl.CERT_REQUIRED
-        # Each resumed session gets a new ticket, so a client could avoid verification forever.
+        # Disable tickets: each resumption would issue another, letting a client avoid verification
+        # forever.
         context.options |= ssl.OP_NO_TICKET
         context.num_tickets = 0
     return context
 
 
 def _client_context(files: TlsFiles) -> ssl.SSLContext:
-    # With no checks configured, this is an ordinary context. etcd also checks in both directions.
+    # As in etcd, the checks on names and revocation also apply to outgoing connections.
     context = CheckedContext(ssl.PROTOCOL_TLS_CLIENT, _read_checks(files))
     _load(context, files, ssl.Purpose.SERVER_AUTH)
     if files.client_cert_file:
@@ -293,7 +296,7 @@ def _client_context(files: TlsFiles) -> ssl.SSLContext:
     elif not files.is_empty:
         _load_pair(context, files.prefix, files.cert_file, files.key_file)
     if files.self_signed is not None or files.skips_verification:
-        # If our certificate is self-signed, so are those of the peers, and they cannot be verified.
+        # If our certificate is self-signed, assume that the peers' are too and cannot be verified.
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE
     return context

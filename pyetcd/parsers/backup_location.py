@@ -30,7 +30,7 @@ def parse_backup_location(text: str) -> Path | S3Url:
         )
     bucket, _, prefix = text[scheme.end() :].partition("/")
     if not _BUCKET.fullmatch(bucket):
-        # The value is left out because it may contain a password.
+        # Don't quote the value in the message, because it may contain a password.
         raise ValueError(
             "invalid bucket name: expected s3://bucket/prefix; set the endpoint in"
             " AWS_ENDPOINT_URL, and the credentials in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"

@@ -1,4 +1,4 @@
-"""Folder names as users type them."""
+"""Turns a folder name, as users type it, into a key prefix."""
 
 
 def as_folder(prefix: bytes) -> bytes:

@@ -3,7 +3,7 @@
 import re
 from typing import Final
 
-# The digits are limited so that they fit in a float. More would not affect the result.
+# A number and its unit. The digits are limited to what a float can represent.
 _PART: Final = re.compile(r"([0-9]{1,15}\.?[0-9]{0,15}|\.[0-9]{1,15})(ns|us|µs|μs|ms|s|m|h)")
 _SECOND: Final = 1_000_000_000
 _UNIT_SECONDS: Final = {

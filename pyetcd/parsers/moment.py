@@ -14,7 +14,7 @@ _DATE_WITH_SHORT_HOUR: Final = re.compile(r"(\d{4}-\d\d-\d\d[T ])(\d:.*)")
 
 
 class _UnclearTime(ValueError):
-    """A change of daylight saving time repeats or skips this local time."""
+    """A local time that a daylight saving transition repeats or skips."""
 
 
 def parse_moment(text: str, now: float | None = None) -> float:
@@ -28,7 +28,7 @@ def parse_moment(text: str, now: float | None = None) -> float:
     text = text.strip()
     try:
         moment = _parse(text, now)
-        if not moment >= 1:  # also NaN; the API takes 0 to mean "now"
+        if not moment >= 1:  # This also rejects NaN, and 0, which the API takes to mean "now".
             raise ValueError
     except _UnclearTime as error:
         raise ValueError(f'"{text}" {error}') from None
@@ -95,7 +95,7 @@ def _resolve(local: datetime, now: float, *, most_recent: bool) -> float:
 
 
 def _occurrences(local: datetime) -> list[float]:
-    """Return the Unix times at which the local clock shows a time: usually one, or two, or none."""
+    """Return the Unix times at which the local clock shows `local`: zero, one or two."""
     candidates = sorted({local.replace(fold=fold).timestamp() for fold in (0, 1)})
     shown = local.replace(microsecond=0)
     return [it for it in candidates if _local(it).replace(tzinfo=None) == shown]

@@ -7,7 +7,8 @@ from typing import Final
 from pyetcd.parsers.urls import without_credentials
 
 _HIDDEN: Final = "***"
-# Recognized by name, which also covers the flags of a program that embeds a member.
+# Patterns for the names of sensitive flags. Matching by name also covers the flags of a program
+# that embeds a member.
 _SECRET: Final = "(?i)passw|secret"
 _USER: Final = "(?i)user(name)?$"
 
@@ -24,7 +25,7 @@ def redacted_value(name: str, value: str) -> str:
 def redacted_command_line(words: Iterable[str]) -> list[str]:
     """Return a command line without passwords, whether they follow "=" or are the next word."""
     shown = []
-    flag = ""  # the previous word, if this one can be its value
+    flag = ""  # the previous word, if it is a flag that may take this word as its value
     for word in words:
         name, equals, value = word.partition("=")
         is_flag = word.startswith("-")

@@ -31,7 +31,8 @@ _BYTES: Final = {"b": 1, "byte": 1, "bytes": 1} | {
     for power, letter in enumerate("kmgt", 1)
     for suffix, base in (("b", 1000), ("ib", 1024), ("i", 1024))
 }
-# A letter alone is decimal in Kubernetes but binary in Docker, and "Mb" usually means megabits.
+# Units that are rejected as ambiguous: a single letter is decimal in Kubernetes but binary in
+# Docker, and "Mb" usually means megabits.
 _AMBIGUOUS_SIZE: Final = re.compile("[kmgtKMGT]|[KMGT]b")
 _TIME_EXAMPLES: Final = {
     MILLISECOND: "whole milliseconds, such as 100, 100ms or 5s",
@@ -69,7 +70,7 @@ def nanoseconds(text: str) -> int | None:
     """Return the length of a duration such as "1h30m" or "1.5 days"; None for anything else."""
     total = position = 0
     while found := _AMOUNT.match(text, position):
-        # M often stands for months.
+        # Reject "M", which could mean minutes or months.
         if found[3] == "M" or found[3].lower() not in _NANOSECONDS:
             return None
         total += _scaled(found, _NANOSECONDS[found[3].lower()])
@@ -78,6 +79,9 @@ def nanoseconds(text: str) -> int | None:
 
 
 def _scaled(amount: re.Match[str], unit: int) -> int:
-    """Multiply without floating-point errors. Rounding up never yields 0, which often means off."""
+    """Return `amount` times `unit` in exact integer arithmetic.
+
+    The result is rounded up, so that a small amount never becomes 0, which often means "disabled".
+    """
     fraction = amount[2] or ""
     return -(-int(amount[1] + fraction) * unit // int("1" + "0" * len(fraction)))

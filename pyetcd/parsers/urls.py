@@ -16,7 +16,7 @@ Urls: TypeAlias = tuple[str, ...]
 UrlsMap: TypeAlias = dict[str, Urls]
 
 MAX_PORT: Final = 65535
-# The limit exists because validating a list blocks other requests.
+# The maximum length of a URL list, limited because validating it blocks other requests
 MAX_URLS: Final = 500
 
 _SCHEME: Final = re.compile(r"([A-Za-z][A-Za-z0-9+.-]*):(.*)", re.DOTALL)
@@ -129,7 +129,7 @@ def is_unix(url: str) -> bool:
 def two_schemes(listening: Urls, advertised: Urls) -> tuple[str, str] | None:
     """Return a listen URL and an advertised URL that differ only in TLS, or None.
 
-    Clients could not connect to such an address.
+    Clients that use the advertised URL of such a pair cannot connect.
     """
     for ours in listening:
         for told in advertised:

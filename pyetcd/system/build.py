@@ -6,7 +6,7 @@ from pathlib import Path
 
 
 def commit() -> str:
-    """Return the commit of these sources or of this installation, or "" for a release."""
+    """Return the commit of this checkout or installed package, or "" for a release."""
     sources = Path(__file__).parents[2]
     try:
         if (sources / ".git").exists():

@@ -11,20 +11,22 @@ from collections.abc import Callable
 from itertools import cycle
 from typing import Final
 
-# With a lower first threshold, a few hundred concurrent requests would trigger a collection for
-# every batch. The second threshold limits a collection to twice as many objects as the first.
+# The values for `gc.set_threshold`. With a lower first value, a few hundred concurrent requests
+# would trigger a collection for every batch. The second value keeps a collection from visiting more
+# than about twice that many objects.
 THRESHOLDS: Final = (20_000, 0, 100_000)
 CHECK_SECONDS: Final = 0.1
-# Collecting more often would promote short-lived cycles: any that survive two collections stay in
-# memory for a long time.
+# The number of log entries between forced collections. Collecting more often would promote
+# short-lived cycles, and any that survive two collections stay in memory for a long time.
 ENTRIES_PER_COLLECTION: Final = 2_500
 
 
 async def collect_while_writing(applied_index: Callable[[], int]) -> None:
     """Collect young objects after every few thousand log entries, until cancelled.
 
-    The thresholds are not enough, because they count allocations minus deallocations. While
-    compactions free as many versions as writes create, the whole history would stay young.
+    The thresholds are not enough, because they count allocations minus deallocations. When
+    compactions free as many versions as writes create, no collection would run, and the whole
+    history would pile up in the young generation.
     """
     collected_at = applied_index()
     generations = cycle((0, 1))

@@ -27,7 +27,7 @@ def _check() -> None:
 
 
 def _is_another_library(path: str) -> bool:
-    """Check the start of `raft`'s source, which frozen programs and small images may lack."""
+    """Return whether `raft/__init__.py` is another library's, or False if there is no source."""
     try:
         with open(path, "rb") as file:
             return path.endswith(".py") and b"Raft consensus" not in file.read(100)

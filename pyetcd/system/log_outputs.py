@@ -34,7 +34,7 @@ _PRIORITIES: Final = (
 class Rotation(NamedTuple):
     """Log rotation settings, named as in `--log-rotation-config-json`."""
 
-    # In MiB.
+    # The size in MiB at which a file is rotated.
     maxsize: int = 100
     # Days after which old files are deleted; 0 keeps them.
     maxage: int = 0
@@ -171,7 +171,7 @@ class JournalHandler(LineHandler):
         try:
             self._socket.send(message)
         except OSError:
-            pass  # there is nowhere else to log this error
+            pass  # There is nowhere else to log this error.
 
     def _message(self, record: logging.LogRecord) -> bytes:
         text = self.line(record).partition(" | ")[2].rstrip("\n").encode(errors="backslashreplace")

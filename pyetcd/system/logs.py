@@ -1,4 +1,4 @@
-"""Formats the log as etcd does, because scripts and test suites wait for such lines.
+"""Formats the log as etcd does, because scripts and test suites wait for specific log lines.
 
     2016-01-25 19:01:02.123456 I | etcdserver: name = default
 
@@ -15,7 +15,7 @@ from datetime import UTC, datetime
 from typing import Final, Protocol, TextIO
 
 TRACE: Final = 5
-# Between info and warning, as in etcd: normal, but important.
+# etcd's level for normal but important events, between info and warning
 NOTICE: Final = 25
 
 # For each level: its letter in etcd 2's log, its name in etcd 3's, and every spelling that either
@@ -92,7 +92,7 @@ class LineHandler(logging.Handler):
             self._stream.write(line)
             self._stream.flush()
         except (OSError, ValueError):
-            pass  # the stream is closed, so this error cannot be logged either
+            pass  # The stream is closed, so this error cannot be logged either.
 
     def close(self) -> None:
         """Close the stream, unless it is stdout or stderr."""
@@ -111,7 +111,7 @@ class LineHandler(logging.Handler):
             text += f" {_encode(fields)}"
         if record.exc_info:
             for part in logging.Formatter().formatException(record.exc_info).split("\n"):
-                # Indent it, so that an exception message cannot imitate a log line.
+                # Indent the traceback, so that an exception message cannot imitate a log line.
                 text += "\n    " + one_line(part)
         letter = _LEVELS.get(record.levelno, _OTHER_LEVEL)[0]
         return f"{stamp}.{microseconds:06d} {letter} | {package_of(record.name)}: {text}\n"
@@ -151,7 +151,7 @@ def setup(
     default = levels.get("*", logging.INFO)
     logging.addLevelName(NOTICE, "NOTICE")
     logging.addLevelName(TRACE, "TRACE")
-    # Every row gets its own level, so that `raft=DEBUG` does not change the level of rafthttp.
+    # Set each logger's level explicitly, so that rafthttp does not inherit `raft=DEBUG`.
     for name, package in PACKAGES.items():
         logging.getLogger(name).setLevel(levels.get(package, default))
     for name in LIBRARIES:

@@ -12,7 +12,8 @@ _NO_LIMIT: Final = 1 << 62
 # The parameters of glibc's mallopt
 _M_TRIM_THRESHOLD: Final = -1
 _M_MMAP_THRESHOLD: Final = -3
-# At or above this memory limit, a member's headroom is at least twice what glibc may retain.
+# The lowest memory limit at which glibc may keep large buffers. With this much, a member's headroom
+# is at least twice what glibc may retain.
 _ROOMY_LIMIT_BYTES: Final = 512 << 20
 
 
@@ -26,7 +27,7 @@ def container_limit(root: Path = Path("/")) -> int | None:
         try:
             limits.append(int(path.read_bytes()))
         except (OSError, ValueError):
-            pass  # hidden by the container, or "max"
+            pass  # The container hides the file, or it contains "max".
     return min((limit for limit in limits if 0 < limit < _NO_LIMIT), default=None)
 
 
@@ -38,7 +39,8 @@ def _limit_files(root: Path) -> Iterator[Path]:
     for line in lines:
         controllers, _, group = line.partition(":")[2].partition(":")
         if not controllers:
-            # The kernel throttles a process above memory.high, which is as bad as killing it.
+            # Count memory.high as a limit too: above it, the kernel throttles the process, which is
+            # as bad as killing it.
             mount, names = "sys/fs/cgroup", ["memory.max", "memory.high"]
         elif "memory" in controllers.split(","):
             mount, names = "sys/fs/cgroup/memory", ["memory.limit_in_bytes"]
@@ -65,11 +67,12 @@ def anonymous_memory() -> int:
 def keep_large_buffers(limit: int | None = None) -> None:
     """Let glibc reuse the buffers of large messages, instead of faulting in new pages for each.
 
-    That leaves tens of megabytes of free holes in the heap. If the memory `limit` is too low for
-    that, glibc instead returns each large buffer to the kernel as soon as it is freed.
+    Reuse leaves tens of megabytes of free holes in the heap. If the memory `limit` is too low to
+    afford them, glibc instead returns each large buffer to the kernel as soon as it is freed.
     """
     has_room = limit is None or limit >= _ROOMY_LIMIT_BYTES
-    # Above the largest request. A higher value would leave a hole whenever a dictionary grows.
+    # The 2 MiB mmap threshold is just above the largest request. A higher value would leave a hole
+    # in the heap whenever a dictionary grows.
     _call_glibc("mallopt", _M_MMAP_THRESHOLD, 2 << 20 if has_room else 512 << 10)
     _call_glibc("mallopt", _M_TRIM_THRESHOLD, 16 << 20 if has_room else 4 << 20)
 
@@ -82,7 +85,7 @@ def release_free_memory() -> None:
 def _call_glibc(function: str, *arguments: int) -> None:
     if sys.platform == "linux":
         try:
-            # Imported here, because Python can be built without it.
+            # Imported here, because Python can be built without ctypes.
             import ctypes
 
             getattr(ctypes.CDLL(None), function)(*arguments)

@@ -16,13 +16,14 @@ try:
 except ImportError:
     pass  # on Windows
 
-# The fallback if a sandbox hides the limit: Linux's default, or on Windows the 512 sockets that
-# Python's `select` supports.
+# The descriptor limit to assume if the real one is unknown: Linux's default, or on Windows the 512
+# sockets that Python's `select` supports.
 _USUAL_DESCRIPTORS: Final = 512 if sys.platform == "win32" else 1024
 # The highest limit that macOS accepts when the hard limit is "unlimited"
 _MACOS_DESCRIPTORS: Final = 10_240
 _UNLIMITED: Final = 2**64 - 1
-# `timeout` sends its signal twice in quick succession: to the process and to its group.
+# A signal repeated within this time counts only once. The `timeout` command sends its signal twice:
+# to the process and to its group.
 _REPEAT_SECONDS: Final = 1.0
 
 
@@ -59,7 +60,7 @@ def name_process() -> None:
         first = name if directory in os.get_exec_path() else sys.argv[0]
         _replace_arguments([first, *sys.argv[1:]])
     except (OSError, ValueError, IndexError):
-        pass  # these files exist only on Linux, and sandboxes may protect or truncate them
+        pass  # These files exist only on Linux, and sandboxes may protect or truncate them.
 
 
 def _replace_arguments(words: list[str]) -> None:
@@ -67,7 +68,7 @@ def _replace_arguments(words: list[str]) -> None:
     with open("/proc/self/stat", "rb") as file:
         # The second field is a name in parentheses, which may contain spaces.
         fields = file.read().rpartition(b")")[2].split()
-    start, end = int(fields[45]), int(fields[46])  # 0 if they are hidden
+    start, end = int(fields[45]), int(fields[46])  # the arguments' addresses, or 0 if hidden
     line = b"\0".join(map(os.fsencode, words))
     if start and len(line) < end - start:
         with open("/proc/self/mem", "r+b", buffering=0) as memory:
@@ -79,7 +80,7 @@ def end_on_signals() -> None:
     """Make SIGTERM and SIGINT terminate this process immediately, even as a container's PID 1."""
     is_init = os.getpid() == 1
     for signum in (signal.SIGTERM, signal.SIGINT):
-        # The kernel drops signals for PID 1 that have no handler.
+        # PID 1 needs a handler, because the kernel drops its unhandled signals.
         signal.signal(signum, _exit if is_init else signal.SIG_DFL)
     if is_init and sys.platform != "win32":
         # PID 1 inherits the orphans of `docker exec`. Ignoring SIGCHLD makes the kernel reap them
@@ -100,7 +101,8 @@ def interrupted_by_signals() -> Iterator[None]:
         if before is not None and received[signum] - before < _REPEAT_SECONDS:
             return
         on_interrupt = signal.getsignal(signal.SIGINT)
-        # Shells make background processes ignore SIGINT, but those must still exit on SIGTERM.
+        # Raise directly if SIGINT has no handler: shells make background processes ignore it, but
+        # they must still exit on SIGTERM.
         if not callable(on_interrupt):
             raise KeyboardInterrupt
         on_interrupt(signal.SIGINT, frame)
@@ -122,7 +124,7 @@ def interrupted_by_signals() -> Iterator[None]:
         if received:
             first = next(iter(received))
             signal.raise_signal(first)
-            _exit(first, None)  # The kernel drops the signal for PID 1.
+            _exit(first, None)  # Reached only as PID 1, for which the kernel drops the signal.
 
 
 def _exit(signum: int, _frame: FrameType | None) -> None:
@@ -165,7 +167,7 @@ def raise_descriptor_limit() -> None:
             # On macOS, the hard limit is usually "unlimited", which is not valid as a soft limit.
             resource.setrlimit(resource.RLIMIT_NOFILE, (max(usual, _MACOS_DESCRIPTORS), most))
     except (OSError, ValueError):
-        pass  # a sandbox may forbid this, and the old limit also works
+        pass  # A sandbox may forbid raising the limit; keep the current one.
 
 
 def notify_service_manager(state: str) -> None:

@@ -10,8 +10,8 @@ from importlib.util import module_from_spec
 from time import struct_time
 from typing import Final
 
-# A second instance of the module, because the first may be patched already, and because freezegun
-# replaces the first one's functions in every module that has imported them.
+# Load a private instance of `time`, because the shared one may already be patched, and because
+# freezegun replaces its functions in every module that has imported them.
 _time: Final = module_from_spec(ModuleSpec("time", BuiltinImporter()))
 BuiltinImporter.exec_module(_time)
 

@@ -5,7 +5,8 @@ import sys
 from collections.abc import Mapping
 from typing import Final
 
-# Python lacks this constant if it was built against an old C library, as by conda-forge and uv.
+# Fallbacks for constants that Python lacks if it was built against an old C library, as the builds
+# of conda-forge and uv are.
 _NUMBERS: Final = {"TCP_NOTSENT_LOWAT": 25} if sys.platform == "linux" else {}
 
 

@@ -12,8 +12,8 @@ from typing import Final
 
 from pyetcd.system.process import notify_service_manager
 
-# Keep-alives per timeout. A disk write can thus take at least three quarters of the timeout before
-# the process is killed.
+# Keep-alives per watchdog timeout. With four, a disk write has at least three quarters of the
+# timeout to finish before systemd kills the process.
 _SIGNS: Final = 4
 
 
@@ -27,11 +27,11 @@ def watchdog_seconds(environ: Mapping[str, str]) -> float:
 async def send_signs_of_life(
     environ: Mapping[str, str], wait_for_disk: Callable[[], Awaitable[None]] | None
 ) -> None:
-    """Send keep-alives until cancelled, each after `wait_for_disk` shows the disk responds."""
+    """Send keep-alives until cancelled, awaiting `wait_for_disk` before each one."""
     seconds = watchdog_seconds(environ)
     if not seconds:
         return
-    # systemd kills a hung process with SIGABRT, so dump every thread's stack to stderr on that.
+    # systemd kills a hung process with SIGABRT, on which this dumps every thread's stack to stderr.
     faulthandler.enable()
     while True:
         if wait_for_disk is not None:

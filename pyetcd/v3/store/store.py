@@ -488,13 +488,8 @@ class Store(ReadableStore):
         )
 
     @staticmethod
-    def restore(chunks: Iterator[bytes]) -> "Store":
-        """Decode the chunks of a capture. Raises CorruptSnapshot."""
-        return finish(Store.restore_in_steps(chunks))
-
-    @staticmethod
     def restore_in_steps(chunks: Iterator[bytes]) -> "Steps[Store]":
-        """Like `restore`, but yield between short steps."""
+        """Decode the chunks of a capture in steps. Raises CorruptSnapshot."""
         it = Decoder()
         yield from it.take(chunks)
         store = yield from Store.create_in_steps(

@@ -8,6 +8,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from pyetcd.bbolt import Database, DatabaseWriter, Row
+from pyetcd.scheduler import finish
 from pyetcd.server.membership import Member, Membership
 from pyetcd.v3.machine.commands import AddRole, AddUser, EnableAuth, GrantPermission, GrantRole
 from pyetcd.v3.machine.database import (
@@ -241,4 +242,4 @@ def test_any_damage_is_refused_or_leaves_a_valid_store(damage: dict[int, int]) -
     except ValueError:
         return
     store.check()
-    Store.restore(store.capture()).check()
+    finish(Store.restore_in_steps(store.capture())).check()

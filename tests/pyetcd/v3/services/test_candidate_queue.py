@@ -1,5 +1,6 @@
 from random import Random
 
+from pyetcd.scheduler import finish
 from pyetcd.v3.messages.rpc import (
     DeleteRangeRequest,
     PutRequest,
@@ -27,7 +28,7 @@ def test_queue_equals_a_sorted_range():
             store.compact(store.revision)
             store.discard(10_000)
         if rng.random() < 0.05:
-            store.install(Store.restore(store.capture()))
+            store.install(finish(Store.restore_in_steps(store.capture())))
         revision = rng.randint(max(1, store.revision - 20), store.revision + 1)
         request = RangeRequest(
             b"l/",

@@ -4,6 +4,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from pyetcd.scheduler import finish
 from pyetcd.v3.errors import V3Error
 from pyetcd.v3.machine.requests import check_put, check_txn
 from pyetcd.v3.messages.kv import KeyValue
@@ -218,7 +219,7 @@ def test_store_equals_model_after_random_requests(steps):
             case ("restore",):
                 store.discard(100)
                 chunks = list(store.capture())
-                restored = Store.restore(iter(chunks))
+                restored = finish(Store.restore_in_steps(iter(chunks)))
                 assert list(restored.capture()) == chunks
                 store.install(restored)
         store.check()

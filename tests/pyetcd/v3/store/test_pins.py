@@ -5,6 +5,7 @@ from random import Random
 
 import pytest
 
+from pyetcd.scheduler import finish
 from pyetcd.v3.messages.rpc import (
     DeleteRangeRequest,
     PutRequest,
@@ -168,7 +169,7 @@ def test_pin_on_replaced_keys_gives_way():
 def test_range_is_right_although_the_keys_of_a_snapshot_are_compacted():
     store = filled()
     steps, expected = store.range_in_steps(ALL), store.range(ALL)
-    store.install(Store.restore(store.capture()))
+    store.install(finish(Store.restore_in_steps(store.capture())))
     rewrite(store)
     assert all(read_twice(steps, expected))
     assert store.pinned_size == 0, "it has its own versions"

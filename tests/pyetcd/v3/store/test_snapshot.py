@@ -5,6 +5,7 @@ from time import thread_time
 import msgpack
 import pytest
 
+from pyetcd.scheduler import finish
 from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest, RangeRequest
 from pyetcd.v3.store import CorruptSnapshot, Store
 from tests.cpu_time import assert_below
@@ -37,7 +38,7 @@ def test_snapshot_has_state_of_its_beginning() -> None:
         store.compact(store.revision)
         store.discard(10_000)
     assert [chunk for chunk in drawn if len(chunk) > 30] == [it for it in expected if len(it) > 30]
-    restored = Store.restore(iter(drawn))
+    restored = finish(Store.restore_in_steps(iter(drawn)))
     restored.check()
     assert restored.range(RangeRequest(b"key/", b"key0")).count == 2999
 
@@ -128,4 +129,4 @@ def test_damaged_snapshot_is_refused(chunks: list[bytes], problem: str) -> None:
     if problem == "the history is not in order":
         chunks.append(msgpack.packb(["end"]))
     with pytest.raises(CorruptSnapshot, match=problem):
-        Store.restore(iter(chunks))
+        finish(Store.restore_in_steps(iter(chunks)))

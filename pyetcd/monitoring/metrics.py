@@ -125,7 +125,6 @@ def _network_traffic() -> dict[str, str]:
 
 
 def _peer_metrics(server: MemberServer) -> Iterator[Metric | Histogram]:
-    """Yield the traffic metrics for each peer."""
     transport = server.transport
     local = f"{server.member_id:x}"
     peers = transport.peer_ids

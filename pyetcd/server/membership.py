@@ -420,7 +420,6 @@ class Membership:
         self._check_urls_are_free(member.id, member.peer_urls)
 
     def _check_is_member(self, member: int) -> None:
-        """Raise IdRemoved or IdNotFound if there is no such member."""
         if member in self.removed:
             raise IdRemoved(member)
         if member not in self.members:

@@ -195,7 +195,6 @@ class Readiness:
         )
 
     def _describe(self, member_ids: list[int]) -> str:
-        """Format the IDs, names and peer URLs of the given members."""
         members = self._cluster().members
         return ", ".join(
             f"{it:x} ({members[it].name or 'not started'} at {' '.join(members[it].peer_urls)})"

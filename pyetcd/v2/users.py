@@ -358,7 +358,6 @@ def _permissions_document(permissions: Permissions) -> dict[str, object]:
 
 
 def _with_root_role(user: User) -> User:
-    """Return the user, adding the root role if it is the root user."""
     roles = user.roles or ()
     if user.name != ROOT or ROOT in roles:
         return user

@@ -392,7 +392,6 @@ def _positions(permissions: tuple[Permission, ...], key: bytes) -> tuple[int, in
 def _check_new(
     name: str, names: Iterable[str], empty: tuple[int, str], exists: tuple[int, str]
 ) -> None:
-    """Raise V3Error if the name is empty or already taken."""
     if not name:
         raise V3Error(*empty)
     if name in names:

@@ -15,7 +15,7 @@ _AUTO: Final = "--initial-cluster-state auto, so that the member replaces itself
 def already_bootstrapped(entry: Member, config: Config, remote: RemoteCluster) -> BootstrapError:
     """Return the error for a member that has run before and has lost its log.
 
-    `entry` describes it in the running cluster.
+    `entry` is the member as the running cluster lists it.
     """
     return BootstrapError(
         f"member {entry.id:x} has already been bootstrapped, but {config.data_dir} has no log of"
@@ -26,12 +26,12 @@ def already_bootstrapped(entry: Member, config: Config, remote: RemoteCluster) -
 def how_to_join(config: Config, own_urls: Urls, remote: RemoteCluster) -> str:
     """Return the flags, or the command, with which this member joins a running cluster.
 
-    `own_urls` are its peer URLs in `--initial-cluster`.
+    `own_urls` are this member's peer URLs in `--initial-cluster`.
     """
     members = remote.members
     for entry in members:
         if entry.peer_urls == own_urls:
-            if entry.client_urls:  # It has run before.
+            if entry.client_urls:  # The member has run before.
                 return f"set {_AUTO}, or {how_to_replace(entry, config, remote)}"
             return f"set {_flags(config, own_urls, remote)}"
     namesakes = [url for other in members for url in other.peer_urls if url in own_urls]
@@ -53,7 +53,7 @@ def how_to_join(config: Config, own_urls: Urls, remote: RemoteCluster) -> str:
                 f" --initial-advertise-peer-urls {added}"
                 f" {_flags(config, other.peer_urls, remote)}, or correct them: {correct}"
             )
-    # With auto, this member keeps running until it is added.
+    # With --initial-cluster-state=auto, this member keeps running until it is added.
     is_waiting = config.initial_cluster_state == AUTO
     end = "it joins automatically" if is_waiting else "start it with the flags that this prints"
     return (
@@ -72,7 +72,7 @@ def how_to_replace(entry: Member, config: Config, remote: RemoteCluster) -> str:
 
 
 def _flags(config: Config, own_urls: Urls, remote: RemoteCluster) -> str:
-    """Return the flags for joining; `own_urls` are those with which the member was added."""
+    """Return the flags with which the member that was added at `own_urls` joins the cluster."""
     urls_map: dict[str, Urls] = {}
     for other in remote.members:
         name = config.name if other.peer_urls == own_urls else other.name or f"{other.id:x}"

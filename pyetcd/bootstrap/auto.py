@@ -45,14 +45,14 @@ log = logging.getLogger(__name__)
 # Timeout for each step of a request. It doubles while requests time out and no cluster is found.
 LOOK_SECONDS: Final = 1.0
 LONGEST_LOOK_SECONDS: Final = 8.0
-# The polling interval backs off, because a member may wait for days.
+# The minimum and maximum polling interval. Polling backs off because a member may wait for days.
 PAUSE_SECONDS: Final = 0.1
 LAST_PAUSE_SECONDS: Final = 1.0
 # Delay before the reason for waiting is logged, since most reasons are transient.
 PATIENCE_SECONDS: Final = 1.0
 # How often the reason for waiting is logged again.
 REMIND_SECONDS: Final = 30.0
-# The leader notices within this time that the connection to a lost machine has broken.
+# How long the leader may take to notice that its connection to a lost machine has broken.
 BREAK_SECONDS: Final = 10.0
 
 
@@ -164,8 +164,9 @@ class AutoStart:
     def _claim_own_entry(self, remote: RemoteCluster, findings: list[Finding]) -> Identity | str:
         """Join under an ID that the cluster lists, unless that ID may already have voted.
 
-        A saved ID may come from an old copy of the directory. It is only safe to use if the cluster
-        has never had a quorum, and every member must confirm that, since only one of them may know.
+        A saved ID may come from an old copy of the directory, so it is only safe to use if the
+        cluster has never had a quorum. Every member must confirm this, because a single member may
+        be the only one that knows of a past quorum.
         """
         if self._may_have_run:
             clusters = [it for it in findings if isinstance(it, RemoteCluster)]
@@ -197,11 +198,12 @@ class AutoStart:
         config = self._config
         entries = {it: old for it in clusters if (old := await self._find_old(it)) is not None}
         places = {it: old for it, old in entries.items() if old.name in ("", config.name)}
-        # The ID came from `pyetcdctl member add`, and no list shows it as used or replaced.
+        # Whether the old ID came from `pyetcdctl member add` and no list shows it as used or
+        # replaced.
         is_unused = len({*entries.values()}) == 1 and not any(it.name for it in entries.values())
         if is_unused and all(_is_second_voter(old, it) for it, old in places.items()):
-            # Nothing can be committed without this member, so it can only have voted for the first
-            # voter, which has every entry.
+            # With two voters, nothing can be committed without this member. Reusing its ID is safe,
+            # because it can only have voted for the first voter, which has every entry.
             remote, old = places.popitem()
             return self._join(remote, old.id)
         answers = await self._ask_for(places, {it.url for it in clusters})
@@ -229,7 +231,8 @@ class AutoStart:
             return f"no member of cluster {remote.cluster_id:x} is responding"
         reasons = [it.removeprefix(LATER) for it in answers if it.startswith(LATER)]
         if len(reasons) == len(answers):
-            # Prefer the leader's reason; followers only report that they are not the leader.
+            # Return the longest reason, which is the leader's. Followers only report that they are
+            # not the leader.
             return max(reasons, key=len)
         # Earlier releases don't understand this request and send an unrelated response.
         if is_unused:
@@ -270,7 +273,8 @@ class AutoStart:
     async def _ask_for(self, places: dict[RemoteCluster, Member], responded: set[str]) -> list[str]:
         """Request the replacement of the old member in each list, and return the responses.
 
-        `responded` holds the URLs that sent a member list. The others are asked about every list.
+        `responded` holds the URLs that sent a member list. Each of them is asked about its own
+        list, and every other URL is asked about all lists.
         """
         questions = dict.fromkeys(
             (remote.cluster_id, member.id, url, old.id)
@@ -300,9 +304,10 @@ class AutoStart:
             return None
 
     def _refuse(self, reason: str) -> None:
-        """Raise BootstrapError if the old member really is still running.
+        """Raise BootstrapError once the leader has reported the old member as running for too long.
 
-        It takes the leader a few seconds to notice that a machine has lost power.
+        A single report proves nothing, because the leader takes a few seconds to notice that a
+        machine has lost power.
         """
         now = self._loop.time()
         if self._refused_since is None:
@@ -311,7 +316,7 @@ class AutoStart:
             raise BootstrapError(reason)
 
     def _describe_lost(self, old: Member, remote: RemoteCluster, findings: list[Finding]) -> str:
-        """Return recovery advice if too many voters have lost their data for a quorum, or ""."""
+        """Return recovery advice if the voters that still have data are no quorum; otherwise ""."""
         empty = {it.url for it in findings if isinstance(it, WithoutData)}
         voters = [it for it in remote.members if not it.is_learner]
         lost = [it for it in voters if it.id == old.id or not empty.isdisjoint(it.peer_urls)]

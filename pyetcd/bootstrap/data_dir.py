@@ -33,7 +33,7 @@ class Use(Enum):
 
 
 def used_as(data_dir: Path) -> Use:
-    """Return the role of a data directory. Raises OSError, or BootstrapError if it has both."""
+    """Return a data directory's role. Raises OSError, or BootstrapError if it has two roles."""
     try:
         names = {path.name for path in data_dir.iterdir()}
     except FileNotFoundError:
@@ -74,8 +74,8 @@ def flush(directory: Path) -> None:
 def find_other_log(config: Config) -> str:
     """Return a warning if a member without a log may have run before in another directory.
 
-    Such a member would start without its data. Raises BootstrapError if that is certain. An
-    interrupted restore also raises it, unless the member restores automatically and can start over.
+    Starting the member here would leave its data behind. Raises BootstrapError if the data is known
+    to be elsewhere, or if a restore was interrupted and the member cannot redo it automatically.
     """
     restores = config.initial_cluster_state == AUTO and config.if_backups_exist == "restore"
     for directory in filter(None, (config.data_dir, config.dedicated_wal_dir)):
@@ -91,7 +91,7 @@ def find_other_log(config: Config) -> str:
             )
     below = config.data_dir / f"{config.name}.etcd"
     if (below / "member").is_dir() and not config.member_dir.exists():
-        # Release 1.0.0 restored members into a subdirectory like this.
+        # Release 1.0.0 restored members into the subdirectory NAME.etcd.
         raise BootstrapError(
             f"{config.data_dir} contains no member data, but {below} does; set --data-dir {below}"
         )

@@ -36,13 +36,13 @@ log = logging.getLogger(__name__)
 
 # Time limit for all requests except watches.
 REQUEST_SECONDS: Final = 10.0
-# Watches time out, because a broken connection may never report an error.
+# Time limit for a watch, which is needed because a broken connection may never report an error.
 WATCH_SECONDS: Final = 60.0
 FIRST_RETRY_SECONDS: Final = 1.0
 MAX_RETRY_SECONDS: Final = 30.0
 # Delay before listing the members again after a watch that returned immediately.
 PAUSE_SECONDS: Final = 0.5
-# The member list takes about a hundred bytes per member.
+# Size limit for a response. The member list takes about a hundred bytes per member.
 MAX_BODY_BYTES: Final = 4 << 20
 
 _KEY_NOT_FOUND: Final = 100
@@ -60,7 +60,8 @@ class Reply:
     body: bytes
 
 
-# Sends a request: method, URL, form fields or None, time limit in seconds. Raises Unreachable.
+# Sends a request, given its method, URL, form fields (or None) and time limit in seconds. Raises
+# Unreachable.
 Ask: TypeAlias = Callable[[str, str, Mapping[str, str] | None, float], Awaitable[Reply]]
 Sleep: TypeAlias = Callable[[float], Awaitable[None]]
 
@@ -70,9 +71,9 @@ class Registration:
     """A member's key in the token's directory."""
 
     created_index: int
-    # The hexadecimal ID, as in the key.
+    # The member ID in hexadecimal, which is also the name of the key.
     member: str
-    # NAME=URL,NAME=URL
+    # The member's name and peer URLs, as NAME=URL,NAME=URL.
     value: str
 
 
@@ -81,7 +82,7 @@ class Listing:
     """The contents of the token's directory at one point in time."""
 
     size: int
-    # In the order of creation. There may be more than `size`.
+    # All registrations in creation order. There may be more than `size` of them.
     registrations: list[Registration]
     # The store's index at the time of the listing, from which a watch can resume.
     index: int
@@ -104,13 +105,13 @@ class Discovery:
     async def join(self, name: str, peer_urls: Urls, token: str) -> UrlsMap:
         """Register this member, wait for the others, and return them all. Raises BootstrapError."""
         own = f"{member_id(peer_urls, token):x}"
-        # Raises ClusterFull, so that a late member does not register.
+        # List first, so that a late member gets ClusterFull before it registers.
         await self._list(own)
         await self._register(own, name, format_urls_map({name: peer_urls}))
         return await self._wait(own)
 
     async def members(self) -> UrlsMap:
-        """Wait for all members and return them, for a proxy. Raises BootstrapError."""
+        """Wait for all members and return them, without registering. Raises BootstrapError."""
         return await self._wait("")
 
     async def _wait(self, own: str) -> UrlsMap:
@@ -209,7 +210,7 @@ class Discovery:
         changed = _object(reply.body).get("node")
         index = changed.get("modifiedIndex") if isinstance(changed, dict) else None
         if not isinstance(index, int) or index <= reply.index or reply.index == 0:
-            # The watch returned no new event; the store's follower may still be lagging.
+            # The watch returned no new event, so pause: the server may be a lagging follower.
             await self._sleep(PAUSE_SECONDS)
 
     def _log_members(self, found: list[Registration], own: str) -> None:
@@ -314,7 +315,7 @@ async def http_ask(
         ):
             body = b"".join([piece async for piece in reply.body])
     except FetchError as error:
-        # The message may contain the URL, including its password.
+        # Strip credentials, because the message may quote the URL with its password.
         raise Unreachable(without_credentials(str(error))) from error
     return Reply(reply.status, etcd_index(reply.headers), body)
 

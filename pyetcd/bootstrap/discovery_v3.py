@@ -24,13 +24,13 @@ log = logging.getLogger(__name__)
 
 FIRST_RETRY_SECONDS: Final = 1.0
 MAX_RETRY_SECONDS: Final = 30.0
-# Watches time out, because a broken connection may never report an error.
+# Time limit for a watch, which is needed because a broken connection may never report an error.
 WATCH_SECONDS: Final = 60.0
 
 
 class _Members(NamedTuple):
     size: int
-    # In the order of creation; at most `size`.
+    # The first `size` registrations, in creation order.
     found: list[KeyValue]
     revision: int
 

@@ -1,8 +1,8 @@
 """Removes all other members from a log, for `--force-new-cluster`.
 
-This recovers a cluster that has permanently lost its quorum. Unlike etcd, which drops the entries
-that its log does not mark as committed, pyetcd keeps them all. It only persists the commit index
-along with later entries, so the unmarked ones may be acknowledged writes.
+This recovers a cluster that has permanently lost its quorum. etcd drops the entries after the
+stored commit index, but pyetcd keeps them. They may be acknowledged writes, because pyetcd only
+persists the commit index when it writes later entries.
 """
 
 import logging
@@ -43,7 +43,7 @@ def stand_alone(recovered: raft.Recovered, member_id: int) -> raft.Write | None:
 
 
 def _context_of(change: raft.Change) -> bytes:
-    """Return the command for a change. Its request ID makes the members record a branch."""
+    """Encode a change as a command with the request ID FORCED, so that members record a branch."""
     command = commands.RemoveMember if change.kind == raft.REMOVE else commands.PromoteMember
     return commands.encode(FORCED, command(change.server_id))
 

@@ -21,10 +21,11 @@ from pyetcd.system.logs import NOTICE
 
 log = logging.getLogger(__name__)
 
-# All members must be seen without data for this long before they create a cluster. A member with
-# data that is not in --initial-cluster dials them more often than that.
+# How long all members must be seen without data before they create a cluster. This is long enough
+# for a member that has data but is missing from --initial-cluster to dial them.
 QUIET_SECONDS: Final = 3.0
-# Longer gaps between polls are capped at this, because a suspended process sees no dialers.
+# The most that one gap between polls counts toward QUIET_SECONDS. A longer gap may mean that this
+# process was suspended and could not see who dialed it.
 _LONGEST_GAP_SECONDS: Final = 1.0
 # How often the backups are listed, and a failed restore is retried.
 BACKUP_SECONDS: Final = 10.0
@@ -41,7 +42,7 @@ class Backups(Protocol):
 
 
 class Hooks(NamedTuple):
-    """The dependencies of a start without data, other than the network."""
+    """What a member needs in order to start without data, apart from the network."""
 
     # Generates member and cluster IDs.
     random: Random = SystemRandom()
@@ -61,7 +62,8 @@ class Founding:
         self._hooks = hooks
         self._loop = asyncio.get_running_loop()
         self._began = self._looked_at = self._loop.time()
-        # The member IDs seen at the last unobstructed poll, and how long they have been stable.
+        # The member IDs seen by the last poll that found no obstacle, and how long they have been
+        # unchanged.
         self._quiet_ids: tuple[int, ...] = ()
         self._quiet_seconds = 0.0
         self._backups = None if config.if_backups_exist == "ignore" else hooks.backups
@@ -120,7 +122,7 @@ class Founding:
         return await self._restore(identity, backup) if backup else identity
 
     def _is_quiet(self, ids: tuple[int, ...]) -> bool:
-        """Return whether exactly these members have been empty for the whole quiet period."""
+        """Return whether the members `ids` have been empty and unchanged for QUIET_SECONDS."""
         now = self._loop.time()
         gap, self._looked_at = now - self._looked_at, now
         if not ids or ids != self._quiet_ids:
@@ -130,7 +132,7 @@ class Founding:
         return self._quiet_seconds >= QUIET_SECONDS
 
     def _pages(self, findings: list[Finding]) -> list[WithoutData] | str:
-        """Return all members in the order of the flags, or why they cannot bootstrap a cluster."""
+        """Return the members' descriptions in order, or why they cannot bootstrap a cluster."""
         own = self._waiting.describe()
         empty = {it.url: it for it in findings if isinstance(it, WithoutData)}
         empty |= dict.fromkeys(own.member.peer_urls, own)
@@ -178,8 +180,8 @@ class Founding:
         problem, retry_at = self._failed_restore
         if self._loop.time() < retry_at:
             return problem
-        # With the usual cluster ID, the other members would write the first entries of an empty
-        # cluster instead of waiting for the snapshot.
+        # Use a random cluster ID. With the ID derived from the members, the other members would
+        # write the first entries of an empty cluster instead of waiting for the snapshot.
         identity = identity._replace(cluster_id=self._hooks.random.randint(1, MAX_EXACT_ID))
         self._waiting.reason = f"restoring {backup}"
         log.log(NOTICE, "all members are empty; restoring %s", backup)
@@ -203,8 +205,8 @@ def describe_failed_listing(error: BootstrapError) -> str:
 def _choose_creator(pages: list[WithoutData]) -> WithoutData:
     """Return the member whose backups reach furthest, or the first one in case of a tie.
 
-    The newest file only selects the history, because its member may have stopped shipping changes
-    long before the others.
+    The newest backup file selects only the history, not the member, because the member that saved
+    it may have stopped shipping changes long before the others did.
     """
     history = max(pages, key=lambda it: it.backup.path.rpartition("/")[2]).backup.history
     holders = [it for it in pages if it.backup.path and it.backup.history == history]

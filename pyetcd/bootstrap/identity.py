@@ -25,7 +25,7 @@ class ClusterFull(BootstrapError):
 
 
 class BadIdentity(ValueError):
-    """The bytes are not an encoded identity."""
+    """The bytes could not be decoded as an identity."""
 
 
 class Identity(NamedTuple):
@@ -50,7 +50,7 @@ class Identity(NamedTuple):
         return next(member for member in self.members if member.id == self.member_id)
 
     def member_as_of(self, config: Config) -> Member:
-        """Return this member with the name and the peer URLs of its current flags."""
+        """Return this member's entry, with the name and peer URLs overridden by explicit flags."""
         member, explicit = self.member, config.explicit
         name = config.name if "name" in explicit else member.name
         if "initial-advertise-peer-urls" in explicit:

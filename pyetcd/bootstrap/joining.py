@@ -18,7 +18,8 @@ from pyetcd.server.membership import Member, Membership
 
 # How long to wait for the first response from a running member.
 ASK_SECONDS: Final = 10.0
-# Timeout for further member lists. Unless the first was stale, waiting only delays the error.
+# How long to wait for other members' lists after the first list has failed validation. Kept short,
+# because unless that list was stale, waiting only delays the error.
 _ASK_AGAIN_SECONDS: Final = 1.0
 
 
@@ -44,8 +45,8 @@ async def joining_identity(
     try:
         return await _identity_in(config, cluster, member, remote, network)
     except BootstrapError:
-        # A partitioned member has a stale list. It could be any of them, so the first list is only
-        # overruled by one that more members agree on.
+        # The list may be stale because it came from a partitioned member. Any other list could be
+        # stale too, so retry only with a list that more members agree on.
         lists = [remote]
         seconds = probe_seconds(config, _ASK_AGAIN_SECONDS)
         while other := await first_cluster(
@@ -76,8 +77,8 @@ async def _identity_in(
                 " choose a different --name, and list it in --initial-cluster with"
                 f" {','.join(advertised)}"
             )
-        # A member publishes its client URLs when it runs, so this one has run before. etcd accepts
-        # it, although it has lost its votes and log entries.
+        # Members publish their client URLs when they start, so this member has run before. etcd
+        # would let it rejoin, even though it has lost its votes and log entries.
         raise already_bootstrapped(own, config, remote)
     members = (
         other._replace(name=config.name) if other.id == own.id else other

@@ -27,7 +27,7 @@ from pyetcd.server.membership import Member, Membership
 
 log = logging.getLogger(__name__)
 
-# Kept short, because the other members of a new cluster may not be running yet.
+# How long to wait for a peer's response. Kept short, because the peer may not be running yet.
 ASK_SECONDS: Final = 1.0
 
 
@@ -40,7 +40,8 @@ async def new_identity(
     without its votes and log entries could lose acknowledged writes.
     """
     await check_advertised(config, cluster, member, network)
-    # Unless the flag is set, members start empty, as they do in etcd.
+    # Wait only if --if-backups-exist was set explicitly. By default, members start empty, as in
+    # etcd.
     if backups and config.if_backups_exist == "wait" and "if-backups-exist" in config.explicit:
         await _wait_while_backups_exist(config, cluster, member, network, backups)
     else:
@@ -64,7 +65,8 @@ async def _wait_while_backups_exist(
     async with network.open_ports(waiting):
         while True:
             reason = await _describe_backups(backups)
-            # Check this after listing, because a newly started cluster saves a backup immediately.
+            # Check for a running cluster after listing the backups, because a cluster that has just
+            # started saves a backup immediately.
             if await _is_running(config, cluster, member, network) or not reason:
                 return
             if reason != waiting.reason:
@@ -145,8 +147,8 @@ def _check_is_other(
 ) -> None:
     """Raise BootstrapError if another cluster expects this member or has a quorum.
 
-    The survivors of a lost cluster do not block a new one. They learn from the new members that
-    they must rejoin.
+    The surviving members of a cluster that has lost its quorum do not block a new cluster. They
+    learn from the new members that they must rejoin.
     """
     is_expected = any(
         it.peer_urls == member.peer_urls and not it.client_urls for it in remote.members

@@ -27,7 +27,7 @@ def saved_id(config: Config) -> int:
 
 
 def draw_id(config: Config, random: Random) -> int:
-    """Save and return a new ID. Raises OSError."""
+    """Generate a random member ID, save it and return it. Raises OSError."""
     new_id = random.randint(1, MAX_EXACT_ID)
     if not config.is_in_memory:
         config.data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)

@@ -73,7 +73,7 @@ async def open_log(
         )
     if opened is None:
         way = await _plan_without_data(config, storage, network, hooks or Hooks(), unusable)
-        # A new cluster has a log already if it was restored from a backup.
+        # If the new cluster was restored from a backup, the restore has already created the log.
         if config.if_backups_exist == "restore" and raft.DiskStorage.exists(storage, files):
             disk, recovered = raft.DiskStorage.open(storage, files)
         else:
@@ -89,7 +89,7 @@ async def open_log(
     identity = way.identity
     is_empty = recovered.snapshot is None and not recovered.entries
     if is_empty and not identity.joined:
-        # The directory may already exist if an earlier process was killed at this point.
+        # This also covers an empty log left by a process that was killed just after creating it.
         recovered = _begin_log(disk, identity)
     if config.force_new_cluster and way.start is Start.RESTART:
         await _remove_others(disk, recovered, identity, network)
@@ -103,7 +103,7 @@ async def _plan_without_data(
     hooks: Hooks,
     unusable: Exception | None,
 ) -> Plan:
-    """Plan a first start. Unusable files stay in place until a leader has replaced their member."""
+    """Plan a first start. Set unusable files aside only after the cluster accepts this member."""
     if unusable is None:
         return await plan(config, None, network, hooks=hooks)
     log.error("%s; looking for a cluster that can replace this member", unusable)

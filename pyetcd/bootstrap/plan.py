@@ -102,7 +102,7 @@ async def find_peer_urls(
 async def _with_found_members(
     config: Config, network: Network, discovery: DiscoveryMaker
 ) -> Config:
-    """Return the configuration with all members in `initial_cluster`."""
+    """Run discovery, if configured, and return `config` with all members in `initial_cluster`."""
     advertised = config.initial_advertise_peer_urls
     if config.discovery_url:
         token = discovery(config.discovery_url, config.discovery_proxy)

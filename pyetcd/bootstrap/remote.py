@@ -28,7 +28,7 @@ from raft.transport.network import HOST_OF_SOCKETS, Tcp
 
 log = logging.getLogger(__name__)
 
-# Far larger than any member list, which takes a few hundred bytes per member.
+# Size limit for a response. A member list takes only a few hundred bytes per member.
 MAX_ANSWER_BYTES: Final = 1 << 20
 # A host name that has not resolved within this time is treated as unknown.
 RESOLVE_SECONDS: Final = 10.0
@@ -157,7 +157,8 @@ async def http_get(
 ) -> Answer:
     """Send a GET request, using `tls()` for https. Raises Unreachable.
 
-    It connects as members do to each other and follows no redirects. Callers set the timeout.
+    Connects the same way that members connect to each other, and does not follow redirects. The
+    caller is responsible for the timeout.
     """
     # Imported lazily, so that a member without peers starts faster.
     from pyetcd.client.async_stream import AsyncStream
@@ -182,7 +183,7 @@ async def http_get(
     except BadAnswer as error:
         raise Unreachable(_NOT_HTTP) from error
     except (OSError, ValueError) as error:
-        # A connection that was closed without a response has no message.
+        # The error has no message if the connection was closed without a response.
         raise Unreachable(str(error) or _NOT_HTTP) from error
 
 
@@ -193,7 +194,7 @@ async def resolve_host(host: str) -> str | None:
         async with asyncio.timeout(RESOLVE_SECONDS):
             found = await loop.getaddrinfo(host, None, type=socket.SOCK_STREAM)
     except (OSError, UnicodeError):  # TimeoutError is an OSError
-        # Names in /etc/hosts have no trailing dot.
+        # Retry without the trailing dot, which names in /etc/hosts do not have.
         return await resolve_host(host[:-1]) if host.endswith(".") else None
     # Choose deterministically, because DNS servers rotate the order.
     return str(min(found, key=lambda it: (it[0] != socket.AF_INET, it[4]))[4][0])
@@ -210,7 +211,7 @@ async def ask_member(
 
 
 def real_network(tls: Callable[[], SSLContext]) -> Network:
-    """Return the real network, with the certificates of `tls()` for https URLs."""
+    """Return the production `Network`. `tls()` provides the TLS context for https URLs."""
     return Network(partial(http_get, tls=tls), resolve_host, partial(ask_member, tls=tls))
 
 

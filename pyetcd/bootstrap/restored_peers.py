@@ -61,7 +61,7 @@ class RestoredPeers:
             await asyncio.sleep(_PAUSE_SECONDS)
 
     async def _ask(self, peer: Member) -> Ancestry | None:
-        """Return the ancestry of a peer that belongs to another cluster."""
+        """Return a peer's ancestry if the peer belongs to another cluster; otherwise None."""
         for url in peer.peer_urls:
             try:
                 async with asyncio.timeout(_ASK_SECONDS):

@@ -1,9 +1,9 @@
 """Moves the unusable files of a member out of the way, and never deletes them.
 
-They go to `DATA-DIR/set-aside/NUMBER`, which is itself a data directory that `pyetcdctl doctor` and
-`pyetcdctl snapshot restore` can read. It is inside the data directory because that may be a mount
-point, which cannot be renamed, and whose parent may be read-only. For the same reason, a log on
-another file system goes to `WAL-DIR/set-aside/NUMBER`.
+The files go to `DATA-DIR/set-aside/NUMBER`, which is itself a data directory that `pyetcdctl
+doctor` and `pyetcdctl snapshot restore` can read. They stay inside the data directory because it
+may be a mount point, which cannot be renamed and may have a read-only parent. For the same reason,
+a log on another file system goes to `WAL-DIR/set-aside/NUMBER`.
 """
 
 import errno
@@ -17,7 +17,8 @@ from pyetcd.bootstrap.identity import BootstrapError
 
 log = logging.getLogger(__name__)
 
-# The current log file, the next one, and two more until a snapshot replaces them.
+# How many log segments need space: the current one, the next one, and two more that accumulate
+# before a snapshot replaces them.
 _SEGMENTS: Final = 4
 
 
@@ -32,9 +33,9 @@ def require_space(storage: raft.StorageConfig) -> None:
     This keeps repeated repairs from filling the disk. Raises OSError.
     """
     largest = max((it.stat().st_size for it in _files(storage.snapshot_path)), default=0)
-    # A member writes a new snapshot before it deletes the previous one.
+    # Allow for two snapshots, because a member writes a new one before it deletes the previous one.
     needed = 2 * largest + _SEGMENTS * storage.segment_bytes
-    import shutil  # It loads compression libraries, which would slow down every start.
+    import shutil  # Imported lazily, because it loads slow compression libraries.
 
     free = shutil.disk_usage(storage.directory).free
     if free < needed:
@@ -49,7 +50,7 @@ def set_aside(storage: raft.StorageConfig) -> None:
     """Move the log and the snapshots away. Raises RaftError or OSError."""
     storage.wal_path.mkdir(mode=0o700, parents=True, exist_ok=True)
     with raft.lock_storage(storage, any_format=True):
-        # After a crash, the files that are left must not pass for a complete log.
+        # Mark the log first, so that files left behind by a crash are not taken for a complete log.
         raft.DiskStorage.mark_outdated(storage)
         taken = [int(it.name) for it in list_copies(storage) if it.name.isdecimal()]
         number = str(max(taken, default=0) + 1)

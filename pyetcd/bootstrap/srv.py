@@ -17,7 +17,7 @@ from pyetcd.system.logs import NOTICE
 
 log = logging.getLogger(__name__)
 
-# Total timeout across all servers in /etc/resolv.conf.
+# Time limit for a lookup, across all servers in /etc/resolv.conf.
 LOOKUP_SECONDS: Final = 10.0
 
 _SERVICES: Final = (("etcd-server-ssl", "https"), ("etcd-server", "http"))
@@ -49,7 +49,7 @@ Lookup: TypeAlias = Callable[[str], Awaitable[list[Record]]]
 
 async def lookup_srv(name: str) -> list[Record]:
     """Look up SRV records with the DNS servers of this machine. Raises LookupFailed."""
-    # Imported lazily: few starts need it, and it accounts for a tenth of the startup time.
+    # Imported lazily: few starts need dnspython, and it would add a tenth to the startup time.
     import dns.asyncresolver
     import dns.exception
 

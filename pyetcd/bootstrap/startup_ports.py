@@ -25,7 +25,8 @@ from raft.transport.handshake import UNAVAILABLE, Hello, Refusal, decode_hello
 from raft.transport.listener import PeerListener
 from raft.transport.settings import Local, Tuning
 
-# Each client has at most a few connections to a member that cannot serve it.
+# The connection limit. It can be low, because a client opens only a few connections to a member
+# that cannot serve it.
 MAX_CONNECTIONS: Final = 256
 # How many dialers are remembered. This exceeds the size of any cluster.
 MAX_DIALERS: Final = 32
@@ -36,7 +37,7 @@ _METRICS: Final = b"# TYPE etcd_server_has_leader gauge\netcd_server_has_leader 
 
 
 class WaitingPorts:
-    """An async context manager that serves a `Waiting` on the member's ports."""
+    """An async context manager that reports the `Waiting` state on the member's ports."""
 
     def __init__(
         self,
@@ -106,7 +107,7 @@ class WaitingPorts:
             await listener.close(grace_seconds=0)
 
     def _local(self) -> Local:
-        """Return the settings of the peer port. It accepts nothing, so it needs no files."""
+        """Return the peer port's settings. The port refuses every peer, so it needs no files."""
         return Local(
             member_id=self._waiting.member.id,
             cluster_id=self._waiting.flags_id,

@@ -18,7 +18,7 @@ from pyetcd.config import Config
 from pyetcd.server.membership import MAX_EXACT_ID, Member, Membership
 from raft.transport.handshake import Hello
 
-# The file in the member's directory that keeps it from starting after it has met a rival.
+# The name of the marker file that keeps a member from starting after it has found a rival.
 CONFLICT: Final = "CONFLICT"
 # Timeout for each step of a request.
 _LOOK_SECONDS: Final = 4.0
@@ -27,11 +27,11 @@ _ATTEMPTS: Final = 5
 
 
 async def is_superseded(own: Member, cluster: Membership, config: Config, network: Network) -> bool:
-    """Return whether the cluster that removed this member has another one at the same URLs."""
+    """Return whether this removed member's cluster now has another member at the same URLs."""
     urls = {*_peer_urls(cluster.in_order()), *_listed_urls(config)} - {*own.peer_urls}
     for _ in range(_ATTEMPTS):
         views = await _views_of(cluster.id, urls, network)
-        # A member that lags behind does not know of the removal.
+        # Ignore lagging members, which do not know of the removal yet.
         views = [view for view in views if all(it.id != own.id for it in view.members)]
         for member in sorted({it for view in views for it in view.members}):
             is_namesake = member.name in ("", own.name)
@@ -54,9 +54,9 @@ def may_have_rival(identity: Identity) -> bool:
 async def find_rival(hello: Hello, own: Member, cluster: Membership, network: Network) -> str:
     """Describe the cluster of a dialer if this member must yield to it; otherwise return "".
 
-    It must list an earlier member with this name at these URLs. It must also have a quorum, or at
-    least as many members running outside this cluster as this one has voters, so that one forgotten
-    machine cannot stop a larger cluster.
+    The dialer's cluster must list an earlier member with this member's name and URLs. It must also
+    have a quorum, or have at least as many voters running outside our cluster as our cluster has
+    voters. This keeps one forgotten machine from stopping a larger cluster.
     """
     views = await _views_of(hello.cluster_id, hello.peer_urls, network)
     members = views[0].members if views else ()
@@ -100,7 +100,7 @@ def check_conflict(config: Config) -> None:
 
 
 async def find_unlisted(config: Config, cluster: Membership, network: Network) -> list[Member]:
-    """Return the members missing from `--initial-cluster`, which an empty member would not ask."""
+    """Return the members that `--initial-cluster` omits, which a member without data would miss."""
     if config.discovery_url or config.discovery_srv or config.discovery_v3 is not None:
         return []
     if len(cluster.members) == 1:

@@ -1,4 +1,4 @@
-"""Applies the checks of `succession.py` to a running member with `auto`."""
+"""Runs the checks in `succession.py` for a member with `--initial-cluster-state=auto`."""
 
 import asyncio
 import logging
@@ -17,7 +17,7 @@ log = logging.getLogger(__name__)
 
 # Delay before a dialer's cluster is examined again, since the dialer retries continuously.
 _RIVAL_SECONDS: Final = 1.0
-# How often the members are compared with --initial-cluster, and a warning is repeated.
+# How often the members are compared with --initial-cluster, and how often the warning is repeated.
 _COMPARE_SECONDS: Final = 5.0
 _REMIND_SECONDS: Final = 3600.0
 
@@ -95,7 +95,8 @@ class SuccessionWatch:
             await asyncio.sleep(_RIVAL_SECONDS)
             self._examined.discard(hello.cluster_id)
             return
-        # Only a member that is alone and has caught up knows everything that its cluster holds.
+        # A member can be sure that its cluster is empty only if it is the sole member and has
+        # caught up.
         is_empty = (
             server.is_ready and len(server.cluster.members) == 1 and not self._has_client_data()
         )

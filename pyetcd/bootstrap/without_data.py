@@ -17,9 +17,9 @@ class NewestBackup(NamedTuple):
 
     # The file name sorts chronologically. The path is "" if there is no backup.
     path: str = ""
-    # Names the sequence of log entries that it belongs to; "" if the file is unreadable.
+    # Identifies the history that the backup belongs to; "" if the file is unreadable.
     history: str = ""
-    # The last entry that can be restored, including the changes after the backup.
+    # The index of the last entry that can be restored, including the changes after the backup.
     last_index: int = 0
 
 
@@ -31,17 +31,18 @@ class WithoutData(NamedTuple):
     member: Member
     # The hash of its `--initial-cluster` and `--initial-cluster-token`.
     flags_id: int
-    # The URLs of members with data that have dialed it.
+    # The URLs of the members with data that have dialed this member.
     dialers: tuple[str, ...]
     reason: str = NO_DATA
     # Whether its directory holds damaged or outdated data, which may be the last copy.
     has_unusable_data: bool = False
-    # Any other reason why it cannot join a new cluster yet, phrased to follow its name.
+    # Any other reason why the member cannot join a new cluster yet, such as "is listing its
+    # backups". Messages put the member's name in front of it.
     obstacle: str = ""
-    # The newest backup that it sees, and whether it may restore it.
+    # The newest backup that the member can see, and whether its flags allow restoring that backup.
     backup: NewestBackup = NewestBackup()
     restores: bool = False
-    # Whether it is about to create a cluster.
+    # Whether the member is about to create a cluster.
     is_creating: bool = False
 
 
@@ -49,7 +50,7 @@ class Dialer(NamedTuple):
     """A member with data that has dialed this one."""
 
     cluster_id: int
-    # The ID of the member that it expected here.
+    # The member ID that the dialer expected at this address.
     expected_id: int
     peer_urls: Urls
 
@@ -87,7 +88,8 @@ class Waiting:
 
     def page(self) -> bytes:
         """Return the response body for `/members`."""
-        # Release 1.1 would bootstrap an empty cluster from any response with a "member" field.
+        # Rename the "member" field if this member must not start empty. Release 1.1 would bootstrap
+        # an empty cluster from any response that has that field.
         is_held = self.has_unusable_data or self.obstacle or self.backup.path
         description = {
             "held" if is_held else "member": self.member.encode(),

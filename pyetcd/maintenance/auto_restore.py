@@ -1,4 +1,4 @@
-"""Offers the backups of `--backup-dir` to a member that bootstraps a cluster with `auto`."""
+"""Provides the backups in `--backup-dir` to a member with `--initial-cluster-state=auto`."""
 
 import asyncio
 from typing import TYPE_CHECKING

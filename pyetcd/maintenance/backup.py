@@ -124,9 +124,9 @@ async def save_database(
 ) -> None:
     """Save the snapshot that a member streams to etcd 3 clients.
 
-    If it lacks the v2 data, this falls back to `save_all`, which calls `save` on the same member.
-    That happens with earlier pyetcd releases and with members that protect only the v2 API. Raises
-    BackupError or OSError, and propagates errors from `pieces`.
+    The snapshot lacks the v2 data if the member runs an earlier pyetcd release or protects only the
+    v2 API. In that case, this falls back to `save_all`, which calls `save` on the same member.
+    Raises BackupError or OSError, and propagates errors from `pieces`.
     """
     async with _unfinished(path, pieces, progress) as unfinished:
         try:
@@ -147,7 +147,7 @@ async def save_database(
 async def _unfinished(
     path: Path, pieces: AsyncIterator[bytes], progress: Progress
 ) -> AsyncIterator[Path]:
-    """Write `pieces` to a temporary file next to `path`, which lasts until the context exits."""
+    """Write `pieces` to a temporary file next to `path`, and delete it when the context exits."""
     unfinished = _unfinished_name(path)
     try:
         target = private(unfinished)
@@ -168,9 +168,9 @@ async def _unfinished(
 
 def _unfinished_name(path: Path) -> Path:
     if path.exists() and not path.is_file():
-        # The finished file would replace a device or a pipe, such as /dev/stdout.
+        # Renaming the finished file into place would replace a device or pipe, such as /dev/stdout.
         raise BackupError(f"{str(path)!r} is not a regular file; specify a new file name")
-    # Add a random suffix: two such files exist at once when `save_database` calls `save`.
+    # Add a random suffix, because two temporary files exist when `save_database` calls `save`.
     return path.with_name(f"{path.name}{UNFINISHED}{secrets.token_hex(2)}")
 
 
@@ -239,7 +239,7 @@ def restore(
     with the number of bytes read and written, and `on_read` with a summary of the data. On failure,
     this removes incomplete directories and raises BackupError or OSError.
     """
-    path.stat()  # a missing backup is reported first
+    path.stat()  # Report a missing backup before any other error.
     targets = list(targets)
     check_targets(targets, initial_cluster)
     data = read(path, skip_hash_check=skip_hash_check, progress=reading)
@@ -250,7 +250,7 @@ def restore(
 
 
 def check_targets(targets: Iterable[Target], initial_cluster: UrlsMap) -> None:
-    """Raise BackupError if these members cannot be created, before a long restore begins."""
+    """Raise BackupError if the members cannot be created. Call this before a long restore."""
     for target in targets:
         if target.name not in initial_cluster:
             raise BackupError(
@@ -263,8 +263,9 @@ def check_targets(targets: Iterable[Target], initial_cluster: UrlsMap) -> None:
 def skip_past(later_revisions: int, salt: str, step: int = SKIPPED_REVISIONS) -> tuple[int, str]:
     """Return how many revisions a restore skips, and the salt for the new cluster's IDs.
 
-    It skips at least half a step beyond `later_revisions` to cover writes that were never backed
-    up. Rounding to whole steps makes all machines agree, even if the old cluster is still shipping.
+    The restore skips at least half a step beyond `later_revisions`, to cover writes that were never
+    backed up. Rounding to whole steps makes all machines agree on the result, even if the old
+    cluster is still shipping changes.
     """
     steps = (later_revisions + step // 2) // step + 1 if step else 1
     return steps * step, salt if steps == 1 else f"{salt}+{steps}"
@@ -283,7 +284,8 @@ def create_members(
     """
     last, v2, v3 = data
     ancestry = Ancestry(predecessor, last.index, last.term, v3.store.revision)
-    # Clients may have seen revisions newer than the backup, and be waiting for the next one.
+    # Skip ahead, because clients may have seen revisions newer than the backup and may be waiting
+    # for the next revision.
     v2.store.skip_to(v2.store.index + skipped_revisions)
     v3.store.skip_to(v3.store.revision + skipped_revisions)
     for target, identity in members:

@@ -18,10 +18,12 @@ from pyetcd.maintenance.errors import BackupError
 from pyetcd.step_size import StepSize
 from raft import DiskStorage, Entry, HardState, Recovered, StorageConfig, Write
 
-# More than a cluster writes between a backup and its restore: 1500 revisions a second for a week.
+# How many revisions a restore skips. This exceeds what a cluster writes between a backup and its
+# restore, as it covers 1500 revisions a second for a week.
 SKIPPED_REVISIONS: Final = 1_000_000_000
 
-# Only root can read lost+found, which a data directory has if it is a mount point.
+# Subdirectories that hold no member's data. A data directory that is a mount point contains
+# lost+found, which only root can read.
 _OF_NO_MEMBER: Final = (UNFINISHED, SET_ASIDE, "lost+found")
 _FILES_WITHOUT_DATA: Final = (NEW_MEMBER_ID, "LOCK")
 _BATCH_ENTRIES: Final[StepSize] = 1000
@@ -44,7 +46,7 @@ def create(target: Target, state: Recovered, chunks: Iterator[bytes]) -> None:
     require_empty(target)
     with stage(target.data_dir, target.wal_dir) as stages:
         write_files(StorageConfig(*stages), state, chunks)
-        # Publish the log last, because a member with a log needs the snapshot.
+        # Publish the log last, because a member that finds a log expects its snapshot to exist.
         for each in filter(None, stages):
             _publish(each)
 
@@ -139,7 +141,7 @@ def _publish(staged: Path) -> None:
 
 
 def move_content(source: Path, target: Path) -> None:
-    """Move the content of a directory into another, which may have the same subdirectories."""
+    """Move the contents of `source` into `target`, merging subdirectories with the same name."""
     for path in sorted(source.iterdir()):
         try:
             # This also replaces an empty directory.

@@ -67,9 +67,9 @@ class Report:
     """All findings about one data directory."""
 
     findings: list[Finding] = field(default_factory=list)
-    # None if the log is empty or unreadable
+    # The last log entry, or None if the log is empty or unreadable
     last: Last | None = None
-    # 0 if unknown
+    # The member's cluster ID, or 0 if it is unknown
     cluster_id: int = 0
 
     @property

@@ -51,8 +51,8 @@ def restore_newest(
     """Create the data directory of one member from the newest backup and all changes after it.
 
     Without `identity`, the IDs depend only on the data, `initial_cluster` and `token`. Raises
-    OSError, or BackupError if the choice is ambiguous or damage would lose writes: an operator
-    has to decide then. The directory stays empty in both cases.
+    BackupError if an operator has to decide, because the choice of backup is ambiguous or damage
+    would lose writes. The directory stays empty after that error or an OSError.
     """
     require_empty(target)
     restored = read_archive(open_location(location))

@@ -33,7 +33,7 @@ log = logging.getLogger(__name__)
 # Called with the size of each processed chunk
 Progress = Callable[[int], None]
 
-# The log of a running member may look damaged for a moment, so the inspection is repeated.
+# How many times to inspect the log of a running member, which can briefly look damaged.
 MAX_INSPECTIONS: Final = 20
 INSPECTION_PAUSE_SECONDS: Final = 0.05
 # The magic bytes of pyetcd's files
@@ -225,7 +225,7 @@ def apply_entry(applier: Applier, entry: raft.Entry) -> None:
         else:
             applier.apply([entry])
     except Diverged as error:
-        # This entry only compares the members' states, so no data is lost.
+        # Carry on: this entry only compares the members' states, so no data is lost.
         log.warning(
             "the data of this member differs from the majority's since entry %d or before;"
             " prefer the data of another member",
@@ -263,7 +263,7 @@ def _undamaged(storage: raft.StorageConfig) -> Iterator[tuple[raft.StorageConfig
 
 
 def _newest_snapshot(storage: raft.StorageConfig, found: raft.Inspection) -> raft.Recovered:
-    """Return the newest snapshot alone, because the log does not continue it."""
+    """Recover only the newest snapshot, for a log that does not continue from it."""
     if not found.snapshots or not found.segments:
         problem = found.damage or found.contradiction
         raise BackupError(f"{problem}; see pyetcdctl doctor {storage.directory}")

@@ -40,7 +40,8 @@ _ADD_MEMBER: Final = 100
 _SYNC, _PUBLISH, _SET_VERSION, _REPORT_DIGEST, _ASK_TIME, _TELL_TIME = 8, 9, 11, 20, 21, 22
 _EXPIRATIONS: Final = {1: 3, 2: 3, 3: 3, 4: 2, 5: 4}
 # Commands now carry a TTL in seconds, which is added to the cluster time in 64-bit arithmetic.
-# Thanks to wraparound, any multiple of this many nanoseconds can be expressed as such a TTL.
+# Thanks to wraparound, any duration that is a multiple of _STEP nanoseconds can be expressed as a
+# whole number of seconds.
 _STEP: Final = 512
 _STEPS_TO_SECONDS: Final = pow(10**9 // _STEP, -1, 2**64 // _STEP)
 
@@ -88,7 +89,8 @@ class _Clock:
     """The cluster time of the converted entries."""
 
     def __init__(self, is_alone: bool) -> None:
-        # With several members, only the leader's times count, so that all compute the same result.
+        # With several members, only the leader's clock readings count, so that every member
+        # computes the same result.
         self._is_alone = is_alone
         self._time = FIRST_TIME
 
@@ -162,7 +164,7 @@ def _convert_command(data: bytes, clock: _Clock) -> bytes:
 
 
 def _ttl(expiration: int, time: int) -> tuple[int, int]:
-    """Return the fields of the `Ttl` that leads to this expiration at this cluster time."""
+    """Return the fields of a `Ttl` that yields `expiration` when applied at cluster `time`."""
     steps = (expiration - time) // _STEP
     return steps * _STEPS_TO_SECONDS % (2**64 // _STEP), time
 

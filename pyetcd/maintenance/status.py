@@ -35,7 +35,7 @@ class HistoryHash:
 
     hash: int
     revision: int
-    # -1 before the first compaction
+    # The revision of the last compaction, or -1 if there has been none
     compact_revision: int
 
 
@@ -88,7 +88,7 @@ def read_history_hash(path: Path, revision: int = 0, progress: Progress = ignore
 def _hash_of(database: Database, revision: int) -> HistoryHash:
     compacted = read_compact_revision(database)
     last = max(compacted, 1)
-    # The newest change of each key; None if it is a deletion
+    # Maps each key to the row of its newest change, or to None if that change is a deletion.
     newest: dict[bytes, bytes | None] = {}
     for row, value in database.rows(b"key"):
         last = max(last, _revision_of(row))

@@ -46,7 +46,7 @@ def _prepare(storage: StorageConfig) -> None:
     with stage(storage.directory, storage.wal_directory) as (data, wal):
         write_files(StorageConfig(data, wal), found.recovered, found.chunks)
         for path in [*data.rglob("LOCK"), *(wal.rglob("LOCK") if wal else ())]:
-            path.unlink()  # Keep the existing lock files, which are held.
+            path.unlink()  # Don't replace the existing lock files, which this process holds.
         # Rename the data directory last, because its new name triggers the next step.
         for directory in filter(None, (wal, data)):
             shutil.rmtree(directory.with_name(CONVERTED), ignore_errors=True)

@@ -1,4 +1,4 @@
-"""Lets a member find out, before a disaster, that a restore would not choose its backups."""
+"""Warns in advance if a restore would not choose this cluster's backups."""
 
 import logging
 
@@ -16,7 +16,8 @@ class AmbiguityCheck:
 
     def __init__(self, catalog: Catalog) -> None:
         self._catalog = catalog
-        # Cached until the history grows, because computing it can require a replay.
+        # Whether each history has no keys. Cached until the history grows, because finding out can
+        # require a replay.
         self._is_empty: dict[End, bool] = {}
         self.is_ambiguous = False
         # Histories that appear to have replaced this member's idle history
@@ -31,7 +32,7 @@ class AmbiguityCheck:
 
         def is_empty(history: History) -> bool:
             if history[0].history_id == history_id:
-                return False  # The next write would change that.
+                return False  # Never treat our own history as empty, since a write may come soon.
             end = branches.end_of(history)
             if end not in known:
                 known[end] = has_no_keys(branches, history)

@@ -16,7 +16,7 @@ from pyetcd.maintenance.archive.location import Location
 from pyetcd.maintenance.creating import SKIPPED_REVISIONS
 from pyetcd.server.ancestry import Ancestry
 
-# Only a restore makes the revision jump this far.
+# A jump of at least this many revisions can only come from a restore.
 _RESTORED_REVISIONS: Final = SKIPPED_REVISIONS // 2
 
 
@@ -31,7 +31,7 @@ def beginning_of(history: History) -> Beginning | None:
 
 
 def began_at(history: History) -> int:
-    """Return when the first backup of a history was saved, even if that has expired."""
+    """Return when a history's first backup was saved, even if that backup has been deleted."""
     oldest, beginning = min(it.name.time for it in history), beginning_of(history)
     return oldest if beginning is None else min(oldest, beginning.time)
 
@@ -57,7 +57,7 @@ class Branches:
         return *map(self.end_of, self.listing.histories), *unreadable
 
     def follows(self, later: History, earlier: History) -> bool:
-        """Return whether a history began after the last file of another one was saved."""
+        """Return whether `later` began after the last file of `earlier` was saved."""
         if later is earlier:
             return False
         if (beginning := beginning_of(later)) is None:
@@ -66,19 +66,21 @@ class Branches:
         return any(seen.includes(end) for seen in beginning.others)
 
     def replaces(self, later: History, earlier: History) -> bool:
-        """Return whether a history has taken the place of another one."""
+        """Return whether `later` has taken the place of `earlier`."""
         ancestry = ancestry_of(later)
         if ancestry is None:
             is_successor = _looks_restored(later, earlier)
         elif later is not next(
             it for it in self._of_cluster(later[0].name.cluster_id) if ancestry_of(it) == ancestry
         ):
-            # A cluster that was reverted to an old copy of its disk repeats an earlier record.
+            # Only the first history with this ancestry counts. A cluster that was reverted to an
+            # old copy of its disk repeats the record without having been restored.
             is_successor = False
         elif self._ancestors(later) & self._ancestors(earlier):
             is_successor = True
         else:
-            # An unrelated cluster that ran alongside the predecessor merely shares the location.
+            # `earlier` is unrelated. If it ran at the same time as the predecessor of `later`, it
+            # merely shares the location and has not been replaced.
             parents = self._of_cluster(ancestry.cluster_id)
             is_successor = not parents or any(
                 self.follows(it, earlier) or self.follows(earlier, it) for it in parents
@@ -86,7 +88,7 @@ class Branches:
         return is_successor and self.follows(later, earlier)
 
     def revisions_after(self, cluster_id: int, raft_index: int, revision: int) -> int:
-        """Estimate by how much the highest revision in the location exceeds that of a state."""
+        """Estimate how far the highest revision in the location is ahead of the given state."""
         highest = revision
         for history in self.listing.histories:
             newest = history[-1].summary
@@ -95,7 +97,8 @@ class Branches:
             if is_own and index <= raft_index and reached <= revision:
                 index, reached = raft_index, revision
             highest = max(highest, reached + self.end_of(history).raft_index - index)
-        # A cluster whose full backups are all unreadable may be yet another restore.
+        # A cluster with no readable full backup may itself be a restore that skipped revisions, so
+        # leave a margin for each such cluster.
         names = (*self.listing.unreadable, *list_folders(self.location))
         unknown = {it.cluster_id for it in names if not self._of_cluster(it.cluster_id)}
         return highest - revision + 2 * SKIPPED_REVISIONS * len(unknown - {cluster_id})

@@ -20,14 +20,14 @@ _TIME: Final = "%Y%m%dT%H%M%SZ"
 _SUFFIX: Final = ".db"
 _STEM: Final = re.compile(r"(\d{8}T\d{6}Z)-([0-9a-f]{1,16})-[\w.-]+", re.ASCII)
 _NOT_IN_NAME: Final = re.compile(r"[^\w.-]", re.ASCII)
-# Longer names could exceed the limit on file names.
+# Member names are truncated to this length, to stay within the limit on file names.
 _MEMBER_CHARACTERS: Final = 100
 
 
 class Name(NamedTuple):
-    """The name of a full backup, which its folder of changes shares."""
+    """The name of a full backup and of its folder of changes."""
 
-    # Unix time. The backup contains no writes after it.
+    # The Unix time of the backup, which contains no later writes.
     time: int
     cluster_id: int
     stem: str
@@ -41,7 +41,7 @@ class Name(NamedTuple):
 
     @staticmethod
     def of_file(file: str) -> "Name | None":
-        """Return the name of a full backup; None for any other file."""
+        """Parse the file name of a full backup. Return None for any other file."""
         return next((it for it in _parse([file.removesuffix(_SUFFIX)]) if it.file == file), None)
 
     @property
@@ -77,7 +77,7 @@ class Listing(NamedTuple):
 
     # Ordered by cluster ID and generation
     histories: list[History]
-    # Maps each unreadable backup to the reason.
+    # Maps each unreadable backup to the reason why it cannot be read.
     unreadable: dict[Name, str]
 
     @property
@@ -91,7 +91,7 @@ class Catalog:
 
     def __init__(self, location: Location) -> None:
         self.location = location
-        # Keyed by name and size. For an unreadable file, the value is the reason.
+        # Cached summaries, keyed by name and size. An unreadable file maps to the reason instead.
         self._summaries: dict[tuple[Name, int], Summary | str] = {}
 
     def read(self, cluster_id: int | None = None) -> Listing:
@@ -138,13 +138,13 @@ def list_folders(location: Location) -> list[Name]:
 
 
 def newest_chain(location: Location, history: Sequence[Backup]) -> list[ChangeFile]:
-    """Return the files after the last full backup that has changes. Raises OSError."""
+    """Return the change files of the newest continuous backup in a history. Raises OSError."""
     continuous = [it for it in history if it.summary.has_changes]
     return list_changes(location, continuous[-1].name.folder) if continuous else []
 
 
 def last_index(files: Iterable[ChangeFile], index: int) -> int:
-    """Return the last entry that sorted files reach from `index` without a gap."""
+    """Return the highest index that the sorted `files` reach from `index` without a gap."""
     for file in files:
         if file.first_index <= index + 1:
             index = max(index, file.last.index)
@@ -158,7 +158,7 @@ def _parse(stems: Iterable[str]) -> list[Name]:
             try:
                 names.append(Name(timegm(time.strptime(found[1], _TIME)), int(found[2], 16), stem))
             except ValueError:
-                continue  # such as month 13
+                continue  # an invalid date, such as month 13
     return sorted(names)
 
 

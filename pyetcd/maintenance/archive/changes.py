@@ -26,13 +26,13 @@ from pyetcd.maintenance.archive.location import Location
 from pyetcd.step_size import StepSize
 from raft import Entry
 
-# The parent of the folders of all full backups
+# The folder that contains one folder of changes for each full backup
 CHANGES: Final = "changes"
 _MAGIC: Final = b"pyetcdchanges"
 _VERSION: Final = b"\1"
 _CHECKSUM_BYTES: Final = 4
 _NAME: Final = re.compile(r"(\d{16,20})-(\d{16,20})-(\d{1,20})\.changes", re.ASCII)
-# Encoding holds the GIL, so each batch blocks the event loop.
+# How many entries are encoded at a time. Encoding holds the GIL, which blocks the event loop.
 _BATCH_ENTRIES: Final[StepSize] = 500
 # How many files are prefetched, to hide the latency of an object store
 _READ_AHEAD: Final = 4
@@ -41,8 +41,8 @@ _READ_AHEAD: Final = 4
 class Position(NamedTuple):
     """Identifies a log entry, even among clusters that have the same ID.
 
-    A cluster that is bootstrapped again reuses indexes and terms, but not the nanoseconds of the
-    cluster time.
+    A cluster that is bootstrapped again reuses indexes and terms, but its cluster time, in
+    nanoseconds, will differ.
     """
 
     index: int  # type: ignore[assignment]
@@ -54,7 +54,7 @@ class ChangeFile(NamedTuple):
 
     first_index: int
     last: Position
-    # Relative to the location
+    # The path, relative to the location
     name: str
     size: int
 
@@ -68,7 +68,7 @@ class Changes(NamedTuple):
     entries: list[Entry]
 
     def after(self, position: Position) -> list[Entry] | None:
-        """Return the entries after a position; None if it is not in this file's history."""
+        """Return the entries after `position`, or None if this file does not continue from it."""
         count = position.index - self.previous.index
         if not 0 <= count <= len(self.entries):
             return None
@@ -148,7 +148,7 @@ def read_changes(location: Location, file: ChangeFile) -> Changes:
 def read_ahead(
     location: Location, files: Sequence[ChangeFile]
 ) -> Generator[tuple[ChangeFile, Future[Changes]], None, None]:
-    """Yield each file with the result of `read_changes`, which runs in threads."""
+    """Yield each file with a future for its contents, which background threads prefetch."""
     with ThreadPoolExecutor(_READ_AHEAD) as threads:
         started: Iterator[tuple[ChangeFile, Future[Changes]]] = (
             (file, threads.submit(read_changes, location, file)) for file in files

@@ -23,10 +23,10 @@ class Ambiguous(BackupError):
 def choose(
     branches: Branches, moment: float, start: str, is_empty: IsEmpty
 ) -> tuple[History, list[Backup]]:
-    """Return a history, and its backups without writes after `moment`, the newest first.
+    """Choose a history, and return it with its backups up to `moment`, newest first.
 
-    `start` is the file name of the newest backup to consider, or "". Raises BackupError if there
-    is no such backup, and Ambiguous.
+    `start` is the file name of the newest backup to consider, or "". Raises BackupError if no
+    backup qualifies, or Ambiguous if several histories do.
     """
     location, listing = branches.location, branches.listing
     if not listing.histories:
@@ -54,14 +54,15 @@ def choose(
 def current_histories(
     branches: Branches, is_empty: IsEmpty, moment: float = math.inf
 ) -> list[History]:
-    """Return the histories that had begun at a moment, and that none had replaced yet."""
+    """Return the histories that had begun by `moment` and had not been replaced yet."""
     begun = [it for it in branches.listing.histories if began_at(it) <= moment]
     left = [it for it in begun if not any(branches.replaces(other, it) for other in begun)]
-    # Only the heuristics for earlier releases can be contradictory and eliminate every history.
+    # The heuristics for backups from earlier releases can contradict each other and eliminate every
+    # history. Keep them all in that case.
     left = left or begun
 
     def is_false_start(history: History, other: History) -> bool:
-        """Return whether a history is an unused cluster of members restarted without data."""
+        """Return whether `history` is an empty cluster that was started in place of `other`."""
         is_same_cluster = other[0].name.cluster_id == history[0].name.cluster_id
         is_in_its_place = is_same_cluster or branches.follows(history, other)
         return is_in_its_place and is_empty(history) and not is_empty(other)

@@ -10,7 +10,8 @@ from typing import BinaryIO, Final
 from pyetcd.bootstrap.data_dir import UNFINISHED, flush
 from pyetcd.maintenance.errors import BackupError
 
-# A large file is flushed in parts, because one flush at the end would delay writes to the log.
+# A file is fsynced after this many bytes, because one large fsync at the end would delay writes to
+# the Raft log.
 _FLUSH_BYTES: Final = 1024 * 1024
 
 
@@ -100,7 +101,7 @@ class _Upload:
         flush(self._path.parent)
 
     def abort(self) -> None:
-        with suppress(OSError):  # Closing writes the buffer, which fails on a full disk.
+        with suppress(OSError):  # Closing flushes the buffer, which fails on a full disk.
             self._file.close()
         self._unfinished.unlink(missing_ok=True)
 
@@ -113,7 +114,8 @@ class _Upload:
 def private(path: Path) -> BinaryIO:
     """Create a file that only this user can read, because a backup contains password hashes.
 
-    It is opened once, because others who can write to the directory could replace it meanwhile.
+    The file is created and opened in one call, because another user with write access to the
+    directory could replace it between two calls.
     """
     path.unlink(missing_ok=True)
     return open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb")

@@ -58,7 +58,7 @@ class End(NamedTuple):
     time: int
 
     def includes(self, other: "End") -> bool:
-        """Return whether both belong to the same history, and the other one has nothing newer."""
+        """Return whether `other` belongs to the same history and reaches no further than this."""
         if self.cluster_id != other.cluster_id or other.time > self.time:
             return False
         is_within = self.generation == other.generation and other.raft_index <= self.raft_index
@@ -85,12 +85,13 @@ class Summary(NamedTuple):
     # Whether it was saved with continuous backup enabled
     has_changes: bool = False
     peer_urls: tuple[str, ...] = ()
-    # The offset of the clock that dates its revision, unique to this history; 0 if it is undated
+    # The offset of the clock that dates the backup's revision, or 0 if the revision has no date.
+    # The offset is unique to a history, so it also serves to identify the history.
     clock: int = 0
     # Release 1.2 neither saves nor reads the following fields.
     ancestry: Ancestry | None = None
     beginning: Beginning | None = None
-    # The changes up to this backup that retention keeps, as in `retention.Span`
+    # The ranges of changes before this backup that retention keeps; see `retention.Span`
     kept_changes: tuple[tuple[int, int], ...] = ()
     # The offset of the clock that dates subsequent changes; 0 if there is none
     offset: int = 0
@@ -128,7 +129,7 @@ def capture_backup(
     """Capture the current state of a member. The caller releases `frozen`."""
     encoded = msgpack.packb(summary, unicode_errors=_UNICODE)
     head = [encode_head(server.cluster), encode_alarms(v3.alarms)]
-    # One capture for each pass of the writer
+    # The file is written in two passes, and each pass consumes one capture.
     captures = iter([chain(head, v3.revision_times.capture()) for _ in range(2)])
     file = capture(server, frozen, v3.auth)
     file.add_bucket(_SUMMARY, lambda: numbered_rows([encoded]))

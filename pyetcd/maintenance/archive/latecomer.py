@@ -1,7 +1,8 @@
 """Recognizes a member that is restored after the rest of its new cluster has started.
 
-That cluster has saved backups by then, so skipping past all revisions in the location would put the
-member into a cluster of its own.
+By then, the new cluster has saved backups of its own. A restore normally skips past all revisions
+in the location, which would give the late member a different revision and cluster ID than its
+peers.
 """
 
 from collections.abc import Callable
@@ -17,7 +18,7 @@ from pyetcd.maintenance.errors import BackupError
 def find_awaiting(
     location: Location, name: str, id_at_revision: Callable[[int], int]
 ) -> int | None:
-    """Return the first known revision of the cluster that awaits a member; None if none does.
+    """Return the first known revision of the cluster that is waiting for member `name`, or None.
 
     `id_at_revision` returns the cluster ID that this restore gives to a cluster with that revision.
     Raises OSError.

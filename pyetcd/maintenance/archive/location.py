@@ -25,14 +25,14 @@ class Upload(Protocol):
 
 
 class Location(Protocol):
-    """Files with relative names such as `changes/a/b`. `str()` returns the path or URL.
+    """A store of files with relative names such as `changes/a/b`. `str()` gives its path or URL.
 
     Every method can block, and raises OSError if the storage fails. A missing file raises
-    FileNotFoundError, and an inaccessible one PermissionError, such as `Archived`.
+    FileNotFoundError, and an inaccessible file raises PermissionError or its subclass `Archived`.
     """
 
     def files(self, folder: str = "", after: str = "") -> dict[str, int]:
-        """Return the sizes of the files in a folder whose names sort after `after`, by name."""
+        """Map file names in `folder` to sizes, including only the names that sort after `after`."""
 
     def folders(self, folder: str) -> list[str]:
         """Return the names of the folders in a folder."""
@@ -41,7 +41,7 @@ class Location(Protocol):
         """Return up to `size` bytes of a file, starting at `offset`."""
 
     def local_copy(self, name: str) -> AbstractContextManager[Path]:
-        """Provide a file on a local disk, for reading."""
+        """Return a context manager that provides a local path from which the file can be read."""
 
     def upload(self, name: str, size: int, reserve: int) -> Upload:
         """Start an upload. Raises BackupError if fewer than `reserve` bytes would remain free."""
@@ -57,7 +57,7 @@ class Location(Protocol):
 
 
 def open_location(where: Path | S3Url, writer: str = "") -> Location:
-    """Return the storage. `writer` must differ between members that share it.
+    """Open a directory or S3 location. Members that share it must pass different `writer` names.
 
     Raises BackupError if the S3 library is not installed.
     """

@@ -53,7 +53,7 @@ def _origin(history: History) -> str:
 
 def _is_chosen(branches: Branches, history: History, period: Period, is_empty: IsEmpty) -> bool:
     """Return whether `--at` alone selects a history throughout a period."""
-    # The choice changes only when another history begins.
+    # The choice can change only when another history begins, so check just those moments.
     others = map(began_at, branches.listing.histories)
     moments = {period.first, *(it for it in others if period.first < it <= period.last)}
     return all(current_histories(branches, is_empty, it) == [history] for it in moments)

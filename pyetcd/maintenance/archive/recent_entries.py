@@ -1,7 +1,8 @@
 """The most recently applied log entries of a member, from which changes are shipped.
 
-Raft discards its log at each snapshot, without regard to backups. This buffer has a fixed size,
-so failing storage cannot make it grow: entries drop out, and a new full backup becomes necessary.
+The Raft log cannot serve this purpose, because it is discarded at each snapshot regardless of
+backups. This buffer has a fixed size, so it does not grow while the backup storage is failing.
+Instead, the oldest entries are dropped, and a new full backup becomes necessary.
 """
 
 from collections.abc import Callable
@@ -97,8 +98,8 @@ class RecentEntries:
             if self.contains(position):
                 return history
             if position.index < self.start.index and position.time <= self.start.time:
-                # Any short history passes this test, such as one begun while the disks were
-                # detached.
+                # Any short history passes the test above, including one that began while the disks
+                # were detached. Only a matching clock offset proves that the history is ours.
                 if newest.clock and newest.clock == state.revision_times.offset_of(newest.revision):
                     return history
                 if is_same_branch:

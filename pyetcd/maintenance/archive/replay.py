@@ -1,4 +1,4 @@
-"""Point-in-time restore: reads a full backup, and applies the log entries that were shipped after.
+"""Point-in-time restore: reads a full backup, and applies the log entries shipped after it.
 
 The entries go through the state machine of a member, so the result is exactly a state that the
 cluster had. A damaged or missing file ends the replay before the gap, with an error in the log.
@@ -44,7 +44,8 @@ log = logging.getLogger(__name__)
 # How far the clocks of two members may differ without a warning
 _SKEW_SECONDS: Final = 5
 _SECOND: Final = 1_000_000_000
-# Exceeds the writes that a leader commits between a clock step and the entry that publishes it
+# How many recent writes are tracked so that their times can be corrected. This is more than a
+# leader commits between a clock step and the entry that publishes the step.
 _RECENT_WRITES: Final = 10_000
 
 
@@ -79,7 +80,7 @@ def read_archive(
     skip_hash_check: bool = False,
     progress: Progress = ignore,
 ) -> Restored:
-    """Return the state at the end of the second of `moment`; by default, the newest one.
+    """Return the state at the end of the second `moment`, or by default the newest state.
 
     `start` names the full backup to begin with. Raises BackupError or OSError.
     """
@@ -131,7 +132,7 @@ def read_archive(
 
 
 def _find_unusable(location: Location, listing: Listing, cluster_id: int) -> dict[Name, str]:
-    """Return the full backups that are unreadable, or that another cluster's changes need."""
+    """Map each unreadable backup, and each missing backup of another cluster, to an error."""
     names = listing.names
     return {
         name: f"{location}/{name.file} is damaged: {reason}"
@@ -144,7 +145,7 @@ def _find_unusable(location: Location, listing: Listing, cluster_id: int) -> dic
 
 
 def has_no_keys(branches: Branches, history: History) -> bool:
-    """Implement `IsEmpty`. Damage counts as data, which leaves the decision to an operator."""
+    """Return whether a history has no keys. If it is damaged, return False to be safe."""
     if any(it.summary.keys for it in history):
         return False
     try:
@@ -183,7 +184,7 @@ def _choose(branches: Branches, moment: float, start: str) -> tuple[History, lis
 
 
 def _describe_choice(branches: Branches, history: History) -> str:
-    """Return the flag that selects a history, with its latest state."""
+    """Return the `--from` flag that selects a history, followed by a summary of its last state."""
     flag = f"--from {history[-1].name.file}"
     try:
         _, v2, v3, _ = _replay_newest(branches, history).state
@@ -201,10 +202,11 @@ def _replay_newest(branches: Branches, history: History) -> "_Replay":
 
 
 def _prefer_continuous(location: Location, candidates: list[Backup]) -> list[Backup]:
-    """Put an earlier backup first if its changes reach beyond a newest one that has none.
+    """Move an earlier backup to the front if its changes reach past the newest backup.
 
-    Members without continuous backup, such as those of release 1.1, can share a location with
-    members that keep shipping to the folder of an earlier backup.
+    This happens when the newest backup has no changes: members without continuous backup, such as
+    those of release 1.1, can share a location with members that keep shipping to the folder of an
+    earlier backup.
     """
     newest = candidates[0]
     earlier = next((it for it in candidates if it.summary.has_changes), newest)
@@ -224,7 +226,7 @@ def _change_files(
     if not backup.summary.has_changes:
         return [], max((it.last.index for it in newest_chain(location, history[:place])), default=0)
     others = {it.name for each in listing.histories for it in each}
-    # These folders have a full backup that is damaged, deleted or incomplete.
+    # Folders of changes whose full backup is damaged, deleted or incomplete
     orphans: list[Name] = [
         name
         for name in list_folders(location)
@@ -240,7 +242,7 @@ def _change_files(
 
 
 class _Replay:
-    """The state of one full backup, which advances through change files up to a moment."""
+    """Loads a full backup and applies change files to it, up to a target time."""
 
     def __init__(
         self,
@@ -257,7 +259,8 @@ class _Replay:
         self._moment = moment
         self._progress = progress
         self._skip_hash_check = skip_hash_check
-        # The last entry to apply, and the corrected timestamp that rules out the next one.
+        # The index of the last entry to apply, and the corrected time of the next entry, which is
+        # past the target. Both are set when a clock correction shows that the replay went too far.
         self._last_index, self._late_second = math.inf, 0
         self._load()
 
@@ -267,7 +270,10 @@ class _Replay:
 
     @property
     def is_past_moment(self) -> bool:
-        """Whether the last entry is after the target time; a name only reflects a local clock."""
+        """Whether the last entry is after the target time, going by the leader's clock.
+
+        The time in the backup's name comes from one member's clock, and may disagree.
+        """
         offset = self.state.v3.revision_times.offset
         return offset is not None and (self.state.last.time + offset) // _SECOND > self._moment
 
@@ -299,7 +305,7 @@ class _Replay:
         self.time = name.time
         self.shipped_at = float(name.time)
         self.problems: list[str] = []
-        # The first entry after the moment and its date, once it is reached
+        # The first entry after the target time and its timestamp, once the replay has reached it
         self._next: tuple[raft.Entry, int] | None = None
         # The first entries of a term, before its leader has published its clock
         self._undated: list[raft.Entry] | None = None
@@ -307,7 +313,7 @@ class _Replay:
         self._writes: deque[tuple[int, int]] = deque(maxlen=_RECENT_WRITES)
 
     def _apply_files(self, files: Sequence[ChangeFile]) -> str:
-        """Apply the files that continue the state. Return why one was unusable, or ""."""
+        """Apply the files that continue the current state. Return why one was unusable, or ""."""
         damage = ""
         with closing(read_ahead(self._location, files)) as contents:
             for file, content in contents:
@@ -352,7 +358,8 @@ class _Replay:
             if self._undated is not None:
                 self._date_again(entry, offset, times.offset)
             elif times.offset != offset:
-                # The leader's clock has stepped, which it may have noticed only after some writes.
+                # The leader's clock has stepped. The leader may have noticed only after some
+                # writes, so recheck the times of the recent writes.
                 self._stop_before([(index, times.time_of(it)) for index, it in self._writes])
         else:
             self.shipped_at = shipped_at
@@ -381,9 +388,10 @@ class _Replay:
                 self._last_index, self._late_second = index - 1, second
 
     def _check_next(self, newest: ChangeFile, entry: raft.Entry, second: int) -> None:
-        """Check the first omitted entry's timestamp against the clock of the newest shipment.
+        """Report a problem if the newest file shows that the first omitted entry is misdated.
 
-        Cluster time never outruns real time, so that file gives an upper bound for the timestamp.
+        Cluster time never runs faster than real time, so the time at which that file was shipped
+        gives an upper bound for the entry's timestamp.
         """
         with suppress(ValueError):  # Damage after the moment does not concern this restore.
             shipped_at = read_changes(self._location, newest).shipped_at

@@ -12,10 +12,10 @@ _DAY: Final = 86_400
 _WEEK: Final = 7 * _DAY
 # 1970 began on a Thursday, and weeks begin on Monday.
 _WEEK_OFFSET: Final = 3 * _DAY
-# No upload takes this long.
+# The age at which an unfinished upload counts as abandoned. No upload takes this long.
 _ABANDONED_SECONDS: Final = _DAY
 
-# The log entries after the first index, up to and including the second one
+# A range of log indexes that excludes the first index and includes the second
 Span: TypeAlias = tuple[int, int]
 
 
@@ -24,15 +24,16 @@ def retained(
 ) -> tuple[set[Name], set[Name]]:
     """Return the backups to keep, and those of them whose changes are kept as well.
 
-    Nothing expires by age, because a clock that jumps ahead would expire everything. The rules
-    count backups in the order of the log, and only days and weeks that have one.
+    Nothing expires by age, because a clock that jumps ahead would expire everything. Instead, the
+    rules count backups in log order, and skip days and weeks that have no backup.
     """
     if not config.max_files:
         return {it.name for it in history}, {it.name for it in history}
     # Future timestamps mean that some clock is wrong, so these backups neither count nor expire.
     future = {it.name for it in history if it.name.time > now + 1}
     names = [it.name for it in history if it.name not in future]
-    # Extra backups can follow each other quickly, and must not displace the scheduled ones.
+    # Keep the scheduled backups as well as the newest, so that a burst of unscheduled backups
+    # cannot displace them.
     recent = {*names[-config.max_files :], *_scheduled(names, config)}
     with_changes = {*recent, *future, *_before_mass_deletions(history)}
     daily = _last_of_periods(names, config.max_daily, _DAY, 0)
@@ -71,7 +72,7 @@ def describe_retention(config: BackupConfig) -> str:
 def kept_changes(
     history: Sequence[Backup], shipped: Sequence[Span], config: BackupConfig, now: float
 ) -> tuple[Span, ...]:
-    """Return the parts of `shipped` that survive pruning, to distinguish loss from expiry."""
+    """Return the parts of `shipped` that pruning keeps, so that loss can be told from expiry."""
     with_changes = retained(history, config, now)[1]
     kept: list[Span] = []
     for backup, following in pairwise(history):
@@ -131,8 +132,9 @@ def _last_of_periods(names: Sequence[Name], count: int, seconds: int, offset: in
 def _before_mass_deletions(history: Sequence[Backup]) -> Iterator[Name]:
     """Yield each backup that has at least twice as many keys as every later one.
 
-    It is the last good one before a mass deletion, and stays until the data is back or an operator
-    removes it. Together, these backups have fewer than twice the keys of the largest one.
+    Such a backup is the last good one before a mass deletion, so it is kept until the key count
+    recovers or an operator removes it. The total is bounded: together, these backups have fewer
+    than twice as many keys as the largest of them.
     """
     most = 0
     for backup in reversed(history):

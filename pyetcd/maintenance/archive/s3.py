@@ -31,7 +31,7 @@ _PAGE_KEYS: Final = 1000
 _CONFIG: Final = Config(
     connect_timeout=5,
     read_timeout=20,
-    # Members retry on their own schedule.
+    # Retry only once, because members retry on their own schedule.
     retries={"mode": "standard", "total_max_attempts": 2},
     # Many S3-compatible stores reject the newer checksum headers, so we send Content-MD5.
     request_checksum_calculation="when_required",
@@ -40,10 +40,10 @@ _CONFIG: Final = Config(
 # boto3 raises ValueError for an invalid endpoint, and RuntimeError for credentials that were
 # already expired when it refreshed them.
 _FAILURES: Final = (BotoCoreError, ClientError, ValueError, RuntimeError)
-# Errors that concern a single object. All others are EIO.
+# Maps the S3 errors that concern a single object to errno values. All other errors become EIO.
 _ERRNOS: Final = {
     "NoSuchKey": errno.ENOENT,
-    # Its encryption key is disabled or deleted.
+    # The object's encryption key is disabled or deleted.
     "KMS.DisabledException": errno.EACCES,
     "KMS.KMSInvalidStateException": errno.EACCES,
     "KMS.NotFoundException": errno.EACCES,
@@ -86,8 +86,9 @@ class Bucket:
             except ClientError as error:
                 if _code(error) == "InvalidRange":
                     return b""
-                # An old backup may need a KMS key that is no longer accessible. If the newest is
-                # denied too, the policy is wrong and future backups would be unreadable.
+                # An old backup may need a KMS key that is no longer accessible, so only that file
+                # counts as unreadable. Denied access to the newest backup is a storage failure,
+                # because future backups would be unreadable too.
                 if _code(error) == "AccessDenied" and self._has_backup_after(name):
                     raise PermissionError(errno.EACCES, str(error), f"{self}/{name}") from None
                 raise
@@ -124,7 +125,8 @@ class Bucket:
     def call(self, operation: str, name: str, **arguments: Any) -> Any:
         """Return the response to a request for one object. Raises OSError."""
         arguments |= self._object(name)
-        # Object Lock requires a checksum, whereas directory buckets do not support this one.
+        # Send Content-MD5, which Object Lock requires, except to directory buckets, which do not
+        # support it.
         if "Body" in arguments and not self._url.bucket.endswith("--x-s3"):
             digest = hashlib.md5(arguments["Body"], usedforsecurity=False).digest()
             arguments["ContentMD5"] = base64.b64encode(digest).decode()
@@ -138,7 +140,8 @@ class Bucket:
             except (ClientError, NoCredentialsError) as error:
                 if isinstance(error, ClientError) and _code(error) not in _REJECTED:
                     raise
-            # A client reads the credentials file only once, but an agent may have rewritten it.
+            # Retry with a new client. A client reads the credentials file only once, and an agent
+            # may have rewritten the file since.
             vars(self).pop("_client", None)
             return send(self._client)
         except _FAILURES as error:
@@ -178,14 +181,14 @@ class Bucket:
 
 
 class _Upload:
-    """A single request for a small file, and a multipart upload for a large one."""
+    """Uploads a small file in one request, and a large file as a multipart upload."""
 
     def __init__(self, bucket: Bucket, name: str, part_bytes: int) -> None:
         self._bucket = bucket
         self._name = name
         self._part_bytes = part_bytes
         self._buffer = bytearray()
-        # "" unless a multipart upload is in progress
+        # The ID of the multipart upload in progress, or "" if there is none
         self._upload_id = ""
         self._parts: list[dict[str, object]] = []
 
@@ -206,7 +209,7 @@ class _Upload:
     def abort(self) -> None:
         self._buffer.clear()
         if self._upload_id:
-            with suppress(OSError):  # The error that caused the abort is the one to report.
+            with suppress(OSError):  # Don't mask the error that caused the abort.
                 self._call("abort_multipart_upload")
 
     def _send_part(self) -> None:

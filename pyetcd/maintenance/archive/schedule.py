@@ -1,10 +1,11 @@
 """Saves a full backup in each slot of `--backup-interval`, and whenever an extra one is needed.
 
-The event loop encodes the file in short steps, and a worker writes it, so slow, full or hanging
-storage delays no request.
+The event loop encodes the file in short steps and a worker writes it, so requests are not delayed
+by storage that is slow, full or hung.
 
-The leader saves first. Followers check later whether the slot has a backup, so members that share
-a location save one, and members with locations of their own save one each.
+The leader saves first, and each follower checks later whether the slot already has a backup.
+Members that share a location therefore save one backup in total, and members with separate
+locations save one each.
 """
 
 import asyncio
@@ -48,12 +49,13 @@ log = logging.getLogger(__name__)
 # The retry delay doubles after each failure, within these bounds.
 _FIRST_RETRY_SECONDS: Final = 2.0
 _LAST_RETRY_SECONDS: Final = 60.0
-# The minimum time between a backup and an unscheduled one
+# The minimum time after a backup before an unscheduled backup may follow
 _SPACING_SECONDS: Final = 30.0
-# How long each follower waits for the one before it, unless the interval is short
+# How long each follower waits for the previous member to save a backup. The wait is shortened if
+# needed, so that _FOLLOWERS_PER_SLOT followers fit into one interval.
 _FOLLOWER_SECONDS: Final = 60.0
 _FOLLOWERS_PER_SLOT: Final = 20
-# The wall clock is polled, because a timer would not notice that it jumps.
+# How often the wall clock is polled. A timer would not notice when the clock jumps.
 _POLL_SECONDS: Final = 1.0
 # How often a member checks which cluster a restore would choose
 _AMBIGUITY_SECONDS: Final = 60.0
@@ -74,14 +76,14 @@ class ScheduledBackups:
         location: Location | None = None,
         new_worker: Callable[[], Worker] = ThreadWorker,
     ) -> None:
-        """Tests in virtual time pass their own `location` and `new_worker`."""
+        """`location` and `new_worker` can be replaced by tests that run in virtual time."""
         self._config = config
         self._server = server
         self._state = state
         writer = f"{server.cluster_id:x}-{server.member_id:x}"
         self._location = location or open_location(config.directory, writer)
         self._catalog = Catalog(self._location)
-        # Unlike `_catalog`, it includes the backups of other clusters.
+        # Unlike `_catalog`, this catalog includes the backups of other clusters.
         self._whole_catalog = Catalog(self._location)
         self._ambiguity = AmbiguityCheck(self._whole_catalog)
         # The history of this member's backups, once there are any
@@ -93,23 +95,23 @@ class ScheduledBackups:
             server, state, self._recent, self._catalog, new_worker(), config.changes_seconds
         )
         self._tasks: list[asyncio.Task[None]] = []
-        # Unix time, or 0 if no backup is known
+        # The Unix time of the newest full backup, or 0 if none is known
         self._last_success = 0
-        # In event-loop time
+        # When this member last saved a backup and last checked for ambiguity, in event-loop time
         self._saved_at = self._checked_at = -math.inf
-        # Whether the backup in progress has released the history that it needs
+        # Whether the backup in progress was abandoned because it held up writes
         self._is_abandoned = False
         self._failures = Failures(f"could not save a backup in {self._location}")
 
     def start(self) -> None:
-        """Save the first backup soon, so that a mistake in the flags is noticed now."""
+        """Start the backup tasks. The first backup comes soon, to expose wrong flags early."""
         log.info("%s", describe_retention(self._config))
         self._tasks.append(asyncio.create_task(self._run()))
         if self._config.changes_seconds:
             self._tasks.append(asyncio.create_task(self._shipper.run()))
 
     def stop(self) -> None:
-        """Abandon an incomplete backup."""
+        """Cancel the backup tasks, abandoning any backup in progress."""
         for task in self._tasks:
             task.cancel()
 
@@ -201,7 +203,7 @@ class ScheduledBackups:
     # ------------------------------------------------------------------------------ one backup
 
     async def _back_up(self, slot: float, *, is_needed: bool) -> None:
-        """Save a backup, unless the slot has one. Raises BackupError or OSError."""
+        """Save a backup unless the slot already has one. Raises BackupError or OSError."""
         listing, history = await self._list()
         slot_start, now = slot * self._config.interval_seconds, self._now()
         in_slot = [it.name.time for it in history if slot_start <= it.name.time <= now + 1]
@@ -213,7 +215,8 @@ class ScheduledBackups:
             others = await self._worker.run(self._find_ends)
         chain = await self._worker.run(partial(newest_chain, self._location, history))
         backup = self._next_backup(listing, history, others)
-        # Use the same time as retention, so that it keeps exactly what the backup announces.
+        # Pass the same `now` to `kept_changes` and to pruning, so that pruning keeps exactly the
+        # changes that the backup's summary lists.
         now, shipped = self._now(), self._shipped(history, chain, backup.summary)
         kept = kept_changes([*history, backup], shipped, self._config, now)
         try:
@@ -235,9 +238,10 @@ class ScheduledBackups:
         return Branches(self._location, self._whole_catalog.read()).ends()
 
     def _next_backup(self, listing: Listing, history: History, others: tuple[End, ...]) -> Backup:
-        """Describe a backup of the current state. If `history` is empty, it starts a new one."""
+        """Describe a backup of the current state. An empty `history` starts a new history."""
         server, taken = self._server, listing.names
-        # Rounded up, so that the backup has no later writes. No backup is ever overwritten.
+        # Round the time up, so that the backup contains no later writes. Skip names that are taken,
+        # so that no backup is overwritten.
         moments = count(math.ceil(self._now()))
         names = (Name.create(it, server.cluster_id, server.name) for it in moments)
         name = next(it for it in names if it not in taken)
@@ -269,7 +273,7 @@ class ScheduledBackups:
         return other.summary.generation + 1
 
     def _shipped(self, history: History, chain: list[ChangeFile], summary: Summary) -> list[Span]:
-        """Return the changes before a new backup that are in the location, or about to be."""
+        """Return the ranges of changes before a new backup that are shipped or about to be."""
         spans = list(history[-1].summary.kept_changes) if history else []
         if continuous := [it.summary.position for it in history if it.summary.has_changes]:
             end = max([continuous[-1], *(it.last for it in chain)])
@@ -332,7 +336,7 @@ class ScheduledBackups:
     async def _prune(self, listing: Listing, history: History, now: float) -> None:
         deletions = prune(self._location, listing, history, self._config, now)
         try:
-            # In batches, because a folder in an object store can take minutes to delete.
+            # Delete in batches, because deleting a folder in an object store can take minutes.
             while await self._worker.run(lambda: list(islice(deletions, _DELETED_AT_ONCE))):
                 pass
         except OSError as error:

@@ -25,11 +25,11 @@ from pyetcd.v3.machine.state import V3State
 
 log = logging.getLogger(__name__)
 
-# Small enough for a single request to S3
+# The target size of a change file, which is small enough for a single request to S3
 _FILE_BYTES: Final = 4 << 20
 # A follower takes over after this many intervals without a file from another member.
 _TAKEOVER_INTERVALS: Final = 1.5
-# Changes must leave enough disk space for the next full backup and its reserve.
+# Shipping must leave disk space for this many full backups: the next one and its reserve.
 _RESERVED_BACKUPS: Final = 2
 _CHECKPOINTS: Final = 32
 # How long the last shipment may delay a shutdown
@@ -42,7 +42,7 @@ class _Chain:
 
     backup: Backup
     end: Position
-    # The first index of the last file; 0 without one
+    # The first log index in the last change file, or 0 if there are no files
     last_file: int = 0
 
 
@@ -66,11 +66,13 @@ class Shipper:
         self._worker = worker
         self._interval = interval_seconds
         self._chain: _Chain | None = None
-        # The chain of this member's latest full backup, which others can't see until it completes
+        # The chain of the full backup that this member has begun. Other members cannot see that
+        # backup until it is complete.
         self._next_chain: _Chain | None = None
-        # Pairs of a time and an applied index that covers all writes acknowledged by that time
+        # Each checkpoint pairs a time with an applied index that covers all writes acknowledged by
+        # that time.
         self._checkpoints: deque[tuple[float, int]] = deque(maxlen=_CHECKPOINTS)
-        # In event-loop time
+        # When another member was last seen to ship a file, in event-loop time
         self._other_shipped_at = -math.inf
         self._is_stopping = False
         self._wake = asyncio.Event()
@@ -116,12 +118,12 @@ class Shipper:
             self.failures.add(error)
 
     def has_tried(self, history: list[Backup]) -> bool:
-        """Return whether `needs_full_backup` takes the newest of these backups into account."""
+        """Return whether `needs_full_backup` already reflects the newest backup in `history`."""
         usable = [it for it in history if it.summary.has_changes]
         return not usable or (self._chain is not None and self._chain.backup == usable[-1])
 
     def begin_full_backup(self, backup: Backup) -> None:
-        """Ship to this backup's folder too, because the buffer may not outlast its upload."""
+        """Also ship to the new backup's folder, since the buffer may overflow during the upload."""
         self._next_chain = _Chain(backup, backup.summary.position)
 
     def end_full_backup(self, *, is_saved: bool) -> None:
@@ -167,7 +169,8 @@ class Shipper:
             self._next_chain = None
         if self._chain is not None and self._chain.backup == newest:
             return
-        # Close the gap between two chains, so that a restore can survive a damaged full backup.
+        # Extend the previous chain up to the new full backup, so that a restore still works if that
+        # backup is damaged.
         previous = self._chain
         if previous is None and len(usable) > 1:
             previous = _Chain(usable[-2], usable[-2].summary.position)

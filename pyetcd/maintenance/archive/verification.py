@@ -15,7 +15,8 @@ from pyetcd.maintenance.errors import Archived, BackupError
 T = TypeVar("T")
 
 _SECOND: Final = 1_000_000_000
-# Members delete and add files during a verification, so a problem counts only if it persists.
+# How many times a check may run. Members add and delete files during verification, so a problem
+# counts only if it persists.
 _MAX_ATTEMPTS: Final = 4
 
 
@@ -30,7 +31,7 @@ class Verified(NamedTuple):
     """The result of verifying the change files in a location."""
 
     branches: Branches
-    # Keyed by history ID
+    # The restorable periods of each history, keyed by history ID
     periods: dict[tuple[int, int], list[Period]]
     change_files: int
     # The number of change files that could not be read because they are archived
@@ -38,7 +39,7 @@ class Verified(NamedTuple):
 
 
 def verify_changes(location: Location, damaged: Container[str] = ()) -> tuple[Verified, list[str]]:
-    """Read all change files; also return a message for each damaged one and for each gap.
+    """Verify all change files. Return the result, and a message for each damaged file or gap.
 
     `damaged` names the full backups that cannot be restored. Raises OSError.
     """
@@ -70,7 +71,7 @@ def _until_stable(check: Callable[[], tuple[T, list[str]]]) -> tuple[T, list[str
 
 
 class _Verification:
-    """Reads each change file once, however often the location is listed."""
+    """Verifies a location, caching results so that repeated runs read each intact file once."""
 
     def __init__(self, location: Location, damaged: Container[str]) -> None:
         self._location = location
@@ -134,7 +135,8 @@ class _Verification:
             if reached >= known_index:
                 last = max(last, newest.name.time)
             elif last_file is not None:
-                # The gap may begin in the second of the last entry, long before that was shipped.
+                # End the period before the second of the last entry, because the gap may begin
+                # within that second, long before the file was shipped.
                 offset = newest.summary.offset or newest.summary.clock
                 last = min(last, (last_file.last.time + offset) // _SECOND) - 1
             if first.name.time < last:
@@ -146,7 +148,8 @@ def _gaps(
 ) -> Iterator[tuple[int, int]]:
     """Yield the first and last index of each run of entries that is missing.
 
-    Entries are expected up to the end of each folder, and wherever retention has kept them.
+    Entries should exist up to the last file in each folder, and in every range that retention has
+    kept.
     """
     expected = [
         (_index(backup), max(it.last.index for it in folder))

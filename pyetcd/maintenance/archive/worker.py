@@ -31,7 +31,7 @@ class Worker(Protocol):
 
 
 class ThreadWorker:
-    """Implements `Worker` with daemon threads, because a hung executor would block the exit."""
+    """Implements `Worker` with daemon threads, since a hung executor would block process exit."""
 
     def __init__(self) -> None:
         self._thread: threading.Thread | None = None

@@ -52,7 +52,7 @@ from pyetcd.v3.services.guard import check_permission
 from raft import Configuration, SnapshotMeta
 
 _DIGEST_BYTES: Final = hashlib.sha256().digest_size
-# The size of a database is a multiple of this, so the size of a file shows whether it has a digest.
+# A database's size is a multiple of this, so the remainder shows whether a file has a digest.
 _SECTOR_BYTES: Final = 512
 _READ_BYTES: Final = 1 << 20
 _PAGE_BYTES: Final = 4096
@@ -150,7 +150,8 @@ def _replay(log: Path, snapshot: Snapshot, database: Database | None) -> Data:
             continue
         request = LoggedRequest.decode(entry.data)
         if request.v2:
-            # etcd 3 may wrap a v2 request in another, whose payload then starts with the ID tag.
+            # etcd 3 may wrap a v2 request in an outer message. The `v2` field is a wrapped request
+            # if it starts with the tag of the ID field.
             data = request.v2 if request.v2.startswith(b"\x08") else entry.data
             v2_replay.apply(V2Request.decode(data), entry.index)
         elif entry.index > applied:
@@ -181,12 +182,12 @@ def _read_state(database: Database, extra: Extra) -> V3State:
 
 
 def _meta(raft_index: int, term: int, time: int) -> SnapshotMeta:
-    # An empty or old etcd database records neither the index nor the term.
+    # Use at least 1, because an empty or old etcd database records neither index nor term.
     return SnapshotMeta(max(raft_index, 1), max(term, 1), Configuration(), time)
 
 
 def _is_permitted(sender: RequestHeader | None, message: Message, state: V3State) -> bool:
-    """Return whether etcd executed a request; its log also holds those that it denied."""
+    """Return whether etcd executed a request. The log also contains requests that etcd denied."""
     auth = state.auth
     if not auth.enabled:
         return True
@@ -231,7 +232,8 @@ def _changes(request: LoggedRequest) -> Iterator[tuple[Message, Command]]:
 
 def _password_hash(request: AuthUserAddRequest | AuthUserChangePasswordRequest) -> str:
     if request.password and not request.hashedPassword:
-        # Each machine would compute a different hash, but the members must be identical.
+        # Hashing the password here would give each machine a different hash, but all members must
+        # have identical data.
         raise ValueError(
             "its log has a new password that etcd 3.4 has not saved yet: start and stop etcd, and"
             " try again"

@@ -21,7 +21,7 @@ _CHECKSUM: Final = 4
 
 _HEAD_BYTES: Final = 8
 _SECTOR_BYTES: Final = 512
-# The file's sequence number and the index of its first entry
+# A log file's name holds its sequence number and the index of its first entry.
 _NAME: Final = re.compile(r"([0-9a-f]{16})-([0-9a-f]{16})\.wal")
 
 

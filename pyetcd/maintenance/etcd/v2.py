@@ -1,8 +1,8 @@
 """Restores etcd 2's keys and users from a snapshot and the log that follows it.
 
 etcd 2 keeps everything in one store: client keys under /1, members under /0 and users under /2.
-pyetcd gives the keys their own store. Its index still counts the other changes, because a logged
-request can depend on a key's index.
+pyetcd keeps the client keys in a separate store. That store's index must still count changes to
+members and users, because a logged request can depend on a key's index.
 """
 
 import json
@@ -19,7 +19,7 @@ from pyetcd.v2.store.node import KeyNode
 from pyetcd.v2.users import V2Auth
 from pyetcd.v3.messages.storage import MemberChange, V2Request
 
-# A type of `MemberChange`
+# The `MemberChange` type that removes a member
 _REMOVE: Final = 1
 # The expiration of a node that does not expire
 _PERMANENT: Final = "0001-01-01T00:00:00Z"
@@ -27,7 +27,7 @@ _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 class V2Replay:
-    """The data of etcd 2, to which the requests in the log are applied."""
+    """Replays logged requests on top of an etcd 2 store."""
 
     def __init__(self, snapshot: bytes, index: int) -> None:
         """`snapshot` is the store's JSON as of the entry `index`, or empty if there is none.
@@ -47,7 +47,7 @@ class V2Replay:
                     raise ValueError("a snapshot without the store of etcd 2")
 
     def apply(self, request: V2Request, raft_index: int) -> None:
-        """Apply a request. One that etcd rejected changes nothing."""
+        """Apply a request. Requests that etcd rejected change nothing."""
         self.time = max(self.time, request.time)
         if raft_index < self._first_index:
             return
@@ -133,7 +133,7 @@ def _create_store(index: int, root: object) -> Store:
 def _nodes(root: object) -> Iterator[KeyNode]:
     """Yield all nodes except the root, each directory before its content."""
     pending = [("", root)]
-    for path, node in pending:  # grows during the loop
+    for path, node in pending:  # The list grows during the loop.
         children = node.get("Children") if isinstance(node, dict) else None
         if isinstance(children, dict):
             pending += [(f"{path}/{name}", child) for name, child in sorted(children.items())]

@@ -39,6 +39,7 @@ class Found(NamedTuple):
     data: Data
     # A fingerprint of the data
     salt: str
+    # The source cluster's ID, and how far its location's highest revision is ahead of the data.
     # Both are 0 for a source that is not in a backup location.
     cluster_id: int
     later_revisions: int
@@ -114,7 +115,7 @@ def _place_of_file(source: Path | S3Url, data: Data) -> tuple[int, int]:
         branches = Branches(location, Catalog(location).read())
         later = branches.revisions_after(name.cluster_id, last.index, v3.store.revision)
     except OSError as error:
-        later = 0  # Access to the file alone is enough for a restore.
+        later = 0  # Carry on, because a restore only needs the file itself.
         log.warning(
             "cannot read the other backups in %s: %s; if this one predates an earlier restore, pass"
             " a --bump-revision that exceeds the lost cluster's revision",
@@ -127,7 +128,7 @@ def _place_of_file(source: Path | S3Url, data: Data) -> tuple[int, int]:
 def later_revisions(
     source: Path | S3Url, found: Found, name: str, urls_map: UrlsMap, token: str, step: int
 ) -> int:
-    """Return how many later revisions to skip, excluding those of a cluster awaiting `name`."""
+    """Return how many later revisions to skip, ignoring a cluster that is waiting for `name`."""
 
     def skipped_past(revision: int) -> int:
         steps = (revision - found.data[2].store.revision) // step
@@ -156,7 +157,7 @@ def _split(file: Path | S3Url) -> tuple[Path | S3Url, str]:
 def read_statuses(
     source: Path | S3Url, names: list[str]
 ) -> tuple[list[tuple[str, Status]], dict[str, str], int]:
-    """Return the status of intact backups, the errors of damaged ones and the archived count."""
+    """Return the statuses of intact backups, errors of damaged ones, and the number archived."""
     found, damaged, archived = [], {}, 0
     for name in names:
         try:
@@ -173,7 +174,7 @@ def read_statuses(
 def check_location(
     source: Path | S3Url, damaged: set[str], archived: int
 ) -> tuple[list[str], list[str]]:
-    """Verify the changes; return notes and problems. Raises BackupError or OSError.
+    """Verify the change files, and return notes and problems. Raises BackupError or OSError.
 
     `damaged` names the full backups that could not be read, and `archived` counts archived ones.
     """

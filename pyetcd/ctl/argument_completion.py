@@ -22,7 +22,7 @@ from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse, SortOrder
 
 _CONTROL: Final = re.compile(r"[\x00-\x1f\x7f-\x9f\ud800-\udfff]")
 _MAX_KEYS: Final = 200
-# Keep the timeout short, because the shell blocks until completion finishes.
+# The timeout for requests. It is short because the shell blocks until completion finishes.
 _SECONDS: Final = 1.0
 
 
@@ -63,10 +63,10 @@ def proposals(ctx: click.Context, param: click.Parameter, word: str) -> list[Com
         found = run_directly(action())
     except (Failed, ClientError):
         return []
-    # Bash replaces only what follows the last of these characters.
+    # Bash replaces only the part of the word after the last character from COMP_BREAKS.
     begin = max((word.rfind(it) + 1 for it in os.environ.get("COMP_BREAKS", "")), default=0)
-    # Completions are passed one per line, so a line break could inject an extra one. A leading dash
-    # would be parsed as a flag.
+    # Omit names with control characters, because completions are passed one per line and a line
+    # break could inject another. Also omit names with a leading dash, which would look like flags.
     return [
         CompletionItem(name[begin:], help=text if text and text.isprintable() else None)
         for name, text in found.items()
@@ -84,7 +84,8 @@ async def _v3_keys(cluster: ClusterClient, word: str) -> Iterable[str]:
             if len(found) == _MAX_KEYS:
                 break
     if len(found) == _MAX_KEYS:
-        # The shell inserts the completions' common prefix, so the last match must be included.
+        # The list was cut short, so add the last match. The shell inserts the completions' common
+        # prefix, which would otherwise be too long.
         request = RangeRequest(*selected(prefix, b"", True, False), 1, sort_order=SortOrder.DESCEND)
         request.serializable = request.keys_only = True
         last = await cluster.call(request, RangeResponse)

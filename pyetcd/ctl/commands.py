@@ -6,8 +6,8 @@ from typing import Final
 
 import click
 
-# Maps a name to its module and help line, which is empty for hidden commands. Printing the help
-# would take three times as long if it imported every command.
+# Maps each command to its module and its help line, which is empty for hidden commands. The help
+# lines are duplicated here because importing every command would make --help three times slower.
 V3: Final = {
     "get": ("v3.keys", "Print keys and their values."),
     "put": ("v3.keys", "Set a key."),

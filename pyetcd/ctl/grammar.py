@@ -158,10 +158,10 @@ def coroutine_command(
     wrong: Failed | None,
     run: Callable[[Settings, Callable[[Any], Awaitable[None]]], None],
 ) -> Callable[[Callable[..., Awaitable[None]]], Any]:
-    """Make a command from a coroutine that takes a client, the arguments in `usage` and flags.
+    """Make a command from a coroutine that receives a client, the arguments and the flags.
 
-    If the number of arguments is wrong, the command raises `wrong`; if that is None, extra
-    arguments are ignored. `run` must call its second parameter with a client.
+    `usage` names the arguments. If their number is wrong, the command raises `wrong`, or ignores
+    extra arguments if `wrong` is None. `run(settings, action)` must call `action` with a client.
     """
 
     def decorate(action: Callable[..., Awaitable[None]]) -> Any:
@@ -268,7 +268,7 @@ def split_arguments(
         name, equals, value = arg.lstrip("-").partition("=")
         option = options.get(name)
         if option is None and (short := options.get(arg[1])) and not short.is_flag:
-            option, equals, value = short, "=", arg[2:]  # -wjson
+            option, equals, value = short, "=", arg[2:]  # an attached value, as in -wjson
         if option is None or arg.startswith("---"):
             raise _unknown_flag(arg, options, proposed, in_command=between)
         is_secondary = _dashed(name) in option.secondary_opts

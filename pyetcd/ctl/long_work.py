@@ -20,7 +20,7 @@ LINE_SECONDS: Final = 5.0
 SHOWN_SECONDS: Final = 2.0
 # The interval between updates of the progress line on a terminal
 CHANGE_SECONDS: Final = 0.2
-# The line is padded to this width to overwrite a longer previous one.
+# The progress line is padded to this width, so that it overwrites a longer previous line.
 _COLUMNS: Final = 60
 _SILENT: Final = logging.NullHandler()
 
@@ -83,7 +83,7 @@ class Notes(logging.Handler):
 
     def __enter__(self) -> Self:
         logging.getLogger("pyetcd.maintenance").addHandler(self)
-        # Otherwise Python prints the warnings of other modules.
+        # Without a root handler, Python would print the warnings of other modules.
         logging.getLogger().addHandler(_SILENT)
         return self
 
@@ -103,6 +103,6 @@ class Notes(logging.Handler):
 
 def text_of(error: Exception) -> str:
     if isinstance(error, OSError) and error.filename and error.strerror:
-        # If renaming failed, the second name is the one that the user gave.
+        # For a failed rename, report the second file name, which is the one that the user gave.
         return f"{error.filename2 or error.filename}: {error.strerror.lower()}"
     return describe(error)

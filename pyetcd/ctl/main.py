@@ -238,7 +238,8 @@ def execute(root: click.Group, args: list[str], name: str = "") -> int:
     except (KeyboardInterrupt, click.Abort):
         return INTERRUPTED
     except OSError as error:
-        # Standard output is broken. Replace it, because the interpreter would flush it again.
+        # Standard output is broken. Redirect it to the null device, or the interpreter's final
+        # flush would fail again.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         if not isinstance(error, BrokenPipeError):
             click.echo(f"Error:  cannot write to standard output: {error.strerror}", err=True)

@@ -96,7 +96,7 @@ def restore(
     targets = _targets(urls_map, name, data_dir, wal_dir)
     try:
         if isinstance(source, Path):
-            source.stat()  # A missing backup is reported first.
+            source.stat()  # Report a missing backup before any other error.
         check_targets(targets, urls_map)
         with Notes() as seen:
             found = read_source(source, at, start, skip_hash_check=skip_hash_check)
@@ -205,8 +205,8 @@ def _start_command(target: "Target", urls_map: UrlsMap) -> str:
     urls = urls_map[target.name]
     if urls != parse_url_list(DEFAULT_URLS):
         words += ["-listen-peer-urls", ",".join(map(_listen_url, urls))]
-        # With https, only the user knows which certificates to use, and suggesting a client port
-        # without TLS could expose the keys to everyone.
+        # Suggest client URLs only for a cluster without TLS. With https, only the user knows which
+        # certificates to use, and a plaintext client port could expose the keys to everyone.
         if not any(map(is_secure, urls)):
             url = _client_urls(urls_map)[target.name]
             words += ["-listen-client-urls", _listen_url(url), "-advertise-client-urls", url]
@@ -214,7 +214,7 @@ def _start_command(target: "Target", urls_map: UrlsMap) -> str:
 
 
 def _client_urls(urls_map: UrlsMap) -> dict[str, str]:
-    """Return a client URL for each member, on its host and usually one below its peer port.
+    """Return a client URL for each member, using its host and usually its peer port minus one.
 
     The result is deterministic, and members that share a machine get different ports.
     """

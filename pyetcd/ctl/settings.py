@@ -52,13 +52,13 @@ class Settings(NamedTuple):
     insecure_transport: bool = True
     user: str = ""
     password: str = ""
-    # Seconds; 0 means no limit.
+    # Timeouts in seconds; 0 means no limit.
     dial_timeout: float = 0
     command_timeout: float = 0
     auth_jwt_token: str = ""
     discovery_srv_name: str = ""
     insecure_discovery: bool = False
-    # etcdctl uses these four flags to configure gRPC.
+    # These four flags are accepted but ignored. etcdctl uses them to configure gRPC.
     keepalive_time: float = 0
     keepalive_timeout: float = 0
     max_request_bytes: int = 0
@@ -102,7 +102,7 @@ class Settings(NamedTuple):
     def find_tls(self, urls: Iterable[str], user: str) -> "ssl.SSLContext | None":
         """Return the TLS context if the TLS flags apply to any endpoint, or else None.
 
-        As in etcdctl, `http://` overrides the flags, except for a user with a password.
+        As in etcdctl, an `http://` scheme overrides the TLS flags, unless a user name is given.
         """
         has_flags = self.default_scheme == "https"
         schemes = {
@@ -159,7 +159,7 @@ def ask_password(prompt: str) -> str:
 
 def read_line() -> str:
     """Read one line from stdin, or "" at EOF, leaving the rest for other programs."""
-    # Python's own streams read ahead.
+    # Bypass sys.stdin, whose buffer would consume input beyond the first line.
     with open(sys.stdin.fileno(), "rb", buffering=0, closefd=False) as unbuffered:
         return unbuffered.readline().decode(errors="surrogateescape")
 

@@ -4,15 +4,17 @@ import re
 from typing import Final
 
 _PLAIN: Final = re.compile(r"[\w@%+:,./-][\w@%+=:,./-]*", re.ASCII)
-# Unlike POSIX shells, fish interprets backslashes inside single quotes, so they go outside.
+# Separates quotes and backslashes from the text between them. Backslashes must be escaped outside
+# single quotes because fish, unlike POSIX shells, interprets them inside.
 _PIECES: Final = re.compile(r"(['\\])|[^'\\]+")
 _SPECIAL_IN_DOUBLE_QUOTES: Final = re.compile(r'["$`\\!]')
 
 
 def quote(word: str) -> str:
-    """Return a word as one shell argument, on one line.
+    """Quote a word so that it forms a single shell argument and fits on one line.
 
-    Unprintable characters use $'\\xff', which bash, zsh and ksh decode and other shells do not run.
+    Unprintable characters are written as $'\\xff'. Bash, zsh and ksh decode this form, and other
+    shells do not run it as code.
     """
     if _PLAIN.fullmatch(word):
         return word
@@ -24,12 +26,12 @@ def quote(word: str) -> str:
 
 
 def in_quotes(word: str) -> str:
-    """Like `quote`, but with double quotes, as etcdctl prints them, wherever they are safe."""
+    """Like `quote`, but use double quotes, as etcdctl does, whenever they are safe."""
     is_safe = word.isprintable() and not _SPECIAL_IN_DOUBLE_QUOTES.search(word)
     return f'"{word}"' if is_safe else quote(word)
 
 
 def key_command(command: str, key: str, flags: str = "") -> str:
-    """Return a command line with a key, which must not be taken for a flag."""
+    """Return a command line for a key, adding `--` if the key would look like a flag."""
     words = (flags, "--", quote(key)) if key.startswith("-") else (quote(key), flags)
     return " ".join(filter(None, (command, *words)))

@@ -18,7 +18,8 @@ _EXIT_BASE: Final = 128
 def deferred_signals() -> Iterator[Callable[[], None]]:
     """Defer signals, raising Failed when the yielded function is called or the block exits.
 
-    A second Ctrl-C raises immediately. Other signals don't, because they are often sent twice.
+    A second Ctrl-C raises immediately. Other signals stay deferred even when repeated, because they
+    are often sent twice.
     """
     received: list[int] = []
 
@@ -32,7 +33,7 @@ def deferred_signals() -> Iterator[Callable[[], None]]:
         received.append(number)
 
     is_main = threading.current_thread() is threading.main_thread()
-    # nohup makes a program ignore SIGHUP.
+    # Leave ignored signals alone, such as SIGHUP under nohup.
     handled = [it for it in _SIGNALS if is_main and signal.getsignal(it) is not signal.SIG_IGN]
     previous = {it: signal.signal(it, receive) for it in handled}
     try:

@@ -140,7 +140,8 @@ async def _save(settings: Settings, path: Path) -> tuple[str, bool]:
 
                 async def pieces() -> AsyncIterator[bytes]:
                     nonlocal version
-                    # Without a quorum, a member sends its local state after its own timeout.
+                    # Allow a long wait: without a quorum, the member sends its local state only
+                    # after its own timeout.
                     lines = await cluster.open(
                         SnapshotRequest(),
                         needs_leader=False,

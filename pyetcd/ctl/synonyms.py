@@ -61,7 +61,7 @@ V2_FLAGS: Final = {
     "lease": "--ttl",
 }
 
-# The same for all other commands
+# Maps a flag name to the flag or command to suggest, for all other commands.
 V3_FLAGS: Final = {
     "prefix": "get --prefix KEY",
     "from-key": "get --from-key KEY",

@@ -46,7 +46,8 @@ etcdutl: Final = Utility(
     """,
     context_settings=pyetcdctl.context_settings,
 )
-# In etcd 3.7, this is how long to wait for a file that a member has locked. We reject such files.
+# In etcd 3.7, --timeout is how long to wait for a file that a member has locked. It has no effect
+# here, because locked files are rejected immediately.
 duration("--timeout", "dial_timeout", default="10s", text="ignored; accepted for compatibility")(
     etcdutl
 )

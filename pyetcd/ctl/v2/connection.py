@@ -42,8 +42,8 @@ def with_client(
     """Run an action with a client for the cluster.
 
     `sync` replaces the endpoints with those that the members advertise. `limited` applies the total
-    timeout; without it, the action runs in an event loop. `failing` converts the action's
-    exceptions, and defaults to `server_error`.
+    timeout; if it is false, the action runs in an event loop. `failing` converts the action's
+    exceptions to Failed, and defaults to `server_error`.
     """
 
     endpoints, user = _find(settings)
@@ -114,7 +114,6 @@ def _connect(
     user: tuple[str, str],
     transport: Transport | None = None,
 ) -> Client:
-    """Return a client. Raises Failed."""
     try:
         return Client(
             endpoints,
@@ -177,7 +176,7 @@ def bad_arguments(text: str) -> Failed:
 
 
 def refuse(text: str) -> Failed:
-    """Return the usage error for any other command."""
+    """Return the usage error for a command that does not operate on keys."""
     return Failed(Exit.BAD_ARGUMENTS, f"{text}\n")
 
 

@@ -32,7 +32,7 @@ def v3_command(command: str, key: str) -> str:
 async def note_on_v3(settings: Settings, endpoints: Sequence[str], command: str, name: str) -> str:
     """Return a note if the key of a v2 command exists in the v3 API, or else ""."""
     path = "/" + name.strip("/")
-    # A password entered at the prompt is not available here.
+    # Don't prompt again. A password that was entered at the prompt is not available here.
     user = settings.find_user() if settings.has_password else ("", "")
     try:
         async with connect_directly(settings, endpoints, user) as cluster:

@@ -33,7 +33,7 @@ async def add(client: Client, name: str) -> None:
     try:
         await client.auth.role(name)
     except (ClientError, EtcdError):
-        pass  # the role is missing, or the next request reports the error
+        pass  # Either the role is missing, or the next request will report the error.
     else:
         raise refuse(f"Role {name} already exists")
     await client.auth.add_role(name)

@@ -117,7 +117,7 @@ def read_snapshot(data: bytes, hidden: tuple[str, ...], now: datetime) -> Iterat
 
 
 def store_of(data: bytes) -> dict[str, Any]:
-    """Return the store from a file in either form."""
+    """Return the store from a snapshot, which is plain JSON or in etcd 0.4's own format."""
     line, _, rest = data.partition(b"\n")
     if len(line) == 8 and rest.startswith(b"{"):
         if f"{zlib.crc32(rest):08x}".encode() != line.lower():

@@ -33,7 +33,7 @@ async def add(client: Client, argument: str) -> None:
     try:
         await client.auth.user(name)
     except (ClientError, EtcdError):
-        pass  # the user is missing, or the next request reports the error
+        pass  # Either the user is missing, or the next request will report the error.
     else:
         raise refuse(f"User {name} already exists")
     name, password = split_user(argument, "New password: ")
@@ -91,7 +91,8 @@ def _add_command(name: str, text: str) -> None:
         async def action(client: Client) -> None:
             if name == "grant":
                 for role in roles:
-                    # The server would grant a missing role, and then refuse to show the user.
+                    # Check that the role exists. The server would grant a missing role, and then
+                    # refuse to show the user.
                     await client.auth.role(role)
                 await client.auth.grant_user(user_name, roles)
             else:

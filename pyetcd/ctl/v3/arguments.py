@@ -7,7 +7,7 @@ from pyetcd.ctl.v3.connection import bad_arguments
 from pyetcd.ctl.v3.output import quoted
 from pyetcd.v3.messages.message import INT64, UINT64
 
-# Stricter than `int`, which also accepts whitespace, underscores and 0x.
+# Integer syntax by base. It is stricter than `int`, which accepts whitespace, underscores and 0x.
 _INTEGERS: Final = {10: r"[+-]?[0-9]+", 16: r"[+-]?[0-9a-fA-F]+"}
 
 

@@ -33,7 +33,7 @@ class Planned(NamedTuple):
 
 
 class _Scope(NamedTuple):
-    """The key or prefix of one undo command."""
+    """The key or prefix that one undo command reverts."""
 
     name: bytes
     is_prefix: bool
@@ -76,8 +76,8 @@ def preview(settings: Settings, plan: Iterable[Planned], *, with_diff: bool) -> 
 async def apply(cluster: ClusterClient, batches: Sequence[Batch], verb: str, where: str) -> None:
     """Write the batches in order. Raises Failed or ClientError.
 
-    Progress goes to stdout. A summary and the undo command go to stderr, even after a failure. A
-    signal takes effect between two batches, so that the undo covers all that was written.
+    Progress goes to stdout. A summary and the undo command go to stderr, even after a failure.
+    Signals take effect only between batches, so that the undo command covers everything written.
     """
     await _validate(cluster, batches)
     scopes = await _undo_scopes(cluster, batches)
@@ -146,7 +146,8 @@ def _common_prefix(keys: Sequence[bytes]) -> bytes:
 async def _validate(cluster: ClusterClient, batches: Sequence[Batch]) -> None:
     """Have the cluster check sizes and permissions, so that a change does not stop halfway.
 
-    Members check a transaction before they evaluate its condition, and this one is never true.
+    Each batch is sent with a condition that is never true. This works because members validate a
+    transaction before they evaluate its condition.
     """
     largest = max(batches, key=lambda batch: sum(map(_size, batch.puts)))
     if len(batches) == 1 and sum(map(_size, largest.puts)) < MAX_BYTES:
@@ -176,7 +177,7 @@ async def _has_undo(cluster: ClusterClient, key: bytes, revision: int) -> bool:
 
 
 async def _undo_scopes(cluster: ClusterClient, batches: Sequence[Batch]) -> list[_Scope]:
-    """Return what to revert in order to undo the batches, with one command each."""
+    """Return the keys or prefixes to revert in order to undo the batches, one per command."""
     written = [put.key for batch in batches for put in batch.puts]
     # The bounds of the deleted ranges. Each range end is its last key plus a zero byte.
     deleted = [key for it in batches for d in it.deletions for key in (d.key, d.range_end[:-1])]
@@ -186,8 +187,8 @@ async def _undo_scopes(cluster: ClusterClient, batches: Sequence[Batch]) -> list
         return [scope._replace(name=common_folder([scope.name])) if scope.is_prefix else scope]
     if deleted and not await _is_denied(cluster, scope.name):
         return [scope]
-    # The user may lack permission for a common prefix, which is then split into longer ones. The
-    # old names come first, because a new name stays until its old name is restored.
+    # If the user lacks permission for a common prefix, split it into longer prefixes. List the old
+    # names first, because revert keeps a key's new name until its old name is restored.
     scopes = [_scope(deleted)] if deleted else []
     pending = [sorted(written)]
     while pending:
@@ -204,7 +205,7 @@ async def _undo_scopes(cluster: ClusterClient, batches: Sequence[Batch]) -> list
 
 def _scope(keys: Sequence[bytes]) -> _Scope:
     """Return the key if there is only one, or else the keys' longest common prefix."""
-    # Command-line arguments cannot contain a zero byte.
+    # Cut the name at a zero byte, which command-line arguments cannot contain.
     name = _common_prefix(keys).partition(b"\0")[0]
     return _Scope(name, is_prefix=len(set(keys)) > 1 or b"\0" in keys[0])
 
@@ -212,7 +213,8 @@ def _scope(keys: Sequence[bytes]) -> _Scope:
 async def _is_denied(cluster: ClusterClient, prefix: bytes) -> bool:
     """Return whether the user lacks the permission to revert a prefix.
 
-    Members check the permission first, and then reject this request because it has no revision.
+    The probe changes nothing: members check the permission first, and then reject the request
+    because it has no revision.
     """
     try:
         await cluster.call(RevertRequest(*selected(prefix, b"", True, False)), RevertResponse)

@@ -20,7 +20,7 @@ from pyetcd.ctl.settings import Failed, Settings, pass_settings
 from pyetcd.ctl.v3.connection import ClusterClient, Exit, connect, describe, failure, find, run
 from pyetcd.ctl.v3.output import quoted
 
-# Deleting or compacting many keys takes longer than other commands.
+# The request timeout, which is long because deleting or compacting many keys is slow.
 _TIMEOUT_SECONDS: Final = 60
 # If pyetcdctl uses more than this share of a CPU core, the cluster may be faster than measured.
 _BUSY: Final = 0.8
@@ -56,8 +56,8 @@ class Writes:
     errors: Counter[str] = field(default_factory=Counter)
 
 
-# Receives the client, the first endpoint, the prefix for the keys and the load. Returns the lines
-# to print; the last one says whether the check has failed.
+# Runs a measurement, given the client, the first endpoint, the key prefix and the load. Returns the
+# lines to print, the last of which says whether the check failed.
 Measure: TypeAlias = Callable[[ClusterClient, str, str, Load], Awaitable[list[str]]]
 
 

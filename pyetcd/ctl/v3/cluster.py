@@ -32,7 +32,8 @@ from pyetcd.v3.messages.rpc import ResponseHeader
 
 _PEER_URLS: Final = string("--peer-urls", text="comma-separated peer URLs of the member")
 _NO_ID: Final = "member ID is not provided"
-# Shorter than the command timeout, which would otherwise mask the argument error
+# The timeout for looking up a member's ID for a hint. It is shorter than the command timeout, which
+# would otherwise mask the argument error.
 _HINT_SECONDS: Final = 1.0
 _IDS: Final = ("cluster_id", "member_id", "ID")
 _TITLES: Final = ("ID", "STATUS", "NAME", "PEER ADDRS", "CLIENT ADDRS", "IS LEARNER")
@@ -191,7 +192,7 @@ async def _refuse_name(cluster: ClusterClient, name: str, wrong: str) -> NoRetur
 
 
 async def _hint(cluster: ClusterClient, name: str) -> str:
-    """Return a hint with the ID of a member, if it exists."""
+    """Return a hint with the ID of the member called `name`, if there is one."""
     try:
         answer = await cluster.call(
             MemberListRequest(), MemberListResponse, timeout_seconds=_HINT_SECONDS

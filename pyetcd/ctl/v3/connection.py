@@ -102,7 +102,8 @@ class ClusterClient:
     ) -> Answer:
         """Return the response to a request. Raises ClientError.
 
-        `method` is the name in the method table, if the request class does not identify it.
+        Pass `method`, a name in the method table, if the request's class does not identify the
+        method.
         """
         path, _, is_read = route_of(request, method)
         call = partial(

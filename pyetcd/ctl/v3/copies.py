@@ -20,7 +20,8 @@ from pyetcd.v3.messages.kv import KeyValue
 _OVERWRITE: Final = switch("--overwrite", text="also replace existing keys")
 _LITERAL: Final = switch("--literal", text="use both names exactly as typed, not as folders")
 _WRONG: Final = "{} command needs the old and the new name"
-# Together with the two range conditions, this many keys fill a transaction without nesting.
+# The most keys that can each have their own condition. Two of a transaction's conditions are needed
+# for the ranges.
 _MAX_GUARDED_KEYS: Final = MAX_OPERATIONS - 2
 
 
@@ -105,7 +106,7 @@ def _target_prefix(source: bytes, target: bytes, kvs: list[KeyValue]) -> bytes:
         return target
     neighbors = [kv.key for kv in kvs if kv.key != source and not kv.key.startswith(folder)]
     if not neighbors:
-        # The remainder of each key already starts with a slash.
+        # The rest of each key already starts with a slash, so drop the target's trailing slash.
         return target.removesuffix(b"/") if kvs[-1].key != source else _target_key(source, target)
     example = f"{quoted(neighbors[0])} to {quoted(target + neighbors[0][len(source) :])}"
     if len(neighbors) < len(kvs):

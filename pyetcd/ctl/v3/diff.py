@@ -80,7 +80,7 @@ async def _compare_names(
     sides: list[dict[bytes, KeyValue]] = []
     header: ResponseHeader | None = None
     for name, revision in zip(names, revisions, strict=True):
-        # "Now" is the same revision on both sides.
+        # Reuse the first read's revision, so that "now" means the same on both sides.
         revision_read = revision or (header.revision if header else 0)
         request = RangeRequest(*selected(name, b"", prefix, False), revision=revision_read)
         found = await cluster.call(request, RangeResponse)

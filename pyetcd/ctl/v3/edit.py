@@ -26,14 +26,14 @@ from pyetcd.v3.messages.kv import KeyValue
 
 @dataclass(frozen=True, slots=True)
 class Version:
-    """The value of a key at one revision, which is 0 if the key is missing."""
+    """A key's value and modification revision. The revision is 0 if the key is missing."""
 
     text: str
     revision: int = 0
 
     @staticmethod
     def of(name: str, found: list[KeyValue]) -> "Version":
-        """Return the version of a key that was read. Raises Failed unless its value is text."""
+        """Build a Version from the result of a read. Raises Failed if the value is binary."""
         if not found:
             return Version("")
         try:

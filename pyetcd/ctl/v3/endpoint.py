@@ -47,7 +47,7 @@ from pyetcd.v3.messages.slow_requests import SlowRequest, SlowRequestsRequest
 T = TypeVar("T")
 
 _CLUSTER: Final = switch("--cluster", text="use the endpoints that the members advertise")
-# Reading this key requires a quorum.
+# The key that a health check reads. Any key would do, since a linearizable read requires a quorum.
 _HEALTH_KEY: Final = b"health"
 _NO_PERMISSION: Final = "etcdserver: permission denied"
 # The maximum number of concurrent health checks
@@ -283,7 +283,8 @@ def _report(
 ) -> None:
     """Send a request to each endpoint and print the responses. Raises Failed if any fails.
 
-    `purpose` holds the JSON field name for a response, and the action to name in error messages.
+    `purpose` is a pair: the JSON field name for each response, and the action as worded in error
+    messages.
     """
     found: list[tuple[str, Any]] = []
     urls, user = endpoint_urls(settings, is_cluster)

@@ -4,14 +4,14 @@ import json
 import re
 from typing import Final
 
-# The beginning of an object or a list
+# Matches the beginning of a JSON object or array.
 _START: Final = re.compile(r'\ufeff?\s*(\{\s*["}]|\[\s*[-\w"\[{\]])')
 _TOKENS: Final = re.compile(r'"(?:[^"\\]|\\.)*"|\[\s*\]|\{\s*\}|[\[\]{},:]|\s+')
 _YAML_NAMES: Final = (".yaml", ".yml")
 
 
 def format_of(name: str, text: str) -> str:
-    """Return "json", "yaml" or "", according to the name of a key and its value."""
+    """Guess the format from a key's name and value. Return "json", "yaml" or ""."""
     if name.endswith(".json") or (_START.match(text) and not problem(text, "json")):
         return "json"
     if name.endswith(_YAML_NAMES) or _is_yaml(text):
@@ -81,7 +81,7 @@ def on_one_line(text: str, like: str) -> str:
 
 
 def _is_yaml(text: str) -> bool:
-    """Return whether `text` is a YAML list or mapping; plain text alone is also valid YAML."""
+    """Return whether `text` is a YAML list or mapping, not just a plain-text scalar."""
     if not re.search(r"^\s*(- |[\w\"'][^#\n]*:(\s|$))", text, re.MULTILINE):
         return False
     import yaml

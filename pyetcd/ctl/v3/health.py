@@ -12,7 +12,7 @@ from pyetcd.ctl.v3.connection import Exit, bad_arguments, describe, failure
 from pyetcd.ctl.v3.output import show_json
 from pyetcd.ctl.v3.public_pages import ask_members
 
-# The convention of Nagios and other monitoring systems
+# The exit codes follow the convention of Nagios and other monitoring systems.
 _EXIT_CODES: Final = {"healthy": 0, "warning": 1, "critical": 2}
 _UNKNOWN: Final = 3
 
@@ -67,9 +67,11 @@ def _sees_leader(verdict: dict[str, Any]) -> bool:
 
 
 def _credibility(verdict: dict[str, Any]) -> tuple[bool, bool, bool, int]:
-    """Rank a verdict. Those without `writable` are from release 1.2, which overlooks hung disks.
+    """Return a sort key that is highest for the most credible verdict.
 
-    Among members that see a working cluster, the one that knows of the most problems is right.
+    A verdict without `writable` ranks lower, because it comes from release 1.2, which overlooks
+    hung disks. Among members that see a working cluster, the one that reports the lowest failure
+    tolerance wins.
     """
     tolerance = verdict["failure_tolerance"]
     return _sees_leader(verdict), "writable" in verdict, tolerance >= 0, -tolerance

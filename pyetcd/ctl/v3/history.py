@@ -153,8 +153,9 @@ async def changes(cluster: ClusterClient, key: bytes) -> list[Event]:
         newest = (now.header or rpc.ResponseHeader()).revision
         watched, last = rpc.WatchCreateRequest(key), await _deletion(cluster, key, newest)
         if last == 0:
-            # Every revision changes some key, so watching all keys reveals when the newest revision
-            # is reached. This is slow on a large cluster.
+            # The key's last change is unknown, so watch all keys. Every revision changes some key,
+            # so the watch shows when the newest revision is reached. This is slow on a large
+            # cluster.
             watched, last = rpc.WatchCreateRequest(b"\0", b"\0"), newest
     watched.start_revision = 1
     events: list[Event] = []

@@ -53,7 +53,8 @@ def _write(name: str, content: str) -> None:
     if name == "-":
         click.echo(content, nl=False)
         return
-    # /dev/stdout is also a symlink, and may refer to a file that the shell is appending to.
+    # Write in place to symlinks and special files. For example, /dev/stdout is a symlink that may
+    # refer to a file that the shell is appending to.
     if path.is_symlink() or (path.exists() and not path.is_file()):
         with open(name, "w", encoding="utf-8", opener=_open_private) as file:
             file.write(content)

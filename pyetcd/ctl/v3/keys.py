@@ -229,7 +229,7 @@ def put(settings: Settings, /, args: tuple[str, ...], ttl: str | None, **flags: 
 
     async def action(cluster: ClusterClient) -> None:
         if seconds:
-            # If the put fails, the lease expires without keys.
+            # If the put fails, the unused lease simply expires.
             request.lease = (await cluster.call(LeaseGrantRequest(seconds), LeaseGrantResponse)).ID
         show_keys(settings, await cluster.call(request, rpc.PutResponse))
 
@@ -256,7 +256,7 @@ def put_request(
     if ignore_value and len(args) > 1:
         raise bad_arguments("put command needs only 1 argument when 'ignore-value' is set")
     if len(args) > 2:
-        # etcdctl would ignore the extra words and store a truncated value.
+        # Reject extra words, which etcdctl would ignore, storing a truncated value.
         raise bad_arguments(
             f"put takes a key and a value; quote the value: {in_quotes(' '.join(args[1:]))}"
         )

@@ -135,7 +135,7 @@ def keep_alive(settings: Settings, args: tuple[str, ...], once: bool) -> None:
             try:
                 answer = await _renew(cluster, lease_id)
             except (Unavailable, Refused):
-                # A member may have stopped, or have no leader.
+                # The member may have stopped or lost its leader, so retry until the lease expires.
                 if monotonic() > ends_at:
                     raise
                 await cluster.sleep(_RETRY_SECONDS)

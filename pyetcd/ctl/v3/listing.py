@@ -15,7 +15,7 @@ from pyetcd.step_size import StepSize
 from pyetcd.v3.messages.kv import KeyValue
 from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse
 
-# The page size. In the worst case, all keys of a page are in the same subfolder.
+# The page size. It is small because, in the worst case, a whole page yields only one subfolder.
 _PAGE_KEYS: Final[StepSize] = 200
 
 
@@ -42,7 +42,7 @@ def list_(settings: Settings, args: tuple[str, ...]) -> None:
 async def children(
     cluster: ClusterClient, prefix: bytes, *, serializable: bool = False
 ) -> AsyncGenerator[bytes, None]:
-    """Yield the keys with a prefix in order, with each subfolder in place of its keys."""
+    """Yield the keys under a prefix in order, collapsing each subfolder into a single name."""
     start, end = selected(prefix, b"", True, False)
     last = None
     while True:
@@ -50,7 +50,7 @@ async def children(
         response = await cluster.call(request, RangeResponse)
         for kv in response.kvs:
             name = child_name(prefix, kv.key)
-            # "0" follows the slash, so this skips the rest of a subfolder.
+            # "0" is the character after "/", so this skips the rest of a subfolder.
             start = kv.key + b"\0" if name == kv.key else name[:-1] + b"0"
             if name != last:
                 yield (last := name)
@@ -59,7 +59,7 @@ async def children(
 
 
 def child_name(prefix: bytes, key: bytes) -> bytes:
-    """Return a key up to the first slash after a prefix. A leading slash is part of the name."""
+    """Truncate a key after the first slash that follows `prefix`, ignoring a leading slash."""
     slash = key.find(b"/", max(len(prefix), 1))
     return key if slash < 0 else key[: slash + 1]
 

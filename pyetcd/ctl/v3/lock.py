@@ -93,8 +93,8 @@ async def _own(
 ) -> None:
     """Acquire a lock or leadership, and hold it until a signal arrives or `run` finishes.
 
-    Raises Failed if `run` returns a nonzero exit code, or if the lock was lost or not released,
-    because scripts rely on exit code 0 meaning that it was held throughout.
+    Raises Failed if `run` returns a nonzero exit code, or if the lock was lost or not released.
+    Scripts rely on exit code 0 meaning that the lock was held throughout.
     """
     code = 0
     # The message to print if our key disappears
@@ -167,7 +167,7 @@ def _with_signals(
 
 
 async def _until_signal(work: Coroutine[None, None, None]) -> None:
-    """Run `work` to completion. A signal cancels it, which lets it revoke its lease."""
+    """Run `work` until it finishes. A signal cancels it, so that it can revoke its lease."""
     task = asyncio.create_task(work)
     if sys.platform != "win32":  # On Windows, asyncio itself cancels the task on Ctrl-C.
         signals = [signal.SIGINT, signal.SIGTERM]

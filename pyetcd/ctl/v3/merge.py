@@ -28,8 +28,9 @@ def merge(base: str, mine: str, theirs: str) -> tuple[str, bool]:
     while any(queues):
         start = end = min(queue[0].start for queue in queues if queue)
         taken: list[list[Hunk]] = [[], []]
-        # Two insertions at the same position also conflict, because their order is ambiguous. So do
-        # lines that follow one whose newline was removed.
+        # Collect the changes that overlap. Two insertions at the same position count as
+        # overlapping, because their order is ambiguous. So do changes after a line that has lost
+        # its newline.
         while more := [
             (queue, changes)
             for queue, changes in zip(queues, taken, strict=True)

@@ -18,7 +18,7 @@ _SHOWN_KEYS: Final = 5
 
 
 def neighbor_ranges(prefix: bytes) -> list[tuple[bytes, bytes]]:
-    """Return the ranges of a prefix that are neither the key nor the folder of that name."""
+    """Return the ranges that match a prefix, excluding the key and the folder of that name."""
     if as_folder(prefix) == prefix:
         return []
     # "0" is the character after "/".

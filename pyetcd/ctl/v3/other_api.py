@@ -9,7 +9,7 @@ from pyetcd.ctl.v3.connection import ClusterClient
 
 
 async def note_on_v2(cluster: ClusterClient, key: bytes, command: str) -> str:
-    """Return a note if the key exists in the v2 API, as a key or nonempty directory, or "".
+    """Return a note if the v2 API has a key or nonempty directory of this name; otherwise "".
 
     `command` is the v2 command to suggest.
     """

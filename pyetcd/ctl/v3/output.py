@@ -113,7 +113,8 @@ def _width(text: str) -> int:
 def show_table(titles: Sequence[str], rows: Sequence[Sequence[str]]) -> None:
     """Print a table with centered titles and right-aligned cells.
 
-    If it is too wide for the terminal, it is transposed, with as many columns side by side as fit.
+    A table that is too wide for the terminal is transposed, with as many records side by side as
+    fit.
     """
     widths = [max(map(_width, column)) for column in zip(titles, *rows, strict=True)]
     line = "+".join(["", *("-" * (width + 2) for width in widths), ""])
@@ -250,7 +251,7 @@ def text(data: bytes, as_hex: bool = False) -> str:
 
 
 def key_text(key: bytes, as_hex: bool = False) -> str:
-    """Return a key for a line of a report, quoted if it could forge or hide other lines."""
+    """Format a key for a report, quoting it if it could forge or hide other lines."""
     name = text(key, as_hex)
     return quoted(name) if _MISLEADING.search(name) else name
 
@@ -321,7 +322,7 @@ def _escaped(character: str) -> str:
 
 
 def go_fields(message: Message) -> dict[str, Any]:
-    """Return the fields as Go encodes them in JSON: with numbers, and without empty fields."""
+    """Return the fields as Go encodes them in JSON, with enums as numbers and defaults omitted."""
     default = type(message)()
     fields = {
         name: _go_value(getattr(message, name))

@@ -118,7 +118,8 @@ async def _check_neighbors(cluster: ClusterClient, prefix: bytes, request: Rever
         part = RevertRequest.decode(request.encode())
         part.key, part.range_end, part.dry_run = *key_range, True
         found = await cluster.call(part, RevertResponse)
-        # The whole revert may restore an old name that this part does not cover.
+        # Count renamed keys too. This partial dry run leaves them out, but the full revert may
+        # restore their old names and so change them.
         keys += [it.key for it in found.keys if it.outcome not in _REASONS or it.renamed_from]
         count += found.put + found.deleted + sum(bool(it.renamed_from) for it in found.keys)
     if not count:
@@ -132,7 +133,7 @@ async def _check_neighbors(cluster: ClusterClient, prefix: bytes, request: Rever
 
 
 async def _is_folder(cluster: ClusterClient, key: bytes) -> bool:
-    """Return whether a name ends like a folder, or has keys below it that the user may see."""
+    """Return whether a name ends like a folder's, or the user can see keys below it."""
     if (folder := as_folder(key)) == key:
         return True
     request = RangeRequest(*selected(folder, b"", True, False), count_only=True)
@@ -152,7 +153,8 @@ async def _diffs(
     restored = await read_each(cluster, keys, request.revision or request.only[0] - 1)
     undone = set(request.only)
     if undone and request.only[-1] - request.only[0] >= len(undone):
-        # A key returns to its last change that is not undone, which may lie in a gap of the list.
+        # The list of revisions has gaps. Each key reverts to its last change that is not being
+        # undone, and that change may lie in a gap.
         for key in keys:
             changes = ChangesRequest(key, min_revision=request.only[0], keys_only=True)
             events = (await cluster.call(changes, ChangesResponse)).events

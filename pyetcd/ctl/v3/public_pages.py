@@ -1,4 +1,4 @@
-"""Fetches public JSON endpoints from members, which need neither authentication nor a quorum."""
+"""Fetches members' public JSON pages, which require neither authentication nor a quorum."""
 
 import json
 from collections.abc import Callable, Iterable
@@ -20,9 +20,9 @@ _MAX_THREADS: Final = 16
 def ask_members(
     settings: Settings, path: str, field: str, is_enough: Callable[[Page], bool]
 ) -> tuple[list[Page], dict[str, Exception]]:
-    """Return the pages that have `field`, and the error of each endpoint without one.
+    """Fetch `path` from each endpoint. Return the pages that have `field`, and the errors by URL.
 
-    The error is NotEtcd if the endpoint lacks the page. Unless one page is enough, the other
+    The error is NotEtcd if an endpoint lacks the page. If no page satisfies `is_enough`, the other
     members are asked too, because the endpoints may be cut off or run an earlier release.
     """
     found = _ask_all(settings, find_now(settings)[0], path, field)
@@ -31,7 +31,8 @@ def ask_members(
     if reached and not any(map(is_enough, pages)):
         members = _advertised_urls(settings, reached[0])
         for url, it in _ask_all(settings, members.keys() - found.keys(), path, field).items():
-            # Seen from this machine, a URL such as localhost may point to a different cluster.
+            # Check the member ID, because from this machine a URL such as localhost may lead to a
+            # different cluster.
             if isinstance(it, dict) and it["member_id"] == members[url]:
                 pages.append(it)
     return pages, {url: it for url, it in found.items() if isinstance(it, Exception)}

@@ -10,11 +10,12 @@ class Route(NamedTuple):
 
     path: str
     response: type[Message]
-    # If true, the client can safely retry the request.
+    # Whether the request only reads, in which case the client can safely retry it.
     only_reads: bool
 
 
-# A cache for get, put and del, because importing the table slows the start by several percent
+# The routes of get, put and del, copied here because importing the method table would slow down
+# startup by several percent.
 CACHED: Final[dict[type[Message], Route]] = {
     rpc.RangeRequest: Route("kv/range", rpc.RangeResponse, only_reads=True),
     rpc.PutRequest: Route("kv/put", rpc.PutResponse, only_reads=False),

@@ -40,7 +40,7 @@ def top(
     if settings.output not in ("simple", "table", "json"):
         raise failure(f"{settings.output} not supported as output format", Exit.BAD_FEATURE)
 
-    # Keyed by member ID, because a member can have several endpoints
+    # The responses, keyed by member ID because a member can have several endpoints
     found: dict[int, TopResponse] = {}
     urls, user = endpoint_urls(settings, cluster)
     is_complete = True

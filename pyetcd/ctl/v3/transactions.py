@@ -19,18 +19,19 @@ from pyetcd.v3.messages.rpc import (
 
 # etcd's default for --max-txn-ops
 MAX_OPERATIONS: Final = 128
-# Below the default of --max-request-bytes, which is 1.5 MiB
+# The size limit for a batch, safely below the default --max-request-bytes of 1.5 MiB
 MAX_BYTES: Final = 1024**2
 # This many operations fit in one transaction if they are nested.
 _MAX_NESTED: Final = 4000
-# Keys per read request. Each value can exceed 1 MB.
+# Keys per read request, kept low because each value can exceed 1 MB.
 _PAGE_KEYS: Final[StepSize] = 100
 
 
 def nested(operations: Sequence[RequestOp], max_operations: int) -> list[RequestOp] | None:
-    """Nest operations to fit a transaction with one slot to spare, or return None if too many.
+    """Nest operations so that they fit in one transaction with a slot to spare.
 
-    A transaction with N operations can contain transactions with `max_operations` - N operations.
+    Returns None if there are too many. A transaction with N operations can contain nested
+    transactions of `max_operations` - N operations each.
     """
     if len(operations) < max_operations:
         return [*operations]

@@ -1,4 +1,4 @@
-"""The `revert --only` command line that undoes a change, and its lists of revisions."""
+"""Builds the `revert --only` command that undoes a change, and parses its revision lists."""
 
 import os
 import re

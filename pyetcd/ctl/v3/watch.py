@@ -139,7 +139,7 @@ async def _interactive(cluster: ClusterClient) -> None:
 
 
 async def _show_progress(cluster: ClusterClient, followed: list[rpc.WatchCreateRequest]) -> None:
-    """Print the current revision for each watch that has printed all events before it."""
+    """Print the current revision once for each watch, after that watch has caught up."""
     import asyncio
 
     for request in list(followed):
@@ -154,7 +154,8 @@ async def _show_progress(cluster: ClusterClient, followed: list[rpc.WatchCreateR
 async def _reached(cluster: ClusterClient, request: rpc.WatchCreateRequest) -> int:
     """Wait until a watch has printed all current values, and return the current revision.
 
-    The watch's connection accepts no further requests, so this polls for newer values on another.
+    The watch's connection accepts no further requests, so this polls for newer values over a
+    separate connection.
     """
     while True:
         begin = request.start_revision
@@ -170,7 +171,7 @@ async def _reached(cluster: ClusterClient, request: rpc.WatchCreateRequest) -> i
 async def _follow_line(
     cluster: ClusterClient, line: str, followed: list[rpc.WatchCreateRequest]
 ) -> None:
-    """Run the watch on an input line, listing it in `followed` meanwhile. Print any errors."""
+    """Run the watch command in `line`, keeping it in `followed` while it runs. Print any errors."""
     request = None
     try:
         name, *words = split_words(line) or [""]
@@ -214,7 +215,7 @@ async def follow(
                     await _run(program, event_variables(event, answer), has_loop=cluster.has_loop)
                 request.start_revision = _next_revision(answer, request.start_revision)
         except Refused:
-            pass  # The next connection shows whether an error, such as a lost leader, persists.
+            pass  # Reconnect, which shows whether the error (such as a lost leader) persists.
         finally:
             lines.close()
         lines = await _reconnect(cluster, request)
@@ -223,7 +224,8 @@ async def follow(
 def _next_revision(answer: rpc.WatchResponse, start_revision: int) -> int:
     """Return the revision from which a watch resumes after a response."""
     if answer.events:
-        # When past events span several messages, the header's revision can be ahead of them.
+        # Use the last event's revision. When past events span several messages, the header's
+        # revision can be ahead of the events received so far.
         return (answer.events[-1].kv or KeyValue()).mod_revision + 1
     if answer.created and start_revision:
         return start_revision

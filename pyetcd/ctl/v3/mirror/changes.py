@@ -24,7 +24,7 @@ class Progress:
     prefix: bytes
     # The source revision that the destination reflects
     revision: int
-    # During the initial copy, only keys before this name are done. None once it is complete.
+    # During the initial copy, the name before which all keys have been copied; None afterwards.
     copied_to: bytes | None = None
 
     def encode(self) -> bytes:

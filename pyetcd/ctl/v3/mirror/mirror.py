@@ -27,14 +27,14 @@ from pyetcd.v3.messages.lease import (
     LeaseTimeToLiveResponse,
 )
 
-# Keys per read request. Each value can exceed 1 MB.
+# Keys per read request, kept low because each value can exceed 1 MB.
 _PAGE_KEYS: Final[StepSize] = 100
 # The delay before reconnecting
 _RETRY_SECONDS: Final = 1.0
 # The TTL of the probe lease that detects whether source and destination are the same cluster
 _LEASE_SECONDS: Final = 10
 _COMPACTED: Final = "etcdserver: mvcc: required revision has been compacted"
-# The status of errors such as "too many requests" and "database space exceeded"
+# The HTTP status of errors such as "too many requests" and "database space exceeded"
 _EXHAUSTED: Final = 429
 
 
@@ -74,7 +74,7 @@ class Keys:
         return found, self.name_of(answer.kvs[-1].key) + b"\0" if answer.more else None
 
     async def has_any(self, first: bytes, last: bytes, revision: int) -> bool:
-        """Return whether there is a key between two names. Raises _Compacted."""
+        """Return whether any key from `first` to `last` exists at `revision`. Raises _Compacted."""
         start, end = self.prefix + first, self.prefix + last + b"\0"
         request = rpc.RangeRequest(start, end, limit=1, revision=revision, keys_only=True)
         return bool((await self.ask(request)).kvs)
@@ -172,7 +172,7 @@ class Mirror:
             progress = Progress(header.cluster_id, self._source.prefix, header.revision, b"")
             await self._save(Step({}, progress))
             self._starts_over = False
-            # Another mirror may have started in the other direction at the same time.
+            # Check again, in case a mirror in the opposite direction started at the same time.
             await self._check_source(saved.header)
         if self._problem is not None:
             action = "following the changes since" if progress.copied_to is None else "copying"
@@ -181,10 +181,10 @@ class Mirror:
         return progress
 
     async def _check_source(self, destination: rpc.ResponseHeader | None) -> rpc.ResponseHeader:
-        """Return the ID and the revision of the source.
+        """Return the source's response header, which holds its cluster ID and revision.
 
         Raises Failed if another mirror copies the same keys from the destination to the source,
-        because both would copy each change forever.
+        because the two mirrors would copy each change back and forth forever.
         """
         request = rpc.RangeRequest(PROGRESS_KEYS, prefix_end(PROGRESS_KEYS))
         answer = await self._source.cluster.call(request, rpc.RangeResponse)
@@ -282,7 +282,7 @@ class Mirror:
         return rpc.RequestOp(request_put=rpc.PutRequest(key, value))
 
     async def _deleted_ranges(self, names: list[bytes], revision: int) -> list[rpc.RequestOp]:
-        """Cover these keys with few range deletions, sparing keys that exist at `revision`."""
+        """Delete `names` with few range deletions, sparing the keys that exist at `revision`."""
         if not names:
             return []
         first, last = names[0], names[-1]
@@ -323,7 +323,8 @@ class Mirror:
     async def _follow(self, progress: Progress) -> None:
         """Copy changes until the watch stream closes. Raises _Compacted."""
         keys = self._source.range_from(b"")
-        # Progress notifications keep the progress of an idle mirror newer than the compaction.
+        # Ask for progress notifications, so that an idle mirror's revision keeps advancing and does
+        # not fall behind the source's compaction.
         request = rpc.WatchCreateRequest(*keys, progress.revision + 1, progress_notify=True)
         lines = await self._source.cluster.open(rpc.WatchRequest(request))
         try:

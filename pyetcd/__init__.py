@@ -72,7 +72,7 @@ class _MovedModules:
         package, _, module = name.partition(".")
         if package != __name__ or module not in MOVED:
             return None
-        # Rely on duck typing, because importing `importlib.abc` would slow down startup.
+        # This class is a loader by duck typing: importing `importlib.abc` would slow down startup.
         return ModuleSpec(name, self)  # type: ignore[arg-type]
 
     def create_module(self, spec: ModuleSpec) -> None:

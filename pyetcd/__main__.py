@@ -10,7 +10,7 @@ def main() -> None:
     """Run pyetcd with this process's arguments and environment."""
     # Imports are faster without garbage collection. `pyetcd.cli.run` re-enables it.
     gc.disable()
-    # Otherwise Ctrl-C during an import would show a traceback.
+    # Exit quietly on signals, or Ctrl-C during an import would show a traceback.
     end_on_signals()
     try:
         import pyetcd.system.installation  # noqa: F401 (checks it)

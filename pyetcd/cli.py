@@ -53,8 +53,8 @@ log = logging.getLogger(__name__)
 _Config = TypeVar("_Config")
 
 # How long the disk thread waits for the GIL before it preempts the event loop. Every system call in
-# the loop restarts the wait, so it must be shorter than the work between two calls. Otherwise
-# writes would stall until a large request completes.
+# the loop restarts the wait, so the interval must be shorter than the work between two system
+# calls. Otherwise disk writes would stall until a large request completes.
 SWITCH_SECONDS: Final = 0.00001
 _WAKE_SECONDS: Final = 1.0
 
@@ -124,7 +124,7 @@ def _read_flags(parse_all: Callable[[], _Config]) -> _Config:
     try:
         return parse_all()
     except ShowAndExit as shown:
-        # Otherwise `pyetcd --help | head` would print a traceback.
+        # Restore the default SIGPIPE action, or `pyetcd --help | head` would print a traceback.
         if sys.platform != "win32":
             signal.signal(signal.SIGPIPE, signal.SIG_DFL)
         print(shown.text, end="")  # noqa: T201  (asked for by the user)
@@ -189,7 +189,7 @@ class Running(Protocol):
 
 
 async def start(config: Config, on_end: Callable[[], None]) -> Running:
-    """Start a member or a proxy, according to the data directory's previous use or else the flags.
+    """Start a member or a proxy. The data directory's previous role takes precedence over flags.
 
     A member calls `on_end` once it is removed from the cluster. Raises one of STARTUP_ERRORS.
     """
@@ -236,7 +236,7 @@ async def _start_member(config: Config, on_end: Callable[[], None]) -> Repairing
 
 
 async def start_discovery(options: "Options", on_end: Callable[[], None]) -> Running:
-    """Start a discovery service and, unless one is given, its store. Raises like `start`."""
+    """Start a discovery service, with an embedded store unless `--etcd` is set. See `start`."""
     from tempfile import TemporaryDirectory
 
     from pyetcd.discovery.options import store_config
@@ -263,7 +263,8 @@ async def run(start_one: Callable[[Callable[[], None]], Awaitable[Running]]) -> 
     loop.set_exception_handler(_on_loop_exception)
     ended = asyncio.Event()
     starting = asyncio.ensure_future(start_one(ended.set))
-    # Garbage collection is off during startup, but a member can wait for its peers for days.
+    # Garbage collection is off during startup. Re-enable it if startup drags on, because a member
+    # can wait for its peers for days.
     loop.call_later(LONG_START_SECONDS, gc.enable)
 
     def stop(signum: int) -> None:
@@ -283,8 +284,8 @@ async def run(start_one: Callable[[Callable[[], None]], Awaitable[Running]]) -> 
         log.critical("%s", _with_advice(error))
         return 1
     finally:
-        # Modules are never freed, so exempt them from garbage collection, which was off during the
-        # imports. A collection would free almost nothing and delay the first election or the exit.
+        # Exempt the objects created during startup from garbage collection. Most belong to modules
+        # and are never freed, so collecting them would only delay the first election or the exit.
         gc.freeze()
     gc.enable()
     if isinstance(running, RepairingMember):
@@ -310,7 +311,7 @@ async def run(start_one: Callable[[Callable[[], None]], Awaitable[Running]]) -> 
 
 
 async def _announce(member: RepairingMember) -> None:
-    """Let `systemctl restart` return, at which point the next member may be stopped."""
+    """Notify systemd once the member is in service, so a rolling restart can safely continue."""
     await member.wait_in_service()
     notify_service_manager("READY=1")
 

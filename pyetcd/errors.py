@@ -10,7 +10,7 @@ from typing import ClassVar, Final
 
 from pyetcd.step_size import StepSize
 
-# A translation table that changes exactly those bytes that Go may escape
+# A translation table that alters only the bytes that Go may escape, used to detect them quickly
 _ESCAPED: Final = bytes(
     byte if 0x20 <= byte < 0x80 and byte not in b'"\\<>&' else 0xFF for byte in range(256)
 )
@@ -28,13 +28,15 @@ def go_json(value: object) -> str:
 def go_escapes(text: str) -> str:
     """Convert the output of Python's JSON encoder to use the escapes of Go's encoder.
 
-    On large strings, `replace` takes milliseconds where regular expressions take seconds. JSON
-    never contains NUL, so NUL serves as a placeholder for characters that must be preserved.
+    Uses `replace`, which takes milliseconds on large strings where regular expressions take
+    seconds. JSON never contains NUL, so NUL serves as a placeholder for characters that must be
+    preserved.
     """
     if text.isascii():
         data = text.encode()
     else:
-        # A lone surrogate is a byte of invalid UTF-8 (surrogateescape).
+        # Replace lone surrogates, which stand for invalid UTF-8 bytes (surrogateescape), with
+        # U+FFFD.
         data = text.replace("?", "\0").encode("utf-8", "replace")
         data = data.replace(b"?", b"\\ufffd").replace(b"\0", b"?")
         for separator in ("\u2028", "\u2029"):
@@ -58,7 +60,7 @@ def escape(text: str) -> str:
     in comparisons. They are rendered as U+FFFD.
     """
     if text.isascii():
-        # Four times faster than `encode_basestring`.
+        # This check is four times faster than calling `encode_basestring`.
         plain = text.encode()
         if plain.translate(_ESCAPED) == plain:
             return text
@@ -103,7 +105,8 @@ class EtcdError(Exception):
         super().__init__(cause, index)
         self.cause = cause
         self.index = index
-        # Whether the error can be rendered in one step. A failed comparison includes both values.
+        # Whether the error can be rendered in one step. The cause can be large, because a failed
+        # comparison quotes both values.
         self.is_small = len(cause) <= SMALL_CHARACTERS
 
     def __str__(self) -> str:

@@ -39,7 +39,7 @@ from raft.transport import Transport
 
 log = logging.getLogger(__name__)
 
-# File descriptors that clients cannot occupy, because the disk and the other members need them.
+# How many file descriptors are withheld from clients, for disk files and peer connections.
 RESERVED_DESCRIPTORS: Final = 150
 # The connection limit for HTTP on the peer ports and on the metrics ports
 MAX_PAGE_CONNECTIONS: Final = 32
@@ -121,7 +121,8 @@ class Listeners:
         router = Router(cors.allow_options(routes, other_paths))
         descriptors = descriptor_limit()
         limits = Limits(connections=max(descriptors - RESERVED_DESCRIPTORS, descriptors // 2))
-        # With a high --max-request-bytes, a single write can exceed the usual limit.
+        # Raise the body limit if --max-request-bytes allows larger writes than the default limit
+        # does.
         largest = max(limits.body_bytes, v3_api.max_body_bytes)
         limits = limits._replace(body_bytes=largest, budget_bytes=config.connection_quota_bytes)
         self._clients = Listener(

@@ -65,8 +65,8 @@ LOCK_SECONDS: Final = 0.05
 # Replaying this many entries or bytes can take seconds, so startup announces it in the log.
 MANY_ENTRIES: Final = 5_000
 MANY_BYTES: Final = 4 * 1024**2
-# Falling back to an old snapshot requires the log since then. By default that log is gone if the
-# snapshots are large, so large old snapshots are not worth keeping.
+# The size limit for keeping old snapshots. Falling back to an old snapshot requires the log since
+# that snapshot, and with the default settings that log is already gone if snapshots are large.
 MAX_OLD_SNAPSHOT_BYTES: Final = 128 * 1024**2
 
 Die = Callable[[BaseException], None]
@@ -99,7 +99,8 @@ class Environment(NamedTuple):
     wrap_methods: Callable[[Methods], Methods] = _unchanged
     # Returns the state machines, to which tests can add their own.
     states: Callable[[V2State, V3State], list[ApiState]] = _states
-    # The container's memory limit, or a function that reads it, if the member owns the process
+    # The container's memory limit, or a function that reads it. None if the member shares its
+    # process with other code.
     memory_limit: int | Callable[[], int | None] | None = None
     # The networks for peer traffic and for bootstrap requests, or None to use real sockets
     peer_network: Network | None = None
@@ -195,7 +196,7 @@ class RunningMember:
                 has_client_data=lambda: _has_client_data(v2, v3),
                 fail=self._fail,
             )
-        # Every leader appends an entry of its own term.
+        # Every leader appends an entry in its own term, so a later term shows that there was one.
         first_term = recovered.snapshot.term if recovered.snapshot is not None else 1
         has_seen_leader = any(entry.term > first_term for entry in recovered.entries)
         self._may_be_founder = not identity.joined and not has_seen_leader
@@ -242,7 +243,7 @@ class RunningMember:
         files = None
         if config.is_in_memory:
             files = environment.files or raft.MemoryFiles()
-            # Old files would only waste memory.
+            # Keep no old files, since they would only waste memory.
             storage.max_wals = storage.max_snapshots = 1
         else:
             await _wait_for_last_write(storage)
@@ -304,7 +305,7 @@ class RunningMember:
 
     async def _run(self, ports: BoundPorts) -> None:
         try:
-            # Applies the entries of the log that are known to be committed.
+            # Starting the node applies the log entries that are known to be committed.
             self._node.start()
             await self._check()
             await self._listeners.start(ports, self._transport, self._certificates.clients)
@@ -329,8 +330,9 @@ class RunningMember:
     def is_in_service(self) -> bool:
         """Whether this member counts towards the quorum, so that another one may be stopped.
 
-        This is also true during the first start of a cluster, which must not wait for members that
-        are started afterwards, and for a learner that serves clients and is meant to stay one.
+        This is also true in two other cases: during the first start of a cluster, which must not
+        wait for members that are started later, and for a learner that serves clients and will not
+        be promoted automatically.
         """
         server = self.server
         if self._may_be_founder and not server.cluster.client_urls():
@@ -375,7 +377,7 @@ class RunningMember:
 
     async def _check(self) -> None:
         """Raise the member's fatal error, if it has had one."""
-        await asyncio.sleep(0)  # `_end` runs in the next event-loop iteration.
+        await asyncio.sleep(0)  # Let a pending `_end` call run first.
         if self._failure.done():
             await self._failure
 
@@ -400,7 +402,8 @@ class RunningMember:
         """Fail all requests with the error."""
         if not self._failure.done():
             self._failure.set_exception(error)
-            # Mark the exception as retrieved, or asyncio would log it once startup is over.
+            # Mark the exception as retrieved. Nothing awaits it after startup, so asyncio would log
+            # it.
             self._failure.exception()
             self._node.leadership = raft.Leadership(self._node.core.term, leader=0, role="follower")
             self.server.fail(error)
@@ -506,7 +509,7 @@ def _warnings(peer_urls: Urls) -> list[str]:
 
 
 async def _wait_for_last_write(storage: raft.StorageConfig) -> None:
-    """Wait for a killed process to finish its last write, since it still holds the ports."""
+    """Wait for a killed process to finish its last write, because it holds the ports until then."""
     is_waiting = False
     while raft.is_locked_by_killed_process(storage):
         if not is_waiting:

@@ -1,7 +1,7 @@
 """The table of HTTP paths outside the two APIs: health, metrics, debugging and the web UI.
 
-Every page is public, even while authentication is enabled, so none may reveal keys, users or
-passwords. Anything that does must be a method in `pyetcd/v3/methods.py`, with a permission rule.
+Every page is public, even while authentication is enabled, so no page may reveal keys, users or
+passwords. Serve such data through a method in `pyetcd/v3/methods.py`, with a permission rule.
 """
 
 from enum import Flag

@@ -97,7 +97,7 @@ def pytest_collection_finish(session: pytest.Session) -> None:
 def pytest_fixture_setup(
     fixturedef: pytest.FixtureDef[object], request: pytest.FixtureRequest
 ) -> None:
-    """Let fixtures reach etcd, and record those that may run a program across several tests."""
+    """Let fixtures reach etcd, and record sessions in which a program may outlive a test."""
     _allow_loopback(request.config, [fixturedef.argname, *request.fixturenames])
     if fixturedef.scope != "function" and "etcd_server" in fixturedef.argnames:
         _with_programs.add(request.session)
@@ -110,9 +110,9 @@ def pytest_runtest_call(item: pytest.Item) -> None:
 
 
 def _allow_loopback(config: pytest.Config, fixtures: Sequence[str]) -> None:
-    """If pytest-socket blocks the sockets of a test that uses etcd, block only other hosts.
+    """If pytest-socket has blocked a test that uses etcd, allow loopback connections only.
 
-    pytest-socket lifts all restrictions after each test.
+    Nothing needs to be undone, because pytest-socket lifts all restrictions after each test.
     """
     if socket.socket.__module__ == "pytest_socket" and not _FIXTURES.isdisjoint(fixtures):
         guard = sys.modules["pytest_socket"]
@@ -170,7 +170,7 @@ def etcd(etcd_server: Server, request: pytest.FixtureRequest) -> Generator[Serve
         etcd_server.resume()
     if not etcd_server.is_running:
         etcd_server.start()
-    # A project can override `etcd_server`.
+    # The server has no leak check yet if a project has overridden `etcd_server`.
     leaks = _leak_checks.get(etcd_server) or LeakCheck(etcd_server)
     leaks.begin_test()
     last_test = _last_tests.get(etcd_server, "")

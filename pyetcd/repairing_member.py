@@ -21,7 +21,7 @@ _POLL_SECONDS: Final = 0.05
 
 
 class RepairingMember:
-    """A succession of running members, of which at most one exists at a time."""
+    """Runs a member, and replaces it with a new instance whenever its data is outdated."""
 
     def __init__(
         self,
@@ -32,7 +32,7 @@ class RepairingMember:
         environment: Environment = PRODUCTION,
     ) -> None:
         """Accept the same arguments as `RunningMember.start`."""
-        # None while the member is starting
+        # The current member, or None while it is starting
         self.member: RunningMember | None = None
         self._config = config
         self._die = die
@@ -95,7 +95,8 @@ class RepairingMember:
     async def _start(self) -> None:
         while self.member is None:
             if self._is_outdated.is_set():
-                # Mark it again: the member only logs a failure to do so, and it must not vote.
+                # Mark the directory again. If the old member failed to mark it, that was only
+                # logged, and a member with outdated data must not vote.
                 raft.DiskStorage.mark_outdated(storage_of(self._config))
                 self._is_outdated.clear()
             try:
@@ -117,14 +118,14 @@ class RepairingMember:
                 self._aborting = asyncio.create_task(self.member.abort())
                 self.member = None
                 await asyncio.shield(self._aborting)
-                # `cli.run` froze every object created during startup, including the old keys.
+                # Let the old member's keys be collected, although `cli.run` froze them at startup.
                 gc.unfreeze()
                 await self._start()
         except Exception as error:
             self._die(error)
 
     def _on_failure(self, error: BaseException) -> None:
-        """Handle a fatal error from any thread. Outdated data is always reported on the loop."""
+        """Handle a fatal error from any thread. Outdated-data errors only come from the loop."""
         if self._repairs and isinstance(error, _OUTDATED):
             log.error("restarting to replace this member: %s", error)
             self._is_outdated.set()

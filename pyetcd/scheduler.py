@@ -28,8 +28,8 @@ CallLater: TypeAlias = Callable[[float, Callable[[], object]], object]
 
 # The time slice per event-loop iteration. It is short because each write needs several iterations.
 SLICE_SECONDS: Final = 0.002
-# The most time that one step is charged. Otherwise, pausing the process or its virtual machine
-# mid-step would make all other work wait for thousands of time slices.
+# The most time that one step is charged. Without this cap, pausing the process or its virtual
+# machine mid-step would make all other work wait for thousands of time slices.
 LONGEST_SECONDS: Final = 0.1
 
 # The backoff schedule for polling blocked work. Each row gives the interval in seconds and the
@@ -80,7 +80,8 @@ class Recipient(PacedClient, Protocol):
 
 Work: TypeAlias = Iterator[PacedClient | None]
 
-# Work that returns a result, for modules without a scheduler. It yields about once a millisecond.
+# Long work that yields about once a millisecond and returns a result, for use in modules that have
+# no scheduler.
 Steps: TypeAlias = Generator[None, None, T]
 
 
@@ -113,7 +114,7 @@ class Scheduler:
         self._tasks: dict[str, deque[_Task]] = {}
         # The tasks that are waiting for their clients to read, grouped by their row in POLLS
         self._blocked: list[deque[_Task]] = [deque() for _ in POLLS]
-        # The time spent on work, minus one time slice for each iteration since
+        # The time spent on work and not yet paid off. Each `_run_slice` subtracts one time slice.
         self._seconds = 0.0
         self._is_scheduled = False
         # Whether `_do` is running
@@ -204,8 +205,8 @@ class Scheduler:
     def _wait(self, task: "_Task", row: int) -> None:
         """Park a task until its client has read enough.
 
-        Polling means that none of the transports has to signal free buffer space, so no change in a
-        connection's state can strand work forever.
+        The task is polled, so transports need not signal free buffer space and a missed signal
+        cannot strand the task.
         """
         task.polls = 0
         if not self._blocked[row]:

@@ -9,5 +9,5 @@ is not a step size, and neither is a number that is part of a format or a digest
 
 from typing import Annotated
 
-# The same annotation as in `raft.types`, which clients must not import.
+# Duplicates the annotation in `raft.types`, because the client must not import `raft`.
 StepSize = Annotated[int, "step size"]

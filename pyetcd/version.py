@@ -13,17 +13,17 @@ VERSION: Final = "1.3.0"
 PREVIOUS_RELEASE: Final = "1.2"
 PREVIOUS_COMMAND_VERSION: Final = 3
 
-# "etcdserver" at `/version`.
+# The value of "etcdserver" in the `/version` response.
 ETCD_VERSION: Final = "3.6.14"
 
-# "etcdcluster" at `/version` once the leader has set the cluster version. etcd always stores it
-# with a patch level of 0.
+# The value of "etcdcluster" in the `/version` response once the leader has set the cluster version.
+# etcd always stores it with a patch level of 0.
 CLUSTER_VERSION: Final = "3.6.0"
 
-# "etcdcluster" at `/version` until the cluster version is set.
+# The value of "etcdcluster" until the cluster version is set.
 UNDECIDED_CLUSTER_VERSION: Final = "not_decided"
 
-# Compiled modules are installed next to their sources, and Python imports them in preference.
+# Whether pyetcd runs compiled. Python prefers a compiled module to the source file next to it.
 IS_COMPILED: Final = not errors.__file__.endswith((".py", ".pyc"))
 
 

@@ -22,9 +22,10 @@ log = logging.getLogger(__name__)
 # The store directory that holds the tokens, as on discovery.etcd.io.
 REGISTRY: Final = "/v2/keys/_etcd/registry"
 DEFAULT_SIZE: Final = 3
-# A registration is a name and some URLs.
+# Size limit for a registration, which holds only a name and a few URLs.
 MAX_VALUE_BYTES: Final = 4096
-# There may be more registrations than members if many start at the same moment.
+# How many registrations a token accepts beyond the cluster size. Extra ones occur when many members
+# start at the same moment.
 MAX_EXTRA_REGISTRATIONS: Final = 10
 # The per-client rate limit. A waiting member sends one request a minute.
 REQUESTS_PER_MINUTE: Final = 1200
@@ -65,11 +66,11 @@ class Rate:
     def __init__(self, per_minute: int, clock: Callable[[], float]) -> None:
         self._per_minute = per_minute
         self._clock = clock
-        # Remaining requests, and the time at which they were counted.
+        # Maps each client to its remaining requests and the time at which they were last counted.
         self._left: OrderedDict[str, tuple[float, float]] = OrderedDict()
 
     def take(self, client: str) -> None:
-        """Count a request. Raises Refusal if the client has none left."""
+        """Count a request. Raises Refusal if the client has exceeded its rate limit."""
         now = self._clock()
         left, then = self._left.pop(client, (float(self._per_minute), now))
         left = min(self._per_minute, left + (now - then) * self._per_minute / 60)
@@ -154,7 +155,7 @@ class Registry:
         token = secrets.token_hex(16)
         ttl = str(self._options.ttl_seconds)
         await self._write(token, {"dir": "true", "ttl": ttl, "prevExist": "false"})
-        # This key expires with its directory.
+        # This key needs no TTL, because it expires with its directory.
         await self._write(f"{token}/_config/size", {"value": str(size), "prevExist": "false"})
         request.respond(200, TEXT_PLAIN, f"{self._public_url(request)}/{token}".encode())
 
@@ -200,7 +201,7 @@ class Registry:
 
     @asynccontextmanager
     async def _ask(self, method: str, path: str, body: bytes = b"") -> AsyncIterator[Relayed]:
-        """Send a request to the store. The client's own headers do not reach it."""
+        """Send a request to the store, without forwarding the client's headers."""
         headers = (*self._authorization, *(_FORM_HEADERS if body else ()))
         response = await self._relay.send(method, f"{self._base}/{path}", headers, body)
         with closing(response):

@@ -34,7 +34,7 @@ class DiscoveryService:
     async def start(
         cls, options: Options, store_url: str, store_socket: str = ""
     ) -> "DiscoveryService":
-        """Serve the tokens of a store, which listens on a unix socket if one is named.
+        """Start serving the tokens in a store. If `store_socket` is set, connect through it.
 
         Raises TlsError or ListenError.
         """

@@ -21,7 +21,7 @@ log = logging.getLogger(__name__)
 
 # The maximum refresh interval while no endpoint is available, as in etcd.
 MAX_REFRESH_SECONDS_WITHOUT_ENDPOINTS: Final = 1.0
-# A lower bound, so that `--proxy-refresh-interval=0` doesn't flood the members.
+# The minimum refresh interval, so that `--proxy-refresh-interval=0` doesn't flood the members.
 MIN_REFRESH_SECONDS: Final = 0.1
 # Timeout for fetching the member list.
 LIST_SECONDS: Final = 5.0
@@ -36,7 +36,7 @@ class Endpoint:
     url: str
     # The event-loop time until which this endpoint is skipped.
     retry_at: float = 0.0
-    # Whether its last request failed. Only changes are logged.
+    # Whether the last request to this endpoint failed, so that only state changes are logged.
     failing: bool = False
 
 
@@ -107,7 +107,7 @@ class Endpoints(ABC):
                 )
 
     def update(self, client_urls: Sequence[str]) -> None:
-        """Replace the client URLs, unless all new ones are invalid."""
+        """Replace the client URLs, unless none of the new URLs is valid."""
         known = {endpoint.url: endpoint for endpoint in self._endpoints}
         endpoints: dict[str, Endpoint] = {}
         for url in _usable(client_urls):
@@ -187,7 +187,7 @@ class ListedEndpoints(Endpoints):
         self.update(client_urls)
 
     def available(self) -> list[Endpoint]:
-        """Return the available endpoints, or all of them if none is, in case one has recovered."""
+        """Return the available endpoints, or else all of them, since one may have recovered."""
         return super().available() or self._endpoints
 
     async def refresh(self) -> None:

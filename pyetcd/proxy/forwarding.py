@@ -55,7 +55,8 @@ BUFFER_CHECK_SECONDS: Final = 0.02
 
 # The v2 API's watch parameter, in every spelling that Go parses as true
 _WAITS: Final = re.compile(rb"(?:^|&)wait=(?:1|t|T|true|True|TRUE)(?:&|$)")
-# Other paths that wait for events or do heavy work, and are cancelled if the client disconnects
+# Other requests that wait for events or do heavy work, and are cancelled when the client
+# disconnects
 _CANCELED: Final = re.compile(
     rb"/ui/live|/v3(?:beta)?/(?:watch|lock/lock|election/(?:campaign|observe)|auth/authenticate)"
 )
@@ -214,7 +215,7 @@ def request_headers(request: Request) -> list[tuple[str, str]]:
         if name in _NOT_SENT_ON or name in named:
             continue
         if name == b"origin" and request.method not in SAFE_METHODS:
-            continue  # checked already, and the server would compare it with its own name
+            continue  # Already checked; the server would compare it with its own host name.
         text = value.strip().decode("utf-8", "replace")
         if name == b"x-forwarded-for":
             forwarded.append(text)
@@ -243,7 +244,7 @@ def response_head(response: ClientResponse, *, drops_cors: bool) -> bytes:
 
 
 async def _once(request: ClientRequest, handler: ClientHandlerType) -> ClientResponse:
-    """Middleware that prevents aiohttp's retries by raising different exception types.
+    """Prevent aiohttp from retrying, by converting its errors to NotSent or MaybeSent.
 
     aiohttp retries idempotent methods when a connection breaks, but in etcd a repeated PUT can have
     a different result, for example with prevExist or after another client's write.

@@ -38,7 +38,7 @@ class Counts:
 
 
 def method_of(request: Request) -> str:
-    """Return the method, or "other" for unknown ones, so that the number of labels is limited."""
+    """Return the request method, or "other" if it is unknown, to limit label cardinality."""
     method = request.method.decode("latin-1")
     return method if method in _METHODS else _OTHER
 

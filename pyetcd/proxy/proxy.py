@@ -224,7 +224,7 @@ class Proxy:
         self._listener = Listener(
             cors.wrap(self._forwarder.handle, cors_origins, host_whitelist),
             clock=time.time,
-            # A read-only proxy has to see each request.
+            # A read-only proxy cannot tunnel HTTP/2, because it has to inspect each request.
             take_http2=None if readonly else self._tunnels.take_over,
         )
         pages = [Route(path, {b"GET": self._forwarder.handle}) for path in PAGES]
@@ -306,7 +306,7 @@ async def _find_endpoints(config: Config, peers: Certificates) -> Endpoints:
     if peer_urls is None:
         peer_urls = await find_peer_urls(config, network)
         log.info("using peer urls [%s]", " ".join(peer_urls))
-        # Save them now, because the discovery token may have expired by the next start.
+        # Save the URLs now, because the discovery token may have expired by the next start.
         file.write(peer_urls)
     else:
         _log_cluster_file(config, file, peer_urls)
@@ -339,7 +339,7 @@ def _log_cluster_file(config: Config, file: ClusterFile, peer_urls: Urls) -> Non
 
 
 def _is_from_loop(response: Relayed) -> bool:
-    """Return whether a proxy refused a request that it had forwarded itself."""
+    """Return whether a response is a proxy's refusal of a request that looped back to it."""
     return response.status == 508 and PROXY_HEADER.decode() in response.headers
 
 
@@ -352,7 +352,8 @@ def _passed(request: Request) -> list[str]:
 def _target(request: Request) -> str:
     """Return the path and query exactly as the client sent them.
 
-    Clients that treat this as a forward proxy send an absolute URL.
+    Clients that treat this as a forward proxy send an absolute URL, whose scheme and host are
+    removed.
     """
     target = request.target.decode("ascii", "replace")
     if request.path == HEALTH_PATH:

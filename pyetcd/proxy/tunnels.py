@@ -83,7 +83,7 @@ class Tunnels:
             writer.close()
 
     async def _connect_first(self) -> Connection | None:
-        """Connect to the first endpoint that accepts it; return None if none does."""
+        """Connect to the first reachable endpoint, or return None if there is none."""
         endpoints = self._endpoints.available()
         self._count += 1
         first = self._count % len(endpoints) if endpoints else 0

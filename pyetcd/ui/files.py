@@ -75,7 +75,7 @@ class Files:
             not_found(request)
             return
         try:
-            # Unlike a file path, this also works in programs that are bundled into one executable.
+            # Unlike opening a file, `get_data` also works in a program bundled into one executable.
             body = pkgutil.get_data("pyetcd.ui", f"static/{name}")
         except OSError:
             body = None

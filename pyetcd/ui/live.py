@@ -18,7 +18,7 @@ from pyetcd.version import VERSION
 from raft import Durations, Envelope, Leadership, PreVoteResponse, VoteResponse
 
 INTERVAL_SECONDS: Final = 0.1
-# Limits the streams, so that unauthenticated clients cannot slow the member down.
+# The maximum number of open streams, so that unauthenticated clients cannot slow the member down.
 MAX_PAGES: Final = 32
 
 # Tells the browser to reconnect after one second.
@@ -27,13 +27,13 @@ _HEAD: Final = b"Content-Type: text/event-stream\r\nCache-Control: no-store\r\n"
 
 
 class Live:
-    """Watches one member for all open pages. It implements `interfaces.RaftObserver`."""
+    """Streams one member's activity to all open pages. Implements `interfaces.RaftObserver`."""
 
     def __init__(self, server: MemberServer, apis: Sequence[Callable[[], Activity]]) -> None:
         self._server = server
         self._apis = apis
         self._pages: set[StreamedResponse] = set()
-        # Received messages, by sender and type.
+        # Counts of received messages, by sender and type.
         self._messages: Counter[tuple[int, str]] = Counter()
         # Vote responses and role changes, in the order in which they occurred
         self._steps: list[dict[str, object]] = []
@@ -75,7 +75,7 @@ class Live:
             self._send()
 
     def _send(self) -> None:
-        """Send the state to all pages now and at every interval, until none is left."""
+        """Send the state to all pages now and at every interval, until the last page is closed."""
         if not self._pages:
             self._server.observer = None
             return

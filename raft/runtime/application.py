@@ -18,10 +18,10 @@ from raft.types import Entry
 
 log = logging.getLogger(__name__)
 
-# Each server holds several copies of a command, so a larger one would need too much memory.
+# The limit on a command's size. Each server holds several copies of a command in memory.
 MAX_COMMAND_BYTES: Final = 256 * 1024 * 1024
-# The prefix of a marker chunk, which gives the number of following chunks to join. Chunks that are
-# empty or too large for the snapshot file are stored this way; others are stored unchanged.
+# Prefixes a marker chunk, which says how many of the following chunks to join. A chunk that is
+# empty or too large for the snapshot file is stored as a marker followed by its pieces.
 _PARTS: Final = b"raft.Server:part"
 _SECOND: Final = 1_000_000_000
 
@@ -102,7 +102,7 @@ class Frozen:
     """
 
     def __init__(self, chunks: Iterable[bytes]) -> None:
-        """The chunks may come from a generator that reads a copy or immutable data."""
+        """Wrap `chunks`, which may be a generator over immutable data or a copy of the state."""
         self._chunks = chunks
 
     def __iter__(self) -> Iterator[bytes]:
@@ -118,7 +118,7 @@ class Runner(Generic[R_co]):
     """
 
     def __init__(self, application: Application[R_co] | ApplicationWithContext[R_co]) -> None:
-        """Raises InvalidRequest if the application lacks a method or has asynchronous ones."""
+        """Raise InvalidRequest if a required method is missing or is `async`."""
         # Typed as `Any`, because the signature of `apply` is only known at run time.
         self.application: Any = application
         self._check = getattr(application, "check_command", None)
@@ -226,12 +226,12 @@ class _Use:
     def __init__(self) -> None:
         self.is_running = False
         self.is_used = False
-        # The state before the first server used it, or None if `capture` failed
+        # The application's state before any server used it, or None if `capture` failed
         self.first_state: list[bytes] | None = None
 
 
-# Keyed by `id`, because applications may be unhashable. An object that does not support weak
-# references is kept alive instead, so that its `id` cannot be reused.
+# The use of each application, keyed by `id` because applications may be unhashable. An application
+# that does not support weak references is kept alive, so that its `id` cannot be reused.
 _uses: dict[int, tuple[_Use, object]] = {}
 
 
@@ -265,7 +265,10 @@ def _wants_context(apply: Any) -> bool:
 
 
 def _read(chunks: object) -> Iterator[bytes]:
-    """Convert the chunks to bytes. Raises TypeError; the iterator raises CaptureFailed."""
+    """Iterate over the result of `capture` as bytes.
+
+    Raises TypeError if the result is not iterable. The iterator raises CaptureFailed.
+    """
     if isinstance(chunks, bytes | bytearray | memoryview):
         chunks = (chunks,)
     if isinstance(chunks, str) or not isinstance(chunks, Iterable):

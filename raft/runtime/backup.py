@@ -36,7 +36,7 @@ def copy_newest_snapshot(files: Files, directory: Path, target: Path) -> None:
             os.fsync(copy.fileno())
         incomplete.replace(target)
     except OSError:
-        incomplete.unlink(missing_ok=True)  # The disk may be full.
+        incomplete.unlink(missing_ok=True)  # Free the space, in case the disk is full.
         raise
     DiskFiles().flush_directory(target.absolute().parent)
 

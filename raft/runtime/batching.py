@@ -1,4 +1,4 @@
-"""Decides for how many event-loop iterations a batch waits for more proposals.
+"""Decides how many event-loop iterations a batch waits for more proposals.
 
 Each batch costs one disk write and one message per follower, regardless of its size. With many
 concurrent clients, waiting a few iterations makes batches several times larger.

@@ -46,7 +46,7 @@ class BlockingServer(Generic[R]):
                 raise InvalidRequest(f"server {self.server.server_id} is already running")
             started: Future[asyncio.AbstractEventLoop] = Future()
             caller = threading.get_native_id()
-            # A daemon thread, so that a program that forgets to call `stop` can still exit.
+            # Use a daemon thread, so that a program that forgets to call `stop` can still exit.
             thread = threading.Thread(
                 target=lambda: asyncio.run(self._serve(started, caller)), name="raft", daemon=True
             )
@@ -54,7 +54,7 @@ class BlockingServer(Generic[R]):
             try:
                 self._loop = started.result()
             finally:
-                started.cancel()  # only matters after an exception such as KeyboardInterrupt
+                started.cancel()  # If the wait was interrupted, `_serve` stops the server.
             self._thread, self._process = thread, os.getpid()
 
     def stop(self) -> None:
@@ -65,7 +65,7 @@ class BlockingServer(Generic[R]):
         with self._lock:
             thread, self._thread = self._thread, None
             if thread is not None and self._loop is not None:
-                # This is queued behind all calls that have already been submitted.
+                # The loop runs this callback after all calls that have already been submitted.
                 self._loop.call_soon_threadsafe(self._ending.set)
                 thread.join()
 

@@ -8,19 +8,24 @@ from typing import Final, Self
 from raft.errors import CaptureFailed
 from raft.types import StepSize
 
-# The limits on one step. Between steps, the event loop does other work, such as sending heartbeats.
+# How much one step reads. Between steps, the event loop does other work, such as sending
+# heartbeats.
 _STEP_BYTES: Final[StepSize] = 256 * 1024
 _STEP_CHUNKS: Final[StepSize] = 1_000
 
 
 class Capture:
-    """An iterator that buffers the chunks of one snapshot.
+    """An iterator that reads ahead and buffers the chunks of one snapshot.
 
-    The application cannot change until the last chunk is read, so chunks do not wait for the disk.
+    No command can be applied until the last chunk has been read, so reading must not be limited by
+    the speed of the disk.
     """
 
     def __init__(self, chunks: Iterator[bytes], on_end: Callable[[], None]) -> None:
-        """`on_end` is called in the event loop after the last chunk, unless `cancel` was called."""
+        """Start reading `chunks`.
+
+        `on_end` is called in the event loop after the last chunk, unless `cancel` is called first.
+        """
         self._chunks = chunks
         self._on_end = on_end
         self._read: deque[bytes] = deque()
@@ -47,7 +52,7 @@ class Capture:
     def cancel(self) -> None:
         """Stop reading, because the server is shutting down."""
         if not self._has_ended:
-            # Without an error, the truncated snapshot would look complete.
+            # Make the iterator raise, or the truncated snapshot would look complete.
             self._failure = CaptureFailed("the server has stopped")
         self._has_ended = True
         self._next_step.cancel()

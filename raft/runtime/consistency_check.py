@@ -32,11 +32,11 @@ from raft.types import Entry
 CHECK_KEY: Final = b"raft.Server:sum1"
 _BLOCK_COMMANDS: Final = 1_000
 _QUESTIONS_KEPT: Final = 16
-# A larger list or dictionary contributes only its length to the digest.
+# A list or dictionary with more items than this contributes only its length to the digest.
 _MOST_ITEMS: Final = 100
 _CONTAINERS: Final = (dict, list, tuple)
-# The interval between questions, and between the more expensive state comparisons, in nanoseconds
-# of cluster time
+# The interval between questions, in nanoseconds of cluster time. It is also the minimum interval
+# between the more expensive state comparisons.
 _PAUSE: Final = 10_000_000_000
 ADVICE: Final = (
     "If you have changed the program, pass a higher `version` to raft.Server, and see 'Change your "
@@ -52,9 +52,10 @@ INCOMPLETE_CAPTURE: Final = (
 
 log = logging.getLogger(__name__)
 
-# A pair of checksums. For results, they cover all commands (None after an earlier release's
-# snapshot) and those since the cluster got a version. For a state, only the first depends on byte
-# order.
+# A pair of checksums.
+# - For results, the first covers all commands, and is None after restoring an earlier release's
+#   snapshot. The second covers the commands since the cluster received its first version.
+# - For a state, the first depends on the order of the bytes, and the second does not.
 Digests: TypeAlias = tuple[int | None, int]
 
 
@@ -91,12 +92,13 @@ class ConsistencyCheck:
         is_current: Callable[[], bool],
         compare_states: Callable[[], object],
     ) -> None:
-        """`propose` may drop entries. `on_block` is called when a question is due.
+        """Create the check with empty digests.
 
-        `is_current` returns whether all servers take part in `compare_states`.
+        `propose` submits an entry, but may drop it. `on_block` is called when a question is due.
+        `is_current` returns whether all servers run a release that supports `compare_states`.
         """
         self.digests: Digests = (0, 0)
-        # Whether the log has been replayed since startup
+        # Whether this server has finished replaying its log
         self.is_live = False
         self._server_id = server_id
         self._version = version
@@ -105,7 +107,8 @@ class ConsistencyCheck:
         self._on_block = on_block
         self._is_current = is_current
         self._ask_for_states = compare_states
-        # Digests of results never converge again, so they trigger only one extra comparison.
+        # Once result digests differ, they differ forever, so a state comparison is requested only
+        # once.
         self._has_asked_for_states = False
         self._pack = msgpack.Packer(default=lambda _: None, unicode_errors="surrogatepass").pack
         self._count = 0
@@ -150,7 +153,7 @@ class ConsistencyCheck:
         try:
             summary = self._application.state_digest()
         except Exception as error:
-            # Otherwise, a bug in `state_digest` would crash all servers, even after a restart.
+            # Letting the error propagate would crash all servers, and again after each restart.
             self._warn(f"state_digest raised {error!r}, so its value is not compared")
             summary = None
         return first, crc32(self._encode(summary), second)
@@ -197,7 +200,8 @@ class ConsistencyCheck:
 
     def _compare_states(self, question: int, digests: Counter[int], voters: int) -> None:
         [(most, count)] = digests.most_common(1) or [(0, 0)]
-        # Ignore answers from before a restart, which a different program may have given.
+        # `_own` holds only this run's digests, because before a restart this server may have run a
+        # different program.
         if 2 * count > voters and self._own.get(question, most) != most:
             raise StatesDiffer(
                 f"the state of this server after entry {question} differs from the majority's. "
@@ -225,7 +229,7 @@ class ConsistencyCheck:
             if self._server_id not in self._answers.get(question, {}):
                 self._propose(CHECK_KEY + pack(answer))
 
-        # Deferred, because during replay this answer may already be among the next entries.
+        # Defer the proposal, because during replay this answer may be among the next entries.
         asyncio.get_running_loop().call_soon(send)
 
     def _encode(self, value: object) -> bytes:
@@ -237,7 +241,8 @@ class ConsistencyCheck:
     def _digest_state(self) -> Digests:
         """Return two digests of the state, the second of which ignores the order of bytes.
 
-        Servers can capture equal sets in different orders, so only the second can stop a server.
+        Servers can capture equal sets in different orders, so only a difference in the second
+        digest stops a server.
         """
         digest, byte_sum = 0, ByteSum()
         try:

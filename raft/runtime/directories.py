@@ -11,7 +11,7 @@ from typing import Final
 
 from raft.storage.filesystem import Files
 
-# The phrase by which a rejected server recognizes this reason
+# A rejected server searches the error message for this phrase to recognize the cause.
 LOST: Final = "has lost its directory"
 _NAME: Final = re.compile(r"peer-([0-9]+)-([0-9a-f]+)")
 
@@ -32,7 +32,10 @@ class KnownDirectories:
         return server_id in self._known
 
     def find_objection(self, server_id: int, directory_id: str) -> str:
-        """Return why a server with this directory must be rejected, or "". Record new servers."""
+        """Return why a server with this directory ID must be rejected, or "" to accept it.
+
+        Records the ID if the server is connecting for the first time.
+        """
         if not directory_id or self._known.get(server_id) == directory_id:
             return ""
         if server_id in self._known:

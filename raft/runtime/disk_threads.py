@@ -3,7 +3,7 @@
 One thread writes the log, and another writes snapshots and removes old files. Each runs one job at
 a time and notifies the loop when it is done. Any error except a full disk stops the server, because
 after a failed write or flush, later successes cannot be trusted. While the disk is full, log writes
-are rejected and snapshots are abandoned. So is a snapshot whose state cannot be captured.
+are rejected and snapshots are abandoned. A snapshot is also abandoned if capturing the state fails.
 """
 
 import asyncio
@@ -30,11 +30,11 @@ from raft.types import SnapshotMeta
 
 # How often a full disk is checked for free space.
 ROOM_SECONDS = 1.0
-# How often a full disk is logged.
+# How often the error message about a full disk is repeated.
 COMPLAINT_SECONDS = 30.0
 # How often an idle server checks that its files are still in place.
 IDLE_CHECK_SECONDS = 1.0
-# Writes also run that check, but at most this often, because it costs four system calls.
+# The minimum interval at which writes run the same check, which costs four system calls.
 WRITE_CHECK_SECONDS = 0.05
 
 log = logging.getLogger(__name__)
@@ -113,7 +113,7 @@ class ThreadedStorage:
         enter: Enter,
         start_worker: StartWorker,
     ) -> None:
-        """`enter` runs each driver step that a completed disk operation triggers."""
+        """Create the adapter. Callbacks into the driver are run through `enter`."""
         self.durations = DiskDurations()
         self._is_full = False
         # Set by the WAL thread if the write in flight failed for lack of space.
@@ -147,11 +147,14 @@ class ThreadedStorage:
     def write(self, write: Write, done: Callable[[], None]) -> None:
         self._wal_thread.submit(partial(self._write, write), partial(self._end, write, done))
         if write.snapshot is not None:
-            # The leader's snapshot is durable, so it supersedes all earlier files.
+            # Remove old files: the leader's snapshot is already durable, and supersedes them.
             self._release(write.snapshot)
 
     def record_log_lost(self) -> None:
-        """Mark the log as unusable after a restart. Blocks, because the process may exit next."""
+        """Mark the log as outdated, so that a restart does not use it.
+
+        This blocks instead of using the WAL thread, because the process may be about to exit.
+        """
         try:
             self._disk.record_log_lost()
         except OSError as error:
@@ -168,7 +171,7 @@ class ThreadedStorage:
         done: Callable[[], None],
         given_up: Callable[[], None],
     ) -> None:
-        # The task yields to the event loop between chunks.
+        # Save the snapshot in a task, which yields to the event loop between chunks.
         saving = self._save_snapshot(meta, chunks, done, given_up)
         self._saving = self._loop.create_task(saving)
 
@@ -205,7 +208,7 @@ class ThreadedStorage:
             self._wal_thread.submit(self._make_room, self._room_known)
 
     def _schedule_check(self) -> None:
-        """Schedule a check that the files are still in place, which repeats while it succeeds."""
+        """Schedule a check that the files are still in place. Each success schedules the next."""
         if not self._stopping:
             self._check_timer = self._loop.call_later(
                 IDLE_CHECK_SECONDS,
@@ -219,13 +222,12 @@ class ThreadedStorage:
         self._next_look = time.perf_counter() + ROOM_SECONDS
 
     def _end(self, write: Write, done: Job) -> None:
-        """Report the result of a write."""
         if not self._is_refused:
             self._enter(done)
             return
         self._is_refused = False
         self._room_known()
-        # Wait before reporting this, because an immediate retry would probably fail too.
+        # Delay the report, because an immediate retry would probably fail too.
         refused = partial(self.driver.write_refused, write)
         self._loop.call_later(ROOM_SECONDS, self._enter, refused)
 
@@ -322,7 +324,7 @@ def describe_full(path: Path) -> tuple[str, str]:
 
 
 def _fail_in(path: Path, on_failure: OnFailure, error: BaseException) -> None:
-    """Report a disk error, adding the directory because errors on open files have no path."""
+    """Report a disk error, adding `path` if the error does not name a file."""
     if isinstance(error, OSError) and error.filename is None:
         error.filename = str(path)
     on_failure(error)

@@ -25,13 +25,13 @@ from raft.membership import ConfigChange, decode_change
 from raft.messages import Envelope
 from raft.types import CONFIG, Entry, SnapshotMeta, StepSize
 
-# How much of the log before a snapshot stays in memory. A follower that is less far behind receives
-# these entries instead of the whole state.
+# How much of the log before a snapshot stays in memory. A follower whose lag is within these limits
+# receives entries instead of the whole state.
 CATCH_UP_ENTRIES = 5_000
 CATCH_UP_BYTES = 16 * 1024 * 1024
 # For a follower that is catching up from a snapshot, the leader retains older entries, up to the
-# size of its snapshot plus this much. That suffices if the link outpaces the writes; beyond it,
-# sending another snapshot is cheaper than sending the entries.
+# size of the snapshot plus this many bytes. That is enough if the network is faster than the write
+# rate. Beyond this limit, sending another snapshot is cheaper than sending the entries.
 EXTRA_RETAINED_BYTES = 64 * 1024 * 1024
 # Entries are evicted in batches of this size, because freeing tens of thousands at once would block
 # the event loop.
@@ -63,7 +63,11 @@ class Driver:
         log: logging.Logger,
         catch_up_entries: int = CATCH_UP_ENTRIES,
     ) -> None:
-        """`first_context` must be random, so that responses to an earlier run are ignored."""
+        """Create the driver.
+
+        `first_context` numbers the first read request. It must be random, so that responses to
+        requests from before a restart are ignored.
+        """
         assert first_context >= 1, f"contexts begin at 1, not {first_context}"
         self.core = core
         self._storage = storage
@@ -78,8 +82,9 @@ class Driver:
         self.run_soon: Callable[[Step], object] | None = None
         # Whether a call to `pump` is already scheduled
         self._will_pump = False
-        # The unapplied remainder of the core's last batch of committed entries. A snapshot from the
-        # leader includes them, so restoring one discards them.
+        # The unapplied remainder of the core's last batch of committed entries. Restoring a
+        # snapshot from the leader discards these entries, because the snapshot already includes
+        # them.
         self._unapplied: list[Entry] = []
         # Reads that have not been sent to a leader yet.
         self._new_reads: list[ReadDone] = []
@@ -204,8 +209,8 @@ class Driver:
         if ready.committed:
             self._apply(ready.committed)
         for context, read_index in ready.reads:
-            # An unknown context belongs to a request that was retried. Its response is ignored,
-            # because it may come from a leader that has since been deposed (thesis 6.4).
+            # An unknown context belongs to a request that has since been retried. Ignore the
+            # response, because it may come from a deposed leader (thesis 6.4).
             asked = self._asked_reads.pop(context, None)
             if asked is not None:
                 self._confirmed_reads.append((read_index, asked[0]))
@@ -251,7 +256,7 @@ class Driver:
         core = self.core
         core.applied(entries[start - 1].index)
         if core.disk_full:
-            # Keep the entries that the snapshot in progress does not cover.
+            # Limit memory use, but keep the entries that a snapshot in progress does not cover.
             last_index = self._saving.index if self._saving else core.applied_index
             core.forget(self._find_catch_up(last_index))
 
@@ -260,7 +265,7 @@ class Driver:
         try:
             change = decode_change(entry.data)
         except ValueError as error:
-            # Every server ignores this entry, because they all decode the same bytes.
+            # Ignoring the entry is safe, because every server fails to decode it in the same way.
             self._log.error("ignored the configuration entry %d: %s", entry.index, error)
             change = None
         if change is not None and not self._machine.apply_config(entry, change):
@@ -311,7 +316,7 @@ class Driver:
         self.pump()
 
     def _find_catch_up(self, last_index: int) -> int:
-        """Return how far to compact, keeping a catch-up window of entries before `last_index`."""
+        """Return the index to compact to, leaving catch-up entries before `last_index`."""
         log = self.core.log
         keep_from = max(log.base.index, last_index - self._catch_up_entries)
         while keep_from < last_index and log.size_since(keep_from) > CATCH_UP_BYTES:

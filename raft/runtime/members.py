@@ -45,9 +45,10 @@ from raft.runtime.replicated_state import (
 from raft.transport import Transport
 from raft.transport.handshake import Hello
 
-# A handshake starts with free text: either an invitation to join a cluster, or an introduction with
-# the server's directory ID and, if its log goes back that far, the cluster's initial servers. When
-# release 1.0 rejects a server, it shows the first 32 characters as that server's version.
+# A handshake starts with free text, which is either an invitation to join a cluster or an
+# introduction. An introduction contains the server's directory ID and, if its log goes back that
+# far, the cluster's initial servers. It begins with `_RELEASE`, because release 1.0 shows the first
+# 32 characters as the version of a server that it rejects.
 _RELEASE: Final = "later than 1.0, with raft.Server"
 _CURRENT: Final = f"release {Release.CURRENT.value}"
 _DIRECTORY: Final = "directory "
@@ -63,7 +64,8 @@ log = logging.getLogger(__name__)
 
 def introduce(recovered: Recovered) -> str:
     """Return the introduction that this server sends in each handshake."""
-    # Directories from earlier releases have no ID, and most clusters have no backup checksum.
+    # Pad the fields: directories from earlier releases have no ID, and only a cluster that was
+    # restored from a backup has a checksum.
     _, _, directory_id, backup, *_ = [*recovered.metadata.decode().split(), "", ""]
     parts = [_RELEASE, _CURRENT, *([_DIRECTORY + directory_id] if directory_id else [])]
     if backup:
@@ -167,7 +169,8 @@ class Members:
                     f"server {server_id} is already a voter: remove it, and add a server with a"
                     " new ID"
                 )
-            # Only the URL can change. If the server is running, it must be reachable there.
+            # For an existing voter, only the URL can change. If the voter is running, check first
+            # that it responds at the new URL.
             if self._transport.is_connected(server_id) and self._state.urls[server_id] != url:
                 await self._ask(server_id, url, timeout)
             await self._change(Change(ADD_VOTER, server_id), {server_id: url}, timeout)
@@ -188,9 +191,9 @@ class Members:
         log.info("server %d has caught up%s", server_id, " and is now a voter" if votes else "")
 
     async def move(self, server_id: int, url: str) -> None:
-        """Store a server's newly announced URL, unless it still responds at the old one.
+        """Record a server's newly announced URL, unless it still responds at the old one.
 
-        This lets servers that start or join later find it.
+        Servers that start or join later need the recorded URL to reach it.
         """
         try:
             await self._transport.ask(server_id, self._state.urls[server_id], _INVITATION)
@@ -264,7 +267,7 @@ class Members:
                 raise InvalidRequest(f"server {server_id} cannot join: {reason}")
             try:
                 if version < needed or not votes:
-                    await asyncio.sleep(_RETRY_SECONDS)  # It may not have connected yet.
+                    await asyncio.sleep(_RETRY_SECONDS)  # The server may not have connected yet.
                 else:
                     await self._change(Change(ADD_VOTER, server_id), {}, _STEP_SECONDS)
             except ProposalDropped as error:

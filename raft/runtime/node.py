@@ -53,7 +53,7 @@ class _StopOnBug:
 
     def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
         if error is None:
-            return  # Fast path: the checks below are too slow for every call.
+            return  # Return early, because the checks below would slow down every call.
         if isinstance(error, Exception) and not isinstance(error, RaftError):
             self._fail(error)
 
@@ -179,7 +179,7 @@ class Node:
             return not self._stopped and self._driver.save_snapshot(given_up)
 
     def limit_log(self, max_bytes: int) -> None:
-        """Evict old entries from memory if the log exceeds this size. They remain on disk.
+        """Evict old entries from memory if the log exceeds `max_bytes`. They remain on disk.
 
         The caller must then save a snapshot whenever `core.needs_snapshot` is true.
         """
@@ -187,7 +187,7 @@ class Node:
             self._driver.limit_log(max_bytes)
 
     async def transfer_leadership(self, transferee: int, timeout_seconds: float) -> None:
-        """Transfer the leadership to another voter, and wait until it leads.
+        """Transfer leadership to another voter, and wait until another server is the leader.
 
         Raises NotLeader, ProposalDropped if `transferee` is not a voter, Stopped, or TimeoutError.
         """
@@ -219,9 +219,9 @@ class Node:
     def receive(self, envelopes: list[Envelope]) -> None:
         """Handle messages from other servers.
 
-        Calls `on_failure` if they reveal that this server has lost part of its log. Responses are
-        sent immediately, unless a batch of proposals is pending, in which case they are sent with
-        it.
+        Calls `on_failure` if the messages reveal that this server has lost part of its log.
+        Responses are sent immediately, or together with the pending batch of proposals if there is
+        one.
         """
         if self._stopped:
             return
@@ -279,11 +279,11 @@ class Node:
 
     @property
     def disk_durations(self) -> DiskDurations:
-        """The durations of all writes so far."""
+        """The latency statistics of all disk writes so far."""
         return self._storage.durations
 
     def wait_for_log(self, done: Callable[[], None]) -> None:
-        """Call `done` once the disk responds, which may be never if it hangs."""
+        """Call `done` once all pending log writes finish, which is never if the disk hangs."""
         self._storage.wait_for_log(done)
 
     # ------------------------------------------------------------------------------- the loop
@@ -326,8 +326,8 @@ class Node:
             self._on_leadership(self.leadership)
 
     def _tick(self) -> None:
-        # Skip the ticks that a blocked loop has missed. Delivering them all at once would make the
-        # leader appear silent.
+        # Skip the ticks that were missed while the loop was blocked. Delivering them all at once
+        # would make a follower conclude that its leader has gone silent.
         now = self._loop.time()
         if self.core.role == "leader" and now - self._next_tick > self._heartbeat_seconds:
             self.late_heartbeats += len(self.core.configuration.servers) - 1

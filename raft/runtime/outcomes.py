@@ -7,8 +7,8 @@ server carried on, its state would silently diverge.
 After an exception, a server therefore applies no further entries until a majority of the voters has
 reported the same failure through the log. A server that disagrees with the majority stops.
 
-Fixing a bug in `apply` would change the outcome of old commands during replay, so a restarted
-server preserves the outcomes that the reports in its log record.
+Fixing a bug in `apply` would change the outcome of old commands during replay. A restarted server
+therefore reads the reports in its log, and keeps treating those commands as failed.
 """
 
 from collections.abc import Callable, Iterable
@@ -18,11 +18,12 @@ from typing import Final, cast
 from raft.codec import pack, unpack
 from raft.types import Entry
 
-# The 16-byte key that marks an entry as a report. The keys of commands are random.
+# The 16-byte key that marks an entry as a report. Commands have random keys, so none matches it.
 REPORT_KEY: Final = b"raft.Server:fail"
-# Reports are retried, because they can be lost in a leader change.
+# How often a report is resent until it is committed. A leader change can drop it.
 _RETRY_SECONDS: Final = 0.5
-# More entries than a leader's log usually holds. A server that is further behind gets a snapshot.
+# How many failed commands a server remembers. This exceeds the usual length of a leader's log, and
+# a server that is further behind receives a snapshot instead of replaying the commands.
 _MAX_RAISED: Final = 50_000
 
 
@@ -39,7 +40,7 @@ class Outcomes:
         propose: Callable[[bytes], None],
         call_later: Callable[[float, Callable[[], None]], object],
     ) -> None:
-        """`propose` may drop a report."""
+        """Create the tracker. `propose` submits a report, but may drop it."""
         # The voters in the current configuration.
         self.voters: tuple[int, ...] = ()
         self._server_id = server_id
@@ -50,7 +51,7 @@ class Outcomes:
         self._reports: dict[int, tuple[set[int], set[int]]] = {}
         # For each command reported in the recovered log, the servers that raised an exception.
         self._recalled: dict[int, set[int]] = {}
-        # The most recent commands that raised an exception here, used as an ordered set.
+        # An ordered set of the most recent commands that raised an exception on this server.
         self._raised: dict[int, None] = {}
         # The last command that was evicted from `_raised`.
         self._forgotten = 0
@@ -67,9 +68,10 @@ class Outcomes:
         return entry.data.startswith(REPORT_KEY)
 
     def recall(self, entries: Iterable[Entry]) -> int:
-        """Load the reports in the entries recovered from disk.
+        """Load the reports from the entries that were recovered from disk.
 
-        Returns the index of the last reported command, which was applied and so must be committed.
+        Returns the index of the last reported command. Some server has applied that command, so it
+        is known to be committed.
         """
         for entry in filter(self.is_report, entries):
             command_index, server_id, has_raised = _decode(entry)
@@ -98,7 +100,7 @@ class Outcomes:
         if self._server_id not in outcome:
             outcome.add(self._server_id)
             self._unreported[command_index] = has_raised
-            # Deferred, because during replay this report may already be among the next entries.
+            # Defer sending, because during replay this report may be among the next entries.
             self._call_later(0, lambda: self._send(command_index))
 
     def send_all(self) -> None:
@@ -107,7 +109,7 @@ class Outcomes:
             self._call_later(0, partial(self._send, command_index))
 
     def have_raised(self, command_index: int) -> bool | None:
-        """Return whether a majority of the voters raised, or None while that is undecided."""
+        """Return whether the command failed on a majority, or None while that is undecided."""
         if self.has_failed_before(command_index):
             return True
         raised, applied = self._of(command_index)
@@ -119,7 +121,7 @@ class Outcomes:
         return None
 
     def compare(self, entry: Entry, first_index: int) -> str:
-        """Compare a report with this server's own outcome of the command, once it is applied.
+        """Compare a report with the outcome of the same command on this server.
 
         Returns why this server must stop, or "". Commands before `first_index` are ignored, because
         this server only has them as part of a snapshot.

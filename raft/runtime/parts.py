@@ -14,12 +14,15 @@ from raft.types import Entry
 
 # Each entry starts with a key of this size, which matches the result to its proposal.
 KEY_BYTES: Final = 16
-# Precedes the key in an entry that holds a part. Keys are random, so they cannot collide with it.
+# The prefix of an entry that holds a part. Other entries start with a random key, so none matches
+# it.
 PART_KEY: Final = b"raft.Server:part"
-# Marks the entry after which all servers need `Release.CURRENT`; earlier releases stop there.
+# The prefix of the entry after which all servers must run `Release.CURRENT`. Servers of earlier
+# releases stop when they reach that entry.
 RELEASE_KEY: Final = b"raft.Server:rel3"
 PART_BYTES: Final = 2 * 1024 * 1024
-# Incomplete commands, as left by a crashed server, expire after this much cluster time (in ns).
+# How long the parts of an incomplete command are kept, in nanoseconds of cluster time. A server
+# that crashes while proposing leaves such parts behind.
 _PATIENCE: Final = 60_000_000_000
 
 
@@ -40,7 +43,7 @@ def find_key(data: bytes) -> bytes:
 
 
 class Parts:
-    """The parts of incomplete commands, which are derived from the log and equal on all servers."""
+    """The parts of incomplete commands. All servers derive the same ones from the log."""
 
     def __init__(self) -> None:
         # For each command, the time of its latest part, and its parts by number.

@@ -12,7 +12,8 @@ log = logging.getLogger(__name__)
 class PeerEvents:
     """Forwards a transport's events to a `Node`. Implements `raft.transport.Events`."""
 
-    # Must be set before the transport starts. The node depends on the transport, so it comes later.
+    # Must be set before the transport starts. The node depends on the transport, so it is created
+    # afterwards.
     node: Node
 
     def on_envelopes(self, envelopes: list[Envelope]) -> None:

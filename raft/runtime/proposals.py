@@ -13,7 +13,8 @@ from raft.runtime.window import Window
 from raft.transport import Transport
 
 _RETRY_SECONDS: Final = 0.05
-# The size limit while a server may run an earlier release, which cannot reassemble parts.
+# The limit on a command's size while any server may be running an earlier release, which cannot
+# reassemble parts.
 _MAX_WHOLE_BYTES: Final = 64 * 1024 * 1024
 
 
@@ -45,7 +46,8 @@ class Proposals:
         self._check_running = check_running
         self._explain = explain
         self._window = Window(state, timeout_seconds, explain)
-        # Catch up before admitting proposals, or a snapshot could make their results unknowable.
+        # Admit proposals only after catching up. Until then, a snapshot from the leader could
+        # replace the state, leaving their results unknown.
         node.read_index(self._window.open)
 
     async def propose(self, command: bytes, timeout: float | None) -> object:
@@ -82,7 +84,8 @@ class Proposals:
     async def require_current_release(self, check: Callable[[], None], timeout: float) -> None:
         """Lock out earlier releases before the first command that they would not understand.
 
-        `check` raises ProposalDropped while a server runs one. Raises the same errors as `propose`.
+        `check` must raise ProposalDropped while any server runs an earlier release. This method
+        raises the same errors as `propose`.
         """
 
         def propose(key: bytes) -> None:
@@ -124,7 +127,7 @@ class Proposals:
         return result
 
     async def _submit(self, propose: Callable[[bytes], None], seconds: float) -> object:
-        """Propose, and retry lost proposals until the timeout."""
+        """Submit a proposal, and retry it whenever it is dropped, for up to `seconds`."""
         window = self._window
         deadline = window.now + seconds
         while True:
@@ -139,7 +142,7 @@ class Proposals:
     async def _submit_once(
         self, propose: Callable[[bytes], None], deadline: float, seconds: float
     ) -> object:
-        # Each attempt has its own key, because a rejection of the previous one can still arrive.
+        # Use a new key for each attempt, because a rejection of the previous one can still arrive.
         key = self._rng.randbytes(KEY_BYTES)
         core = self._node.core
         term, leader = core.term, core.leader

@@ -47,7 +47,7 @@ class KnownReleases:
         self._directories = directories
         self._founders = founders
         names = [_NAME.fullmatch(path.name) for path in files.list_directory(directory)]
-        # The lowest one wins if a failed write has left two files for a server.
+        # If a failed write has left two files for a server, assume the older release.
         found = sorted((int(it[1]), Release(int(it[2]))) for it in names if it is not None)
         self._known = dict(reversed(found))
 
@@ -56,9 +56,10 @@ class KnownReleases:
         if server_id in self._known:
             return self._known[server_id]
         if self._directories.knows(server_id):
-            # It last connected before this server was upgraded.
+            # The peer has not connected since this server began recording releases.
             return Release.REPORTS
-        # A new cluster must be fully usable before all of its initial servers have started.
+        # Assume that initial servers are current, because a new cluster must be fully usable before
+        # all of them have started.
         return Release.CURRENT if server_id in self._founders else Release.FIRST
 
     def remember(self, server_id: int, release: Release) -> None:

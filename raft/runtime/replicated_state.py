@@ -35,14 +35,16 @@ from raft.runtime.parts import KEY_BYTES, PART_KEY, RELEASE_KEY, Parts, find_key
 from raft.runtime.state_check import STATE_KEY, StateCheck
 from raft.types import CONFIG, NORMAL, Configuration, Entry, SnapshotMeta
 
-# Stored as the "URL" of the row that holds the command version. It is invalid UTF-8, so earlier
-# releases exit with an error that shows this text, instead of misinterpreting later entries.
+# The command version is stored as an extra row among the URLs, with this marker as its "URL". The
+# marker is invalid UTF-8, so earlier releases exit with an error that shows its text, instead of
+# misinterpreting later entries.
 _LATER_RELEASE: Final = b"install the release of pyetcd that the other servers run \xff"
-# A similar marker that stops release 1.1, in snapshots taken after an entry with `RELEASE_KEY`.
+# A similar marker that stops release 1.1. It is added to snapshots once an entry with `RELEASE_KEY`
+# has been applied.
 _CURRENT_RELEASE: Final = b"install the release of pyetcd that the other servers run \xfe"
 # The key that marks the configuration changes written by `force_new_cluster`.
 FORCED_KEY: Final = b"raft.Server:lost"
-# The key prefix of the library's internal entries. The keys of commands are random.
+# The key prefix of the library's internal entries. Commands have random keys, so none matches it.
 _OWN_KEYS: Final = b"raft.Server:"
 
 log = logging.getLogger(__name__)
@@ -80,10 +82,11 @@ class ReplicatedState:
         on_members: Callable[[], None],
         on_failure: Callable[[Exception], None],
     ) -> None:
-        """`understood` is the highest command version that the application supports.
+        """Create an empty state.
 
-        `repaired` holds the commands that failed before this start but would now succeed.
-        `on_failure` is called if an entry that was delayed by a capture raises a fatal error.
+        `understood` is the highest command version that the application supports. `repaired` holds
+        the indexes of commands that originally failed but would now succeed. `on_failure` is called
+        if an entry that was delayed by a capture raises a fatal error.
         """
         self.urls: dict[int, str] = {}
         self.removed: set[int] = set()
@@ -96,8 +99,8 @@ class ReplicatedState:
         self.version_index = 0
         # Whether the log may contain commands that only `Release.CURRENT` understands.
         self.needs_current_release = False
-        # The index at which the cluster was last restored or forced, or 0 if it never was. Later
-        # indexes may also have been used by the abandoned history.
+        # The index at which the cluster was last restored from a backup or by `force_new_cluster`,
+        # or 0 if it never was. The abandoned history may have used later indexes for other entries.
         self.recovery_index = 0
         # The version of the commands that are currently being applied.
         self._applied_version = 0
@@ -147,7 +150,7 @@ class ReplicatedState:
     def apply_config(self, entry: Entry, change: ConfigChange) -> bool:
         for kind, server_id in change.changes:
             if kind != REMOVE and server_id in self.removed:
-                # All servers reject its connections, so it would be a voter that never responds.
+                # Its connections would be rejected, so it would be a member that never responds.
                 self._fail(change.context, InvalidRequest(explain_removed(server_id)))
                 return False
             if kind == REMOVE:
@@ -162,7 +165,7 @@ class ReplicatedState:
             log.info("all servers understand version %d of the commands", version)
             self.check_version()
             self._outcomes.send_all()
-            # Queue the entry, because earlier commands may still be waiting to be applied.
+            # Queue the entry, so that commands that are still waiting keep their old version.
             self._queue.append(entry)
             self._advance()
         self._on_members()
@@ -177,7 +180,7 @@ class ReplicatedState:
             )
 
     def configured(self, configuration: Configuration) -> None:
-        # `urls` needs no update, because it already lists the same servers.
+        # `urls` needs no update here, because it already lists the same servers.
         self._outcomes.voters = self._states.voters = configuration.voters
         self._states.has_changed = True
         self._advance()
@@ -198,14 +201,14 @@ class ReplicatedState:
         parts = self._parts.capture()
         more: list[object] = [len(parts), self._check.digests, self.recovery_index]
         if not self.version and not self.recovery_index:
-            # Until there is a version, keep the snapshot readable by release 1.0.
+            # Until the cluster has a version, keep the snapshot readable by release 1.0.
             more = [len(parts)] if parts else []
         urls = encode_urls(self.urls, self.version, is_current=self.needs_current_release)
         members = urls, sorted(self.removed), *more
         return itertools.chain((pack(members),), parts, self._watch(chunks))
 
     def _capture_application(self) -> Iterator[bytes]:
-        """Return the application's chunks, holding back entries while they could change them."""
+        """Return the application's chunks. If commands could change them, pause applying."""
         chunks, can_change = self._application.capture()
         if can_change:
             chunks = self._capture = Capture(chunks, self._end_capture)
@@ -355,7 +358,10 @@ class ReplicatedState:
         return command
 
     def _is_confirmed(self, command_index: int, failure: Exception) -> bool:
-        """Return whether a majority has confirmed the failure. Raises RaftError if none can."""
+        """Return whether a majority has confirmed the failure.
+
+        Raises RaftError if the command succeeded on too many voters for that to happen.
+        """
         have_raised = self._outcomes.have_raised(command_index)
         if have_raised is False:
             raise RaftError(

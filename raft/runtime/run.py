@@ -51,7 +51,7 @@ _consensus_log.addFilter(_write_decimal_ids)
 
 
 class Repaired(RaftError):
-    """Replay has applied commands that originally failed, and must therefore have no effect."""
+    """Replay has applied commands that originally failed, so it must be redone without them."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,7 +91,8 @@ class Run:
     ) -> None:
         """Recover the state from disk. Raises OSError or RaftError.
 
-        `repaired` holds the commands to skip that earlier runs found, and this run adds to it.
+        `repaired` holds the commands to skip, as found by earlier runs. This run adds any others
+        that it finds.
         """
         self._settings = settings
         self._application = application
@@ -122,7 +123,7 @@ class Run:
             if len(repaired) > known:
                 self.closed.set_result(None)
                 raise Repaired
-            # A failure is reported in the next event-loop iteration.
+            # The node reports a replay failure in the next event-loop iteration, so wait for it.
             await asyncio.sleep(0)
             if self.closed.done() and (error := self.closed.exception()) is not None:
                 raise error
@@ -173,7 +174,7 @@ class Run:
         )
 
     async def require_current_release(self, timeout: float) -> None:
-        """Ensure that no earlier release applies subsequent commands; see `Server.propose`."""
+        """Lock out earlier releases if necessary. Raises the same errors as `Server.propose`."""
         if not self.state.needs_current_release:
             await self.proposals.require_current_release(self._check_releases, timeout)
 
@@ -364,7 +365,8 @@ class Run:
             self._try_to_propose(data)
 
     def _propose_check(self, data: bytes) -> None:
-        # Until there is a version, a server may run release 1.0 and mistake this for a command.
+        # Until the cluster has a version, a peer may be running release 1.0, which would mistake
+        # this entry for a command.
         if self.state.version:
             self._try_to_propose(data)
 
@@ -406,7 +408,8 @@ class Run:
     def _on_members(self) -> None:
         for server_id, url in self.state.urls.items():
             if server_id != self._settings.server_id:
-                # A server that has moved may be at the URL it announced, or the one in `founders`.
+                # Also try the URL that the server announced and the one in `founders`, in case it
+                # has moved.
                 others = self._moved.get(server_id), self._settings.founders.get(server_id)
                 self.transport.add_peer(server_id, [*dict.fromkeys([url, *filter(None, others)])])
         self.transport.mark_removed(self.state.removed)
@@ -423,7 +426,7 @@ class Run:
     def _set_leader(self, leader: int) -> None:
         if leader != self.leader:
             self.leader = leader
-            # Deferred, so that an exception in the user's callback cannot stop the server.
+            # Defer the user's callback, so that an exception in it cannot stop the server.
             self._loop.call_soon(self._on_leader, leader)
 
     def _fail_from_thread(self, error: BaseException) -> None:
@@ -433,7 +436,8 @@ class Run:
         if not self.closed.done():
             log.error("server %d has stopped: %r", self._settings.server_id, error)
             self.closed.set_exception(error)
-            # Without this call, asyncio logs an error if the program does not call `wait_closed`.
+            # Mark the exception as retrieved, or asyncio would log it again if the program never
+            # calls `wait_closed`.
             self.closed.exception()
             self._end_calls(f"the server has stopped: {error!r}")
 
@@ -453,7 +457,7 @@ class _Events(PeerEvents):
     """Stops the server when the cluster rejects it permanently."""
 
     def __init__(self, fail: Callable[[BaseException], None]) -> None:
-        # Why a peer rejects this server, or "".
+        # The reason why a peer is rejecting this server, or "".
         self.refusal = ""
         self._fail = fail
 
@@ -464,8 +468,9 @@ class _Events(PeerEvents):
     def on_rejected(self, peer_id: int, error: PeerRejected) -> None:
         super().on_rejected(peer_id, error)
         self.refusal = str(error)
-        # A server that has lost its directory must not bootstrap a second cluster. If it has
-        # already committed entries in one, it keeps running, since that may be the right cluster.
+        # A server that has lost its directory stops, so that it does not bootstrap a second
+        # cluster. If it has already committed entries, it keeps running, because its cluster may be
+        # the right one.
         if isinstance(error, MemberRemoved) or (
             LOST in self.refusal and self.node.core.log.commit_index <= 1
         ):
@@ -491,7 +496,7 @@ def _open_disk(settings: Settings) -> tuple[DiskStorage, Recovered]:
                 f"{config.directory} has a state that did not begin with a backup: use an empty "
                 "directory, or omit `backup`"
             )
-        # The log is also empty if the first start crashed at this point.
+        # Bootstrap whenever the log is empty, which also covers a crash during the first start.
         if not settings.founders or recovered != Recovered(recovered.metadata):
             return disk, recovered
         if settings.backup is None:

@@ -97,7 +97,7 @@ class Server(Generic[R]):
 
         Raises InvalidRequest, a subclass of ValueError, if an argument is invalid.
         """
-        # Negated so that NaN is rejected too.
+        # The condition is negated so that it also rejects NaN.
         if not (heartbeat_seconds >= _SHORTEST_SECONDS and timeout_seconds >= _SHORTEST_SECONDS):
             raise InvalidRequest("heartbeat_seconds and timeout_seconds must be at least 0.001")
         check_id(cluster_id, "cluster")
@@ -204,7 +204,7 @@ class Server(Generic[R]):
             run.end()
             self._stopping = asyncio.create_task(run.close())
         if self._stopping is not None and not self._stopping.done():
-            # Shielded, so that cancelling this call does not leave files open.
+            # Shield the shutdown, so that cancelling this call does not leave files open.
             await asyncio.shield(self._stopping)
 
     async def wait_closed(self) -> None:
@@ -255,7 +255,8 @@ class Server(Generic[R]):
         rejects it, and CommandFailed if `apply` raised an exception.
 
         Calls beyond the concurrency limit are queued. Time in the queue counts towards `timeout`,
-        but not towards `timeout_seconds`, which a large command is allowed for each 2 MiB.
+        but not towards `timeout_seconds`. Without a `timeout`, a large command is allowed
+        `timeout_seconds` for every 2 MiB.
         """
         command = self._application.check(command)
         return cast("R", await self._find_run().proposals.propose(command, timeout))
@@ -356,14 +357,13 @@ class Server(Generic[R]):
         return index
 
     def _find_run(self) -> Run:
-        """Return the current run. Raises Stopped."""
         if self._run is None:
             raise Stopped("the server was not started: call `start`, or use `async with`")
         self._run.check()
         return self._run
 
     async def _wait_for_killed_process(self) -> None:
-        """Wait while a killed process, still finishing its last write, locks the directory."""
+        """Wait for a killed process to finish its last write and release the directory lock."""
         loop = asyncio.get_running_loop()
         last_try = loop.time() + self._settings.timeout_seconds
         while is_locked_by_killed_process(self._settings.storage):

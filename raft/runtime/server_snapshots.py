@@ -20,7 +20,7 @@ class ServerSnapshots(SnapshotPolicy):
     def __init__(
         self, node: Node, state: ReplicatedState, *, max_entries: int, max_bytes: int
     ) -> None:
-        """The limits apply to the part of the log that follows the last snapshot."""
+        """Create the policy. The limits apply to the part of the log after the last snapshot."""
         super().__init__(node)
         self._state = state
         self._max_entries = max_entries
@@ -30,7 +30,7 @@ class ServerSnapshots(SnapshotPolicy):
         core = self._node.core
         entries = core.applied_index - core.snapshot_index
         size_bytes = core.log.size_since(core.snapshot_index)
-        # Avoid a snapshot while a large command is arriving, since it would include the parts.
+        # Postpone the snapshot while a large command is arriving, or it would include the parts.
         expected_bytes = self._state.expected_bytes
         return size_bytes >= self._max_bytes + expected_bytes or (
             entries >= self._max_entries and not expected_bytes
@@ -53,7 +53,7 @@ class ServerSnapshots(SnapshotPolicy):
         problems: list[str] = []
         while core.snapshot_index < wanted_index and not self._is_stopped:
             if self.can_save():
-                # Returns False while another snapshot is being written.
+                # This does nothing while another snapshot is being written, so the loop retries.
                 self._node.save_snapshot(
                     lambda: problems.append(self._state.capture_problem or "the disk is full")
                 )
@@ -61,7 +61,7 @@ class ServerSnapshots(SnapshotPolicy):
             if problems:
                 raise RaftError(f"no snapshot was saved: {problems[0]}")
         if self._state.version > 1 and not self._is_stopped:
-            # The program may now drop its support for earlier versions, so lagging servers must
-            # receive the snapshot instead of the old commands. Later entries are kept for them.
+            # Discard the commands of earlier versions, which the program may now stop supporting,
+            # so that lagging servers receive the snapshot instead. Later entries are kept.
             core.compact(min(self._state.version_index, core.snapshot_index))
         return core.snapshot_index

@@ -52,7 +52,7 @@ class SnapshotPolicy(ABC):
 
     def on_applied(self) -> None:
         """Start a snapshot if one is due."""
-        # Deferred, because `core.applied_index` is only updated after this call.
+        # Defer the check, because `core.applied_index` is only updated after this call.
         self._loop.call_soon(self._save_if_due)
 
     def on_given_up(self) -> None:
@@ -73,7 +73,8 @@ class SnapshotPolicy(ABC):
         core = self._node.core
         if self._is_stopped or self._loop.time() < self._next_try or not self.can_save():
             return
-        # A snapshot frees disk space, and replaces entries missing from the disk or from memory.
+        # Even a short log needs a snapshot if the disk is full, or if entries are missing from the
+        # disk or from memory.
         is_needed = core.disk_full or core.log.has_gap or core.needs_snapshot
         if self.is_log_long() or (is_needed and core.applied_index > core.snapshot_index):
             try:

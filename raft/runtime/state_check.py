@@ -1,7 +1,7 @@
 """Periodically compares the whole states of all servers, including learners.
 
-1. The leader proposes a question entry. So does a server that has just started, and any server if
-   the leader's release does not.
+1. The leader proposes a question entry. So does a server that has just started, and any server
+   whose leader runs a release that does not ask.
 2. Each server captures its state at that entry, and computes its digests in a thread.
 3. The answers are also log entries, so all servers see them, and log an error if they differ.
 
@@ -35,12 +35,13 @@ from raft.runtime.consistency_check import (
 from raft.runtime.state_digest import StateDigester, StateDigests
 from raft.types import Entry
 
-# Release 1.1 parses an entry with this prefix as server 0's answer to question -1 and ignores it,
-# so it can run alongside this release and read its log.
+# The prefix of this module's entries. Release 1.1 parses such an entry as server 0's answer to
+# question -1 and ignores it, so that release can run alongside this one and read its log.
 STATE_KEY: Final = CHECK_KEY + pack((-1, False, 0, 0, None))[:-1]
 _QUESTION: Final = STATE_KEY + pack(None)
 _PAUSE_SECONDS: Final = 10
-# An idle cluster is checked less often: only a bug outside `apply` or bad memory can change it.
+# An idle cluster waits this many times longer between checks, because only faulty memory or a bug
+# outside `apply` can change its state.
 _IDLE_PAUSES: Final = 6
 # The interval is at least this multiple of the last check's duration, which caps the cost at 2%.
 _PAUSE_PER_SECOND: Final = 50
@@ -56,7 +57,7 @@ class _Answer(NamedTuple):
     # The index of the entry at which the state was captured.
     question: int
     server_id: int
-    # Different versions of the program may capture the same state differently.
+    # The application version. Different versions may capture the same state differently.
     version: int
     results: Digests
     state: StateDigests
@@ -93,8 +94,8 @@ class StateCheck:
         self._pause_seconds: float = _PAUSE_SECONDS
         # The answers in the log to the last two questions, by question and server.
         self._answers: dict[int, dict[int, _Answer]] = {}
-        # Servers whose latest comparison found a difference. A server that has stopped is still
-        # wrong, so it is cleared only after the cluster's state has changed.
+        # The servers whose latest comparison found a difference. A diverged server that has stopped
+        # answering stays in this set until the cluster's state changes.
         self._suspects: set[int] = set()
         self._own: _Answer | None = None
         self._task: asyncio.Task[None] | None = None
@@ -213,10 +214,12 @@ class StateCheck:
 
     def _compare_with_majority(self, answers: dict[int, _Answer]) -> None:
         own = self._own
-        # Wait until this server's answer is in the log, so that the others notice it too.
+        # Don't stop before this server's answer is in the log, or the others would not notice the
+        # divergence.
         if own is None or answers.get(self._server_id) != own:
             return
-        # Group the voters that differ from this server by the first digest that shows it.
+        # Group the voters that differ from this server: by `flat_sum`, or by `content` if their
+        # `flat_sum` matches this server's.
         groups: dict[tuple[int, int | None], list[_Answer]] = {}
         for it in answers.values():
             if it.server_id in self.voters and it.state.differs(own.state):

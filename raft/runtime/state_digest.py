@@ -25,22 +25,23 @@ from raft.runtime.state_records import RecordDigester
 _MAX_DEPTH: Final = 100
 _PRIME: Final = 2**61 - 1
 _ADLER_PRIME: Final = 65521
-# Substitution tables, which make it unlikely that different bytes have the same sum.
+# Bytes are mapped through these tables before they are summed, which makes collisions unlikely.
 _TABLES: Final = [bytes(zlib.crc32(bytes([it]), key) & 0xFF for it in range(256)) for key in (0, 1)]
 
 
 class StateDigests(NamedTuple):
     """The digests of one state. A server of release 1.2 has only the first three."""
 
-    # Ignores only the order of set elements and dictionary keys.
+    # A digest that ignores only the order of set elements and dictionary keys.
     ordered: int
-    # Covers all values, but neither their order nor which record they belong to.
+    # A digest of all values that ignores their order and which record they belong to.
     flat_sum: int
-    # Ignores the order of all bytes.
+    # A digest of the raw bytes that ignores their order.
     byte_sum: int
-    # Ignores the order of lists and chunks, because a set is often written as a list.
+    # A digest that also ignores the order of lists and chunks, because a set is often written as a
+    # list. Unlike `flat_sum`, it reflects which record each value belongs to.
     content: int | None = None
-    # The part of `content` that the order of a set can still change; see `state_records`.
+    # A digest of the parts of `content` that the order of a set could affect; see `state_records`.
     ambiguous: int | None = None
 
     def differs(self, other: "StateDigests") -> bool:
@@ -153,7 +154,7 @@ def _digest(value: object, depth: int, known: dict[int, tuple[int, int]]) -> tup
         return leaf, leaf
     if depth == 0:
         raise ValueError("the value is too deeply nested")
-    # A plain sum does not depend on how the items are divided among chunks.
+    # `flat_sum` is a plain sum, so it does not depend on how items are divided among chunks.
     ordered, flat_sum = 1, 0 if items or pairs else 1
     for key, item in pairs:
         key_ordered, key_sum = _digest(key, depth - 1, known)
@@ -171,6 +172,6 @@ def _digest(value: object, depth: int, known: dict[int, tuple[int, int]]) -> tup
 
 
 def _combine(first: int, second: int) -> int:
-    """Mix two digests so that sums of the results still tell which ones were paired."""
+    """Mix two digests, so that a sum of such results still depends on which ones were paired."""
     mixed = (first * 0x9E3779B97F4A7C15 + second) % _PRIME
     return (mixed ^ mixed >> 29) * 0xBF58476D1CE4E5B9 % _PRIME

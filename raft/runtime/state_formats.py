@@ -12,7 +12,8 @@ from typing import Any, Final
 
 import msgpack
 
-# Decoding holds the GIL, and needs several times the size of the chunk in memory.
+# The largest chunk that is decoded. Decoding holds the GIL, and needs several times the size of the
+# chunk in memory.
 MAX_DECODED_BYTES: Final = 16 * 1024 * 1024
 _SHORT_LENGTH: Final = 64
 _MSGPACK_CONTAINERS: Final = frozenset((*range(0x80, 0xA0), *range(0xDC, 0xE0)))
@@ -25,13 +26,16 @@ def decompress(chunk: bytes) -> bytes:
         if decompressor is None:
             return chunk
         data: bytes = decompressor.decompress(chunk, MAX_DECODED_BYTES)
-    except Exception:  # Each library has its own error, and may be missing.
+    except Exception:  # Each library has its own error type, and bz2 or lzma may be missing.
         return chunk
     return data if decompressor.eof and not decompressor.unused_data else chunk
 
 
 def _decompressor_for(chunk: bytes) -> Any:
-    """Return a decompressor, or None if none fits. Raises ImportError without bz2 or lzma."""
+    """Return a decompressor for a chunk, or None if the format is not recognized.
+
+    Raises ImportError if Python was built without the required module.
+    """
     if chunk.startswith((b"\x1f\x8b", b"\x78\x01", b"\x78\x5e", b"\x78\x9c", b"\x78\xda")):
         return zlib.decompressobj(zlib.MAX_WBITS | 32)  # gzip or zlib
     if chunk.startswith(b"BZh"):

@@ -4,9 +4,10 @@ Each item of a collection is hashed before the items are summed. Chunks are summ
 because they may be batches of a set that each server divides differently. If several chunks have
 the same fields, they are treated as records too.
 
-Some differences may be harmless: "12" and "21" could be the same set joined in two orders, and `[1,
-["a"]]` could be a worker with its jobs or the first batch of a set. Such differences change
-`content`, so they are reported, but they also change `ambiguous`, which keeps the server running.
+Some differences may be harmless: "12" and "21" could be the same set joined in two orders, and
+`[1, ["a"]]` could be a worker with its jobs or the first batch of a set. Such differences change
+the `content` digest, so they are reported. They also change the `ambiguous` digest, so they do not
+stop the server.
 """
 
 import re
@@ -22,7 +23,8 @@ _MAX_KEYS: Final = 100
 _BATCH_DEPTH: Final = 3
 _COLLECTIONS: Final = (dict, list, tuple, Node)
 _STRINGS: Final = (str, bytes, bytearray)
-# In an unknown format, a line or bracket is a record, and `a`, `a=1` or `'a': 1` is a field.
+# In an unknown format, a newline or closing bracket ends a record. Fields look like `a`, `a=1` or
+# `'a': 1`.
 _RECORD_END: Final = re.compile(rb"[\n)\]}]")
 _FIELD: Final = re.compile(rb"[^\s,;|(\[{]+(?:(?<=:) [^\s,;|(\[{]+)?")
 
@@ -34,7 +36,8 @@ class RecordDigester:
         self._content = self._ambiguous = self._chunks = 0
         # A digest that changes when values move between chunks that may be batches.
         self._division = 0
-        # By shape (keys or field types): the number of chunks, and their digest as records.
+        # For each shape (a chunk's keys and field types): the number of chunks with that shape, and
+        # their combined digest when they are treated as records.
         self._shapes: dict[int, tuple[int, int]] = {}
         # Digests cached by `id` and depth, because a pickle can share a value many times.
         self._known: dict[tuple[int, int], tuple[int, int, int]] = {}
@@ -51,18 +54,20 @@ class RecordDigester:
             fields += [it for it in pairs if not isinstance(it[1], _COLLECTIONS)]
             label = _mix(self._digest(fields, 0)[0])
             if fields and len(nested) == 1 and not pairs:
-                # Like {"users": batch}, the chunks ["users", batch] add up to the whole set.
+                # Hash ["users", batch] like {"users": batch}, so that the digests of the batches
+                # add up to that of the whole set.
                 content = label * self._digest(nested[0], 1)[0]
             types = [type(it).__name__ for it in items]
             keys = self._digest([key for key, _ in pairs], 0)[0]
             shape = hash_value(sorted(types)) + keys
             is_record = bool(pairs) or len(set(types)) > 1
-            # ["ann", "bob"] can be a key with its value, or a small batch.
+            # Two items, such as ["ann", "bob"], may be a key and its value rather than a batch.
             if fields and (is_record or len(items) == 2):
                 count, total = self._shapes.get(shape, (0, 0))
                 self._shapes[shape] = count + 1, (total + label * content) % _PRIME
             if is_record and len(fields) == len(items) + len(pairs):
-                # Unlike the items of a set, the fields of a record are always in the same order.
+                # Let the order of the field types count: unlike the items of a set, the fields of a
+                # record are always in the same order.
                 division = hash_value(types) + keys
         self._content += content
         self._ambiguous += strings

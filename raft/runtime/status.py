@@ -9,13 +9,14 @@ class PeerStatus:
     """One server's view of another server in the cluster."""
 
     url: str
-    # Whether it counts towards the quorum. A joining server does not until it has caught up.
+    # Whether the server counts towards the quorum. False for a new server until it has caught up.
     votes: bool
-    # Whether messages reach it. True for the server itself.
+    # Whether messages reach the server. Always true for the reporting server itself.
     is_connected: bool
-    # The index of its last durable entry. For other servers, only the leader knows it; else None.
+    # The index of the server's last durable entry. Only the leader knows this for other servers, so
+    # followers report None for them.
     last_index: int | None
-    # Its application `version`; 0 if it has not connected or runs an earlier release.
+    # The server's application `version`, or 0 if it has not connected or runs an earlier release.
     version: int = 0
 
 

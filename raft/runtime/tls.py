@@ -26,7 +26,7 @@ class Certificates:
     """The TLS contexts for incoming and outgoing connections."""
 
     def __init__(self, files: TLS) -> None:
-        """Raises InvalidRequest if a file is missing or unusable."""
+        """Load the files. Raises InvalidRequest if one is missing or unusable."""
         self._files = files
         self._read_at: list[int] = []
         self._load()
@@ -72,7 +72,7 @@ class _Server(ssl.SSLContext):
     newest: Certificates
 
     def wrap_bio(self, *args: Any, **options: Any) -> ssl.SSLObject:
-        """Start a connection. asyncio and uvloop call this method for each one."""
+        """Set up TLS for a new connection. asyncio and uvloop call this for every connection."""
         return self.newest.accept().wrap_bio(*args, **options)
 
 
@@ -80,7 +80,7 @@ def _make_context(files: TLS, protocol: int) -> ssl.SSLContext:
     context = ssl.SSLContext(protocol)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.verify_mode = ssl.CERT_REQUIRED
-    # A resumed session would skip verification of the peer's certificate.
+    # Disable tickets, because a resumed session would skip verifying the peer's certificate.
     context.options |= ssl.OP_NO_TICKET
     if protocol == ssl.PROTOCOL_TLS_SERVER:
         context.num_tickets = 0

@@ -1,12 +1,12 @@
-"""Raises the cluster's command version once all servers support a higher one.
+"""Increases the cluster's command version once all servers support a higher one.
 
 `Server(..., version=2)` declares which commands a program supports, and servers announce this to
 each other. The leader records the lowest of these versions in the log, so each command has the same
 `Context.version` on all servers, even when it is replayed after a restart.
 
 Before the first such entry, the version is 0, which means that a server may be running an earlier
-release. Until then, this release proposes nothing that earlier ones would misinterpret. Afterwards,
-their connections are rejected.
+release. While it is 0, this release proposes nothing that earlier releases would misinterpret.
+Afterwards, it rejects their connections.
 """
 
 import asyncio
@@ -19,12 +19,12 @@ from raft.runtime.parts import KEY_BYTES
 from raft.runtime.replicated_state import ReplicatedState, encode_urls
 from raft.transport import Transport
 
-# The proposal is retried, because another configuration change may be in progress.
+# How often the leader retries the proposal, which fails during another configuration change.
 _RETRY_SECONDS: Final = 0.1
 
 
 class Versions:
-    """Raises the cluster's version on the leader, based on the versions that peers announce."""
+    """On the leader, increases the cluster's version to the lowest one that the servers support."""
 
     def __init__(
         self, node: Node, state: ReplicatedState, transport: Transport, own_version: int
@@ -36,7 +36,7 @@ class Versions:
         self._timer: asyncio.TimerHandle | None = None
 
     def look(self) -> None:
-        """If this server is the leader, raise the cluster's version where possible."""
+        """If this server is the leader, increase the cluster's version where possible."""
         self.stop()
         core = self._node.core
         if core.role != "leader":

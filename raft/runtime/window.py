@@ -8,12 +8,13 @@ from typing import Final
 from raft.errors import ProposalDropped
 from raft.runtime.replicated_state import ReplicatedState
 
-# A larger window would not increase throughput, and would delay responses beyond their timeouts.
+# The limit on proposals in flight. A larger window would not increase throughput, and would delay
+# responses beyond their timeouts.
 MAX_PROPOSALS: Final = 2_000
-# Stays below the amount of uncommitted data that a leader accepts.
+# The limit on bytes in flight, set below the amount of uncommitted data that a leader accepts.
 MAX_BYTES: Final = 32 * 1024 * 1024
 _TICK_SECONDS: Final = 0.05
-# A longer gap between two ticks means that the event loop was blocked.
+# The most that `now` advances per tick. A longer gap means that the event loop was blocked.
 _LONGEST_TICK_SECONDS: Final = 0.5
 
 
@@ -29,9 +30,10 @@ class Window:
     def __init__(
         self, state: ReplicatedState, patience_seconds: float, explain: Callable[[], str]
     ) -> None:
-        """All queued proposals fail if none in flight completes within `patience_seconds`.
+        """Create a window that admits nothing until `open` is called.
 
-        `explain` returns a hint to append to the error message.
+        If no proposal completes for `patience_seconds`, all queued proposals fail. `explain`
+        returns a hint to append to their error message.
         """
         # The clock for deadlines, in seconds. It pauses during a capture and while the event loop
         # is blocked, because a burst of calls can block the loop for longer than their timeouts.

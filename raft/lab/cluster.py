@@ -65,7 +65,7 @@ _Method = TypeVar("_Method", bound=Callable[..., list[str] | None])
 
 
 def _command(usage: str, text: str) -> Callable[[_Method], _Method]:
-    """Register a `LabCluster` method as a command, which receives the line's words as arguments."""
+    """Register a `LabCluster` method as a command whose arguments are the words after its name."""
 
     def add(method: _Method) -> _Method:
         COMMANDS[usage.split()[0]] = Command(usage, text, method)
@@ -467,7 +467,7 @@ class LabCluster:
         except (ProposalDropped, NotLeader):
             raise
         except (RaftError, AssertionError) as error:
-            # A real server would also exit on these errors.
+            # Stop the server, as a real one would exit on these errors.
             del self.servers[server.id]
             self.failure = f"{server.id} stops: {error}"
             return [self.failure]
@@ -483,9 +483,10 @@ class LabCluster:
         return lines
 
     def _compare(self, server: LabServer, count: int) -> list[str]:
-        """Compare the entries that a server applied after its first `count` with other servers'.
+        """Compare the entries that a server has just applied with those that others applied.
 
-        Only the first divergence is shown, because all later states differ too.
+        `count` is how many entries it had applied before. Only the first divergence is shown,
+        because all later states differ too.
         """
         if self.differs:
             return []

@@ -103,7 +103,7 @@ def _text(entry: Entry) -> str:
 
 
 def _visible(rows: list[dict[int, str]], width: int) -> dict[int, int]:
-    """Return the column widths, by index, of as many trailing entries as fit (at least one)."""
+    """Return the column widths by index for as many of the latest entries as fit, at least one."""
     widths: dict[int, int] = {}
     for it in sorted({it for cells in rows for it in cells}, reverse=True):
         column = max(len(str(it)), *(len(cells.get(it, "")) for cells in rows))
@@ -115,7 +115,6 @@ def _visible(rows: list[dict[int, str]], width: int) -> dict[int, int]:
 
 
 def _in_flight(cluster: LabCluster, width: int) -> list[str]:
-    """Return a one-line summary of the messages in flight."""
     names = [f"{it.sender}->{it.recipient} {type(it.message).__name__}" for it in cluster.in_flight]
     if not names:
         return []

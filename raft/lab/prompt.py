@@ -15,7 +15,7 @@ from raft.lab.words import LabError
 
 try:
     import readline
-except ImportError:  # some builds of Python do not have it
+except ImportError:  # some builds of Python lack readline
     readline = None  # type: ignore[assignment]
 
 PROMPT: Final = "raft> "
@@ -42,7 +42,8 @@ def main(arguments: list[str]) -> int:
     except KeyboardInterrupt:
         return 130
     except BrokenPipeError:
-        # The program reading the pipe, such as `head`, has closed it.
+        # The reader, such as `head`, has closed the pipe. Redirect stdout, or the flush at exit
+        # would fail too.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         return 0
     finally:

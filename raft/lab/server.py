@@ -109,12 +109,12 @@ class Invariants(Checks):
         assert (entry.index, entry.term) in durable, f"{entry} is applied before it is on disk"
 
     def forget(self) -> None:
-        """Skip the next comparison with the previous state, for use after unchecked inputs."""
+        """Discard the previous state, so that the next check does not compare against it."""
         self._moment = None
 
 
 class LabServer:
-    """A core with its driver, disk and state machine. Each method returns the messages it sends."""
+    """A core with its driver, disk and state machine. Methods return the outgoing messages."""
 
     def __init__(
         self,
@@ -154,7 +154,7 @@ class LabServer:
         return self.config.server_id
 
     def check(self) -> None:
-        """Check the rules after an input."""
+        """Run the checks on this server's current state."""
         self.checks.changed(self)
 
     def tick(self, count: int = 1) -> list[Envelope]:
@@ -217,7 +217,7 @@ class LabServer:
         return meta
 
     def compact(self, raft_index: int) -> None:
-        """Remove the entries up to raft_index from the log."""
+        """Remove the entries up to `raft_index` from the log."""
         self.core.compact(raft_index)
         self.check()
 

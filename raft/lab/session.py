@@ -26,12 +26,13 @@ from raft.lab.server import Checks, Invariants, MakeCore
 from raft.lab.words import LabError, require_words, suggest
 
 SKELETON: Final = files("raft.lab") / "exercise" / "skeleton.txt"
-# How much CPU time `simulate` spends looking for a failure, with and without a disabled rule.
+# How much CPU time `simulate` spends looking for a failure, with a rule disabled and with all rules
+# in place.
 _SECONDS: Final = 120
 _SECONDS_WITH_ALL_RULES: Final = 3
 # How many trace lines `simulate` shows before a failure.
 _LAST_LINES: Final = 12
-# The part of a vote's log line that only repeats what the request says.
+# Matches the redundant log position in a trace line about a vote, which `simulate` omits.
 _LAST_ENTRIES: Final = re.compile(r" \[logterm: [^]]*\]")
 # Options for the commands that create a cluster.
 _WITHOUT: Final = "without="
@@ -51,7 +52,7 @@ class Session:
         self.history: list[str] = []
         self.cluster = LabCluster()
         self._pause = pause
-        # The patches that disable the rule which the user has chosen.
+        # The patches that disable the rule named in `without=`.
         self._replacements = Replacements()
         self._make_cluster: Callable[[], LabCluster] = LabCluster
         # The previous drawing, kept so that an unchanged one is not printed again.
@@ -85,7 +86,8 @@ class Session:
                 if name == "cluster":
                     options = [word for word in words if word.startswith((_WITHOUT, _CORE))]
                     words = [word for word in words if word not in options]
-                    # Try it on a scratch cluster first, so that a typo keeps the current one.
+                    # Try the command on a scratch cluster first, so that a typo does not destroy
+                    # the current one.
                     LabCluster().execute(" ".join([name, *words]))
                     self._begin(options)
                 yield from self._command(" ".join([name, *words]))
@@ -194,7 +196,7 @@ class Session:
         if path.suffix != ".py":
             raise LabError(f"the file name must end in .py; try: new {path.stem or 'mine'}.py")
         if path.stem in {"raft", *sys.stdlib_module_names}:
-            # Running `python -m raft.lab` in this directory would import the file instead.
+            # `python -m raft.lab` would import this file instead of the real module.
             raise LabError(f"{file} would shadow the module {path.stem}; try: new my_{path.name}")
         try:
             path.write_text(SKELETON.read_text(encoding="utf-8"), encoding="utf-8")
@@ -242,7 +244,8 @@ class Session:
         self._replacements.undo()
         if rule:
             rule.inject(self._replacements)
-        # With a rule disabled, skip the checks so that the servers run until the damage shows.
+        # Check invariants only for the real core with all its rules, so that faulty servers keep
+        # running until the damage is visible.
         has_checks = rule is None and make_core is Core
         self._make_cluster = partial(LabCluster, make_core, Invariants if has_checks else Checks)
         self.cluster = self._make_cluster()

@@ -7,7 +7,7 @@ from functools import cache
 from typing import Final
 
 MAX_NUMBER: Final = 1_000_000_000
-# This many ticks take a few seconds to compute.
+# The limit for `tick` and `wait`. This many ticks take a few seconds to simulate.
 MAX_TICKS: Final = 100_000
 
 

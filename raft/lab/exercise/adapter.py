@@ -30,7 +30,8 @@ from raft.types import CONFIG, NO_ENTRY, Configuration, Entry, EntryID, Snapshot
 
 # A core that returns work this many times in a row without any input is assumed to be looping.
 _MAX_READY: Final = 100
-# A leader may repeat an `Append` whose rejection was delayed, but only this many times.
+# How often a leader may repeat a rejected `Append`. Some repeats are legitimate, because the
+# rejection may have been delayed.
 _MAX_REPEATS: Final = 5
 _ROLES: Final = ("follower", "candidate", "leader")
 
@@ -79,13 +80,13 @@ class LogView:
 
     @property
     def commit_index(self) -> int:
-        """The last entry that the core knows to be committed."""
+        """The index of the last entry that the core knows to be committed."""
         commit_index: int = self._core.commit_index
         return commit_index
 
     @property
     def base(self) -> EntryID:
-        """The last entry that the snapshot covers."""
+        """The ID of the last entry that the snapshot covers."""
         snapshot = self._core.snapshot
         return snapshot.id if snapshot else NO_ENTRY
 
@@ -96,12 +97,12 @@ class LogView:
 
     @property
     def last_id(self) -> EntryID:
-        """The last entry, or the end of the snapshot."""
+        """The ID of the last entry, or `base` if the log is empty."""
         entries = self.entries
         return EntryID(entries[-1].index, entries[-1].term) if entries else self.base
 
     def slice(self, first_index: int, _max_bytes: int) -> list[Entry]:
-        """Return the entries from first_index onward."""
+        """Return the entries from `first_index` onward."""
         if first_index == self.first_index:
             return self.entries
         return [entry for entry in self.entries if entry.index >= first_index]
@@ -133,10 +134,10 @@ class Adapter:
         self._waiting: list[Entry] = []
         # The most recently written snapshot, which the state machine must restore.
         self._written_snapshot: SnapshotMeta | None = None
-        # For each follower, the `prev` index that it rejected and a counter, which is odd after a
-        # rejection and even after an Append that ignores the rejection.
+        # For each follower, the `prev` index that it rejected, and a counter of the rounds since.
+        # The counter becomes odd on a rejection, and even on an Append that ignores the rejection.
         self._rejected: dict[int, tuple[int, int]] = {}
-        # The last entry that each follower has acknowledged.
+        # The highest index that each follower has acknowledged.
         self._acknowledged: dict[int, int] = {}
         self._core = _guard(make_core, config, recovered, rng, clock, logger)
 
@@ -170,7 +171,7 @@ class Adapter:
 
     @property
     def snapshot_index(self) -> int:
-        """The last entry of the newest snapshot."""
+        """The index of the last entry in the newest snapshot."""
         return self.log.base.index
 
     def status(self) -> Status:
@@ -415,7 +416,7 @@ class Adapter:
         self._call("written", write)
 
     def applied(self, raft_index: int) -> None:
-        """Report that the state machine has applied the entries up to raft_index."""
+        """Report that the state machine has applied the entries up to `raft_index`."""
         self.applied_index = raft_index
         self._call("applied", raft_index)
 

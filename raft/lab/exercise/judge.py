@@ -34,7 +34,7 @@ class Seen(NamedTuple):
 
     @property
     def last_index(self) -> int:
-        """The end of the log."""
+        """The index of the last entry."""
         return self.base_index + len(self.entries)
 
 
@@ -52,14 +52,15 @@ class Judge(Checks):
         self._votes: dict[tuple[int, int], int] = {}
         # The (term, index) of each candidate's last entry, keyed by candidate and term.
         self._candidates: dict[tuple[int, int], tuple[int, int]] = {}
-        # Each entry, with the term of the one before it.
+        # Every entry seen so far, with the term of its predecessor.
         self._entries: dict[EntryID, tuple[Entry, int]] = {}
-        # By server and term: the last entry of that term received during it, durable or not.
+        # For each server and term, the index of the last entry that the server received in the term
+        # in which it was created, whether or not it is durable yet.
         self._received: dict[tuple[int, int], int] = {}
-        # By term and server: the last such entry that has reached the disk.
+        # The same, keyed by term and then server, but only for entries that have reached the disk.
         self._accepted: dict[int, dict[int, int]] = {}
-        # The term of each committed entry, and the term in which it was committed. Index 0 has no
-        # entry.
+        # For each committed index, the entry's term and the term in which it was committed. Index 0
+        # is a placeholder.
         self._committed = [(0, 0)]
 
     # ---------------------------------------------------------------------------------- checks
@@ -82,7 +83,7 @@ class Judge(Checks):
         else:
             self._check_steps(before, after)
         if vote:
-            # Don't wait until the vote is sent: with a slow disk, the log may have grown by then.
+            # Check the vote now, because with a slow disk the log may grow before the vote is sent.
             self._vote(server.id, term, vote)
         self._check_role(server.id, after)
         if core.leader not in (0, self._leaders.get(term)):
@@ -157,7 +158,7 @@ class Judge(Checks):
         server = after.server
         found = server.disk.recovered()
         term, vote, _ = found.hard_state
-        # A vote that was neither written nor sent does not count.
+        # Forget the votes that never reached the disk, since they cannot have been sent.
         last = term if vote else term - 1
         self._received = {it: end for it, end in self._received.items() if it[0] != server.id}
         self._votes = {
@@ -282,9 +283,10 @@ class Judge(Checks):
             )
 
     def _accept(self, server: LabServer, after: Seen) -> None:
-        """Record the entries that a server received in their own term and has stored on disk.
+        """Record the entries that a server has accepted, and any that this commits.
 
-        An entry is committed once a majority has accepted it in this way.
+        A server accepts an entry by receiving it during the entry's own term and storing it on
+        disk. An entry is committed once a majority has accepted it.
         """
         if after.entries and after.entries[-1].term == after.term:
             self._received[server.id, after.term] = after.entries[-1].index

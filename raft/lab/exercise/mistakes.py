@@ -39,14 +39,14 @@ class Mistake(Exception):
         self.rule = rule
         self.bug = bug
         self.kind = kind or rule or text.partition(" ")[0]
-        # The commands that cleared the faults, if the mistake occurred after that.
+        # The commands that cleared the faults, if the mistake occurred while checking recovery.
         self.recovery: list[str] = []
-        # Whether the reader has yet to implement this part.
+        # Whether the mistake is only that the reader has not implemented a method yet.
         self.is_unwritten = False
 
     @classmethod
     def of_bug(cls, name: str, text: str) -> "Mistake":
-        """Return a mistake for violating the rule that the named mutant removes."""
+        """Return the mistake of violating the rule that the mutant `name` breaks."""
         assert name in SECTIONS, f"no section explains {name}"
         return cls(text, rule=f"{MUTANTS[name].rule}.", bug=name)
 

@@ -29,7 +29,7 @@ def draw_commands(
         if step.has_crashes and rng.random() < 0.5:
             yield f"hold {rng.choice(cluster.voters)}"
         number //= 2
-    # Each run omits some kinds of command, which lets the rest reach rarer states.
+    # Each run omits some kinds of command at random, which helps it reach rarer states.
     omitted = {kind for kind in _OPTIONAL if rng.random() < 0.5}
     commands = (_single_command(step, cluster, rng, words, omitted) for _ in count())
     yield from islice(filter(None, commands), number)
@@ -78,7 +78,7 @@ def _single_command(
     # A real driver only snapshots entries that are on disk, so skip servers with stalled disks.
     if step.has_snapshots and len(held) < len(running):
         choices += ["snapshot"] * 3
-    # Without a leader, only an election can make progress.
+    # Always allow `campaign` while there is no leader, or the run could make no progress.
     choices = [it for it in choices if it not in omitted] + ["campaign"] * (not leaders)
     match rng.choice(choices):
         case "deliver" | "drop" as name:

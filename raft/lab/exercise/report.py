@@ -152,7 +152,7 @@ def _trace(name: str, commands: list[str], cluster: LabCluster, paper: Paper) ->
             yield line if line.startswith("#") else f"> {line}{f' core={name}' if is_first else ''}"
             yield from cluster.execute(line)
     except (LabError, Mistake, Endless):
-        # The mistake has already been explained.
+        # The last command is expected to fail, and the mistake has already been explained.
         if cluster.receiving:
             yield f"{cluster.receiving.recipient} receives {describe_envelope(cluster.receiving)}"
     with suppress(Mistake):  # drawing fails if the core lacks an attribute

@@ -21,7 +21,7 @@ _MAX_SERVERS: Final = 5
 # How many ticks a fault-free cluster gets to elect a leader, and to apply a proposal.
 _ELECTION_TICKS: Final = 400
 _COMMIT_TICKS: Final = 60
-# Only one in this many runs checks recovery, because that takes longer than the run itself.
+# Only one in this many runs checks recovery, which takes longer than the run itself.
 _RUNS_TO_RECOVERY: Final = 4
 
 MakeCluster = Callable[[], LabCluster]

@@ -11,7 +11,7 @@ class Step:
     name: str
     # The methods that the reader implements in this step.
     methods: str
-    # Each script's first comment states the expected behaviour.
+    # The fixed scripts, each of which starts with a comment that states the expected behaviour.
     scripts: tuple[str, ...]
     # The section of the manual that explains the step.
     section: str

@@ -9,8 +9,8 @@ from typing import Final
 
 from raft.lab.exercise.mistakes import Mistake
 
-# The signal and timeout of each timer, for a run that normally takes milliseconds. The first timer
-# measures CPU time, and the second catches code that sleeps.
+# The signal and timeout of each timer. A run normally takes only milliseconds. The first timer
+# measures CPU time, and the second measures real time, to catch code that sleeps.
 _TIMERS: Final = {
     signal.ITIMER_VIRTUAL: (signal.SIGVTALRM, 3.0),
     signal.ITIMER_REAL: (signal.SIGALRM, 20.0),
@@ -53,7 +53,10 @@ class Watchdog:
 
 
 class Endless(BaseException):
-    """The reader's code does not terminate. `except Exception` deliberately cannot catch this."""
+    """The reader's code does not terminate.
+
+    This is a BaseException, so that an `except Exception` in that code cannot swallow it.
+    """
 
     def __init__(self, function: str, path: str, line: int) -> None:
         super().__init__(function, path, line)

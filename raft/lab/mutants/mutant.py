@@ -23,7 +23,7 @@ class Replacements:
         self._originals: list[tuple[object, str, object]] = []
 
     def setattr(self, target: object, name: str, value: object) -> None:
-        # Avoid `getattr`, which would unwrap static methods.
+        # Read the original from `vars`, because `getattr` would unwrap a static method.
         self._originals.append((target, name, vars(target)[name]))
         setattr(target, name, value)
 
@@ -68,7 +68,11 @@ RAFT, CONTESTED, FULL = SIMULATIONS
 
 
 def mutant(simulation: str) -> Callable[[Inject], Mutant]:
-    """Turn a function into a mutant. Its name describes the bug, and its docstring the rule."""
+    """Turn a function into a mutant.
+
+    The function's name describes the bug. Its docstring states the rule that the bug breaks, and is
+    shown to the user.
+    """
 
     return lambda inject: _named_after(inject, simulation, inject)
 

@@ -89,7 +89,7 @@ def restore_a_snapshot_without_its_configuration(
 
 
 def _skip_flush(patch: Patch, user: type[Wal | Snapshots], operation: str) -> None:
-    """Patch `user` so that the given file operation does not sync to disk."""
+    """Patch the class `user` so that its calls to the file `operation` do not sync to disk."""
     init = user.__init__
 
     class UnflushedFiles:

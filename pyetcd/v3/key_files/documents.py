@@ -1,7 +1,7 @@
-"""Parses YAML or JSON into a tree of strings, in short steps and with bounded memory.
+"""Parses YAML or JSON into a tree of strings, incrementally and with bounded memory.
 
-The tree is built here from PyYAML's events, because its own composer can neither pause nor limit
-the depth. JSON is not passed to PyYAML, which rejects surrogate pairs and long names.
+This module builds the tree from PyYAML's events, because PyYAML's composer can neither pause nor
+limit the depth. JSON is not passed to PyYAML, which rejects surrogate pairs and long names.
 """
 
 import binascii
@@ -13,14 +13,15 @@ from typing import Final, NamedTuple, TypeAlias, TypeVar
 import yaml
 
 MAX_DEPTH: Final = 64
-# libyaml takes quadratic time for %TAG directives, within a single event.
+# The limit on %TAG directives, which libyaml parses in quadratic time and without pausing.
 _MAX_DIRECTIVES: Final = 20
 _LOADER: Final = getattr(yaml, "CBaseLoader", yaml.BaseLoader)
 _STANDARD_TAG: Final = "tag:yaml.org,2002:"
 _JSON_START: Final = re.compile(r"\s*[{\[]")
 _JSON_SPACE: Final = re.compile(r"[ \t\r\n]*")
 _JSON_SCALARS: Final = json.JSONDecoder(parse_int=str, parse_float=str, parse_constant=str)
-# YAML comments that were probably meant as a value (color: #ff0000) or its end (title: Issue #42)
+# These match a YAML comment that was probably meant as the value (color: #ff0000), or as the end of
+# the value (title: Issue #42).
 _LOST_VALUE: Final = re.compile(r"[ \t]+(#+[^\s#]\S{,200})")
 _LOST_END: Final = re.compile(r"[ \t]+(#(?:[0-9]+|[0-9a-fA-F]{3}|[0-9a-fA-F]{6,8}))\b")
 # Common mistakes that explain a syntax error on the same or the next line
@@ -32,7 +33,8 @@ _MISTAKES: Final = {
 }
 
 T = TypeVar("T")
-# Work that returns a T. Each step handles one value, and yields the number of bytes that it adds.
+# A generator that computes a T incrementally. Each step handles one value and yields its size in
+# bytes.
 Steps: TypeAlias = Generator[int, None, T]
 
 
@@ -80,7 +82,7 @@ def parse(data: bytes, warn: Callable[[str], None] = lambda _: None) -> Steps[No
 
 
 def from_base64(node: Node) -> bytes:
-    """Return the bytes of a scalar in base64, which may be wrapped. Raises InvalidFile."""
+    """Decode a base64 scalar, which may span several lines. Raises InvalidFile."""
     try:
         if isinstance(node.content, str):
             return binascii.a2b_base64(
@@ -196,7 +198,8 @@ class _Yaml:
             value = yield from self._node(next(self._events), depth)
             plain = event.value if isinstance(event, yaml.ScalarEvent) and not event.style else ""
             if plain.startswith("\N{NO-BREAK SPACE}"):
-                # Common in text copied from a web page. YAML would make it part of the name.
+                # These are common in text copied from the web, and YAML treats them as part of the
+                # name.
                 raise InvalidFile("the line is indented with no-break spaces", name.line)
             if plain == "<<" and isinstance(value.content, dict | list):
                 merged += value.content if isinstance(value.content, list) else [value]
@@ -214,7 +217,7 @@ class _Yaml:
 
 
 class _Json:
-    """Walks through objects and arrays, and leaves scalars to the standard library."""
+    """A JSON parser that handles objects and arrays itself, and leaves scalars to `json`."""
 
     def __init__(self, text: str) -> None:
         self._text = text
@@ -266,7 +269,7 @@ class _Json:
         self._at += 1
 
     def _peek(self) -> str:
-        """Skip white space, and return the next character; "" at the end."""
+        """Skip whitespace, and return the next character, or "" at the end."""
         space = _JSON_SPACE.match(self._text, self._at)
         if space and space[0]:
             self._at = space.end()

@@ -10,8 +10,9 @@ from pyetcd.v3.key_files.writing import escaped_name
 from pyetcd.v3.messages import DecodeError
 from pyetcd.v3.messages.kv import KeyValue
 
-# Aliases and long folder names can make a small file expand without bound. Its values and keys may
-# add up to a constant plus a multiple of its size, each counted with some overhead.
+# Aliases and long folder names can make a small file expand without bound, so the total size of its
+# keys and values is limited to `_FREE_BYTES` plus `_GROWTH` times the size of the file. Each item
+# also counts `_OVERHEAD_BYTES`.
 _FREE_BYTES: Final = 8 << 20
 _GROWTH: Final = 16
 _OVERHEAD_BYTES: Final = 32
@@ -30,14 +31,19 @@ class KeyFileReader:
     def __init__(
         self, data: bytes, *, prefix: bytes = b"", strip: bytes = b"", needs_values: bool = True
     ) -> None:
-        """Without `needs_values`, the caller must check `lacks_values` itself."""
+        """Prepare to read `data`.
+
+        A key listing without values is rejected unless `needs_values` is false, in which case the
+        caller must check `lacks_values`.
+        """
         self._data = data
         self._prefix = as_folder(prefix)
         self._strip = as_folder(strip)
         self._lines: dict[bytes, int] = {}
         self._needs_values = needs_values
         self.kvs: list[KeyValue] = []
-        # Whether the file is the output of `get`, either with --keys-only or for empty values
+        # Whether the file is `get` output without any values, because it was made with --keys-only
+        # or because all values are empty
         self.lacks_values = False
         # Warnings about constructs that probably don't mean what the author intended
         self.warnings: list[str] = []
@@ -49,7 +55,7 @@ class KeyFileReader:
         return self.kvs
 
     def steps(self) -> Iterator[int]:
-        """Fill `kvs`, yielding the bytes that each step adds. Raises InvalidFile."""
+        """Fill `kvs` incrementally, yielding each step's size in bytes. Raises InvalidFile."""
         left = _FREE_BYTES + _GROWTH * len(self._data)
         for size in self._document():
             left -= size + _OVERHEAD_BYTES
@@ -86,7 +92,7 @@ class KeyFileReader:
             self.warnings[_MAX_WARNINGS:] = ["further warnings are not shown"]
 
     def _warn_if_ambiguous(self, name: str, record: Node) -> None:
-        """An export never writes `name: {text: x}`, so it may be ordinary nested data."""
+        """Warn about `name: {text: x}`, which `export` never writes and may be nested data."""
         if isinstance(record.content, dict) and record.content.keys() == {"text"}:
             self._warn(
                 f'line {record.line}: "text" is taken as the value of {excerpt(name)}; to store it'
@@ -94,7 +100,7 @@ class KeyFileReader:
             )
 
     def _flatten(self, name: bytes, root: Node) -> Steps[None]:
-        # Not recursive, because aliases can nest deeper than the file does.
+        # Use an explicit stack, because aliases can nest more deeply than `MAX_DEPTH`.
         stack = [iter([(name, root)])]
         while stack:
             if (child := next(stack[-1], None)) is None:
@@ -168,13 +174,13 @@ def _record(name: str, node: Node) -> KeyValue | None:
 
 
 def _binary_name(name: str, node: Node) -> bytes:
-    """Return the `key` of a record, provided that the record's name is an escaped form of it."""
+    """Decode a record's `key` field. Raises InvalidFile unless `name` is its escaped form."""
     try:
-        # A longer key cannot match, and would take long to escape.
+        # Truncate the key, because a longer one cannot match and would be slow to escape.
         key = from_base64(node)[: len(name) + 1]
     except InvalidFile:
         key = b""
-    # The web UI escapes names differently from pyetcdctl.
+    # Accept either form, because the web UI escapes names differently from pyetcdctl.
     in_ui = key.decode("latin-1").translate(_UI_ESCAPES)
     if not key or not name.startswith((escaped_name(key), in_ui)):
         cause = f'the field "key" of {excerpt(name)} is not that name in base64'

@@ -14,7 +14,8 @@ _PLAIN_LINES: Final = re.compile(
 )
 _BLANK_END: Final = re.compile(r"[ \t]$", re.MULTILINE)
 _ESCAPED: Final = re.compile("[\x7f-\x9f\u2028\u2029\ufeff\ufffe\uffff]")
-# YAML needs "?" before a name of more than 1024 characters, which libyaml may count in bytes.
+# Longer names get an explicit "?" indicator. YAML requires one above 1024 characters, but libyaml
+# may count bytes, of which a character has up to four.
 _MAX_PLAIN_NAME: Final = 250
 
 
@@ -24,7 +25,7 @@ def to_text(kvs: Iterable[KeyValue], *, as_yaml: bool) -> str:
     taken = {name for kv, name, _ in described if _text(kv.key) is not None}
     content = {}
     for kv, name, value in described:
-        # The escaped form of a binary name can be the real name of another key.
+        # Add a suffix if the escaped form of a binary name collides with another key's name.
         is_binary, unique = _text(kv.key) is None, name
         while is_binary and (unique in taken or unique in content):
             unique += " (binary)"

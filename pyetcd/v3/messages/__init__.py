@@ -35,7 +35,7 @@ __all__ = ["SERVICES", "DecodeError", "Encoded", "Message", "Method", "Outer", "
 
 
 def __getattr__(name: str) -> object:
-    """Import the table of all methods on first use, because pyetcdctl starts faster without it."""
+    """Import `SERVICES` on first use, because pyetcdctl starts faster without it."""
     if name != "SERVICES":
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     from pyetcd.v3.messages.services import SERVICES

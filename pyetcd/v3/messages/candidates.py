@@ -9,7 +9,7 @@ class CandidatesRequest(RareMessage):
 
 
 class Candidate(RareMessage):
-    """A holder or waiter of a lock or election, or any other key that blocks one.
+    """A holder or waiter of a lock or election, or any other key that blocks the waiters.
 
     The keys of holders and waiters have the form NAME/LEASE.
     """
@@ -17,7 +17,7 @@ class Candidate(RareMessage):
     name: bytes = field(1, bytes)  # the name of the lock or election
     key: bytes = field(2, bytes)
     value: bytes = field(3, bytes)  # truncated if it is long
-    create_revision: int = field(4, INT64)  # The lowest one holds the lock.
+    create_revision: int = field(4, INT64)  # The lowest revision holds the lock.
     lease: int = field(5, INT64)  # 0 if the key has no lease and so never expires
     # The `host:port` of the client that renews the lease through this member
     client: str = field(6, str)

@@ -12,7 +12,7 @@ from pyetcd.v3.messages.message import INT64
 from pyetcd.v3.messages.rare import RareMessage, field
 from pyetcd.v3.messages.rpc import ResponseHeader
 
-# The limit on `RevertRequest.only`
+# The maximum number of revisions in `RevertRequest.only`
 MAX_UNDONE_REVISIONS: Final = 50_000
 
 
@@ -29,7 +29,7 @@ class MomentResponse(RareMessage):
 
     header: ResponseHeader | None = field(1, ResponseHeader)
     revision: int = field(2, INT64)
-    # The earliest revision that can be found, and its timestamp, which is 0 if none is known
+    # The earliest revision that can be looked up by time, and its timestamp (0 if unknown)
     first_revision: int = field(3, INT64)
     first_time: int = field(4, INT64)
     now: int = field(5, INT64)
@@ -79,7 +79,7 @@ class CompareRequest(RareMessage):
 
 
 class Difference(RareMessage):
-    """A key at both revisions, and its last change between them."""
+    """A key's state at each of the two revisions, and its last change between them."""
 
     before: KeyValue | None = field(1, KeyValue)
     after: KeyValue | None = field(2, KeyValue)
@@ -100,12 +100,10 @@ class Outcome(IntEnum):
     PUT = 0
     DELETE = 1
     LEASE_ENDED = 2  # The key stays deleted, because its lease no longer exists.
-    IN_USE = 3  # The key is kept, because a running program has put it with a lease.
+    IN_USE = 3  # The key is kept, because it is attached to a lease that is still in use.
     LOCK = 4  # The key stays deleted, because it would block a lock or an election.
     NOT_PERMITTED = 5  # The key stays as it is, because the user may not change its lease.
-    CHANGED_SINCE = (
-        6  # The key stays as it is, because a revision that is not in `only` changed it.
-    )
+    CHANGED_SINCE = 6  # The key stays as it is, because a revision outside `only` changed it.
 
 
 class Reverted(RareMessage):
@@ -113,7 +111,8 @@ class Reverted(RareMessage):
 
     key: bytes = field(1, bytes)
     outcome: int = field(2, Outcome)
-    # If set, the key is kept because it holds the value of this old name, which is not restored.
+    # If set, the key was renamed from this name. The old name cannot be restored, so the key is
+    # kept to preserve the value.
     renamed_from: bytes = field(3, bytes)
 
 
@@ -137,5 +136,5 @@ class RevertResponse(RareMessage):
     put: int = field(2, INT64)
     deleted: int = field(3, INT64)
     left_out: int = field(4, INT64)
-    # Skipped keys come first.
+    # The affected keys, with the skipped ones first
     keys: list[Reverted] = field(5, [Reverted])

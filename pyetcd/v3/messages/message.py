@@ -33,8 +33,8 @@ Kind: TypeAlias = type | range
 # Fields by name. A list with one kind describes a repeated field.
 Fields: TypeAlias = dict[str, Kind | list[Kind]]
 
-# The ASCII encoder is five times faster, but escapes all non-ASCII characters. Most messages have
-# none, because bytes are encoded as base64.
+# The ASCII encoder is five times faster, but escapes all non-ASCII characters. It suffices for most
+# messages, because bytes are encoded as base64.
 _encode_ascii: Final = json.JSONEncoder(separators=(",", ":"), check_circular=False).encode
 _encode_unicode: Final = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode
 # The JSON encoders inspect every character, so long byte strings are replaced by the placeholder
@@ -42,16 +42,17 @@ _encode_unicode: Final = json.JSONEncoder(ensure_ascii=False, separators=(",", "
 _LONG_BYTES: Final[StepSize] = 16 << 10
 _LONG: Final = "*"
 _LONG_TEXT: Final = '"*"'
-# The size of each encoded piece in three-byte groups, so that only the last piece needs padding
+# How many three-byte groups are base64-encoded at a time. With whole groups, only the last piece
+# needs padding.
 _PIECE_GROUPS: Final[StepSize] = 4 << 10
-# JSON can contain a lone surrogate, which cannot be encoded as UTF-8.
+# Matches a lone surrogate, which JSON can contain but UTF-8 cannot encode.
 _SURROGATE: Final = r"[\ud800-\udfff]"
 _NUMBER: Final = re.compile(r"-?[0-9]+(\.[0-9]+)?([eE][+-]?[0-9]+)?")
 # The length of the longest number that encoders produce, such as -1.2345678901234567e+300
 _MAX_DIGITS: Final = 24
 
 
-@mypyc_attr(allow_interpreted_subclasses=True)  # Only the most frequent messages are compiled.
+@mypyc_attr(allow_interpreted_subclasses=True)  # Infrequent messages are not compiled.
 class Message:
     """A message of the v3 API. `scripts/v3_messages.py` generates the subclasses."""
 
@@ -66,7 +67,7 @@ class Message:
     def write(self, parts: list[bytes]) -> int:
         """Append the binary form to `parts`, and return its size.
 
-        A class that only defines `encode` cannot be part of another message.
+        A subclass must implement this method in order to be nested in another message.
         """
         raise NotImplementedError
 
@@ -92,7 +93,7 @@ class Message:
         return _to_text(_to_json(self, None))
 
     def json_pieces(self) -> Iterator[bytes]:
-        """Yield the JSON form in UTF-8. Each piece takes less than a millisecond."""
+        """Yield the JSON form as UTF-8, in pieces that each take under a millisecond to encode."""
         long: list[bytes] = []
         text = _to_text(_to_json(self, long))
         if long and text.count(_LONG_TEXT) != len(long):
@@ -147,7 +148,7 @@ class Encoded(Message):
     """
 
     def __init__(self, data: bytes) -> None:
-        # Stored with the gRPC prefix, so that streams can send it without copying
+        # The data is stored with its gRPC prefix, so that streams can send it without copying.
         self.prefixed = prefixed(data)
         # The JSON gateway's encoding, which is filled in on first use
         self.json = b""
@@ -157,7 +158,7 @@ class Encoded(Message):
 
 
 def add_message(parts: list[bytes], tag: bytes, message: Message) -> int:
-    """Append a field that holds a message to another message, and return its size."""
+    """Append a nested message to `parts` as a field, and return the field's size."""
     parts.append(tag)
     # Reserve a slot for the length, which is only known after writing the message.
     at = len(parts)
@@ -191,7 +192,6 @@ _FORMS: Final[dict[type[Message], _JsonForm]] = {}
 
 
 def _form_of(message: Message) -> _JsonForm:
-    """Return the JSON metadata for a message's class, building it on first use."""
     form = _FORMS.get(type(message))
     if form is None:
         form = _FORMS[type(message)] = _JsonForm(type(message)())
@@ -289,7 +289,6 @@ def _decode_other_base64(name: str, value: str) -> bytes:
     """Decode base64 that is URL-safe, line-wrapped or unpadded."""
     text = value.replace("-", "+").replace("_", "/")
     if "\n" in text or "\r" in text:
-        # Many encoders wrap their output.
         text = text.replace("\n", "").replace("\r", "")
     text = text.rstrip("=")
     try:

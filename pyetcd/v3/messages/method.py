@@ -7,7 +7,7 @@ from pyetcd.v3.messages.message import Message
 
 
 class Method(NamedTuple):
-    """The signature of one method. `SERVICES` lists those of etcd."""
+    """The signature of one gRPC method. `SERVICES` lists all of etcd's methods."""
 
     request: type[Message]
     response: type[Message]
@@ -15,7 +15,7 @@ class Method(NamedTuple):
     http_paths: tuple[str, ...] = ()
     client_streams: bool = False
     server_streams: bool = False
-    name: str = ""  # "KV.Range"
+    name: str = ""  # such as "KV.Range"
 
 
 def method(

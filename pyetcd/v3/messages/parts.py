@@ -1,6 +1,6 @@
 """Large messages, which are encoded piece by piece as the client reads them.
 
-The encoders yield an empty piece wherever other clients should be served.
+The encoders yield an empty piece wherever the caller should pause to serve other clients.
 """
 
 from collections.abc import Callable, Generator, Iterable, Iterator
@@ -10,8 +10,8 @@ from pyetcd.step_size import StepSize
 from pyetcd.v3.messages.message import Message
 from pyetcd.v3.messages.wire import varint
 
-# The approximate size of a part and of an encoded piece, which is one HTTP/2 frame. When memory is
-# short, a stalled client costs no more than this.
+# The approximate size of a part and of an encoded piece: one HTTP/2 frame. When memory is scarce,
+# no more than this is buffered for a stalled client.
 PIECE_BYTES: Final[StepSize] = 16 << 10
 
 # The wire type of length-delimited fields, such as messages
@@ -28,18 +28,19 @@ class Parts(Message):
     def __init__(
         self, name: str, draw: "Callable[[], Iterable[Message | None]]", collected_bytes: int = 0
     ) -> None:
-        """`name` is the repeated field. If it is empty, each part is a separate message.
+        """Create a message from the parts that `draw` yields.
 
-        `draw` must return the same parts each time, because the first pass only measures them. It
-        yields None to end a step. `collected_bytes` is the memory that producing the parts needs,
-        for example to sort keys.
+        `name` is the repeated field; if it is empty, each part is sent as a separate message.
+        `draw` must yield the same parts on every call, because one pass measures them and another
+        sends them. It yields None where the caller may pause. `collected_bytes` is the memory
+        needed to produce the parts, for example to sort keys.
         """
         self.name = name
         self.draw = draw
         self.collected_bytes = collected_bytes
         # Whether the message is known to be at most a few megabytes, such as one value or event
         self.is_short = False
-        # Whether the caller has already reserved memory for sending it
+        # Whether the caller has already reserved the memory for sending the message
         self.is_reserved = False
         # Where the keys and values come from: a list or a `LargeRange` for each operation, or None
         # if the message can refer to anything in the store
@@ -75,7 +76,7 @@ class Outer(Message):
         self.content_size = 0
 
     def head(self, size: int) -> bytes:
-        """Return the tags and lengths that precede a content of this size."""
+        """Return the tags and lengths that precede `size` bytes of content."""
         head = b""
         for _, number in reversed(self.path):
             head = varint(number << 3 | _BYTES) + varint(size + len(head)) + head
@@ -87,14 +88,14 @@ class Outer(Message):
 
 
 def messages_in(response: Message) -> Iterable[Message | None]:
-    """Return the messages that a stream sends for a response. None marks the end of a step."""
+    """Return the messages that a stream sends for a response, with None wherever it may pause."""
     if isinstance(response, Parts) and not response.name:
         return response.draw_last()
     return [response]
 
 
 def measure(message: Message) -> Generator[None, None, int]:
-    """Return the size of the binary form, yielding between steps."""
+    """Return the size of the binary form, yielding wherever the caller may pause."""
     if not isinstance(message, Parts):
         return message.encoded_size()
     size = 0

@@ -66,7 +66,7 @@ class RareMessage(Message):
         size = 0
         for tag, (name, kind, is_repeated) in self._rows.items():
             value = getattr(self, name)
-            # Nothing is sent for the default, which is None for optional fields.
+            # Omit a field that has its default value, which is None for optional fields.
             default = getattr(type(self), name)
             for item in value if is_repeated else [] if value == default else [value]:
                 if isinstance(item, Message):

@@ -11,7 +11,7 @@ class SlowRequestsRequest(RareMessage):
 class SlowRequest(RareMessage):
     """One slow request; see `pyetcd.server.slow_requests`."""
 
-    ended_at: str = field(1, str)  # "2026-12-22T20:30:01.234Z"
+    ended_at: str = field(1, str)  # such as "2026-12-22T20:30:01.234Z"
     seconds: float = field(2, float)
     kind: str = field(3, str)
     key: bytes = field(4, bytes)
@@ -32,7 +32,10 @@ class LeaderChange(RareMessage):
 
 
 class SlowRequestsResponse(RareMessage):
-    """Slow requests and leader changes, newest first, and the request count since startup."""
+    """Recent slow requests and leader changes, newest first.
+
+    `count` is the total number of slow requests since startup.
+    """
 
     requests: list[SlowRequest] = field(1, [SlowRequest])
     count: int = field(2, INT64)

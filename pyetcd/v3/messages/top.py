@@ -17,7 +17,10 @@ class TopRequest(RareMessage):
 
 
 class TopRow(RareMessage):
-    """The load from one client or prefix: last-minute traffic, and current watches and leases."""
+    """The load from one client or prefix.
+
+    Requests and bytes cover the last minute. Watches and leases are current counts.
+    """
 
     user: str = field(1, str)
     host: str = field(2, str)

@@ -13,7 +13,7 @@ from mypy_extensions import i64
 MAX_DEPTH: Final = 100
 UINT64_MASK: Final = 2**64 - 1
 UINT32_MASK: Final = 2**32 - 1
-# Only lists of enums are packed, and they are short.
+# The limit on the length of a packed list. Only lists of enums are packed, and they are short.
 MAX_PACKED: Final = 1000
 
 _VARINT: Final = 0
@@ -26,7 +26,7 @@ _ONE_BYTE: Final = [bytes([number]) for number in range(256)]
 SHORT_LIMIT: Final = 1 << 14
 SHORT: Final = _ONE_BYTE[:128] + [a + b for b in _ONE_BYTE[1:128] for a in _ONE_BYTE[128:]]
 _LOW_BITS: Final = [a + b for b in _ONE_BYTE[128:] for a in _ONE_BYTE[128:]]
-# Whether a byte is a complete tag of a varint or length-delimited field
+# For each byte value, whether it is a complete tag of a varint or length-delimited field
 _IS_USUAL: Final = [7 < tag < 128 and tag & 7 in (_VARINT, _BYTES) for tag in range(256)]
 # A cache of large or negative varints. Most are IDs, which repeat in every response.
 _LONG: Final[dict[int, bytes]] = {}
@@ -60,7 +60,7 @@ def varint_size(number: int) -> int:
 
 
 def add_number(parts: list[bytes], tag: bytes, number: int) -> int:
-    """Append a field that holds a number to the parts of a message, and return its size."""
+    """Append an integer field to `parts`, and return its size."""
     data = varint(number)
     parts.append(tag)
     parts.append(data)
@@ -68,7 +68,7 @@ def add_number(parts: list[bytes], tag: bytes, number: int) -> int:
 
 
 def add_bytes(parts: list[bytes], tag: bytes, data: bytes) -> int:
-    """Append a field that holds bytes, and return its size."""
+    """Append a length-delimited field to `parts`, and return its size."""
     size = len(data)
     head = SHORT[size] if size < SHORT_LIMIT else varint(size)
     parts.append(tag)

@@ -2,6 +2,7 @@
 
 import asyncio
 import re
+import socket
 import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack, closing, suppress
@@ -12,7 +13,9 @@ import pytest
 import pytest_asyncio
 
 from pyetcd.client import tls_context
+from pyetcd.client.async_stream import AsyncStream
 from pyetcd.client.fetch import FetchError, fetch
+from pyetcd.client.transport import Address
 from pyetcd.testing.certificates import Authority
 
 pytestmark = pytest.mark.asyncio
@@ -45,14 +48,15 @@ class Servers:
 
         async def respond(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             await self._read(reader)
-            writer.write(next(left))
+            port = b"%d" % writer.get_extra_info("sockname")[1]
+            writer.write(next(left).replace(b"$PORT", port))
             if hangs:
                 await reader.read()
 
         return await self._start(respond, scheme)
 
     async def tunnel(self, scheme: str) -> str:
-        """Return the URL of a proxy that accepts CONNECT."""
+        """Return the URL of a proxy that accepts CONNECT, and answers other requests itself."""
 
         async def copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             with closing(writer), suppress(OSError):
@@ -60,7 +64,11 @@ class Servers:
                     writer.write(data)
 
         async def connect(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-            port = (await self._read(reader)).split()[1].rpartition(":")[2]
+            method, target, *_ = (await self._read(reader)).split()
+            if method != "CONNECT":
+                writer.write(OK)
+                return
+            port = target.rpartition(":")[2]
             from_server, to_server = await asyncio.open_connection("127.0.0.1", port)
             writer.write(b"HTTP/1.0 200 Connection established\r\n\r\n")
             await asyncio.gather(copy(reader, to_server), copy(from_server, writer))
@@ -121,6 +129,12 @@ async def test_password_follows_redirects_only_on_the_same_server(servers: Serve
     url = await servers.serve(redirect(307, "/next"), redirect(307, other))
     await put(with_login(url))
     assert [LOGIN in it for it in servers.requests] == [True, True, False]
+
+
+async def test_password_does_not_follow_a_redirect_to_plain_http(servers: Servers) -> None:
+    url = await servers.serve(redirect(307, "http://127.0.0.1:$PORT/"), scheme="https")
+    await put(with_login(url), proxy=await servers.tunnel("http"), tls=servers.trusting)
+    assert [LOGIN in it for it in servers.requests] == [False, True, False]
 
 
 async def test_redirects_must_lead_to_a_server(servers: Servers) -> None:
@@ -203,6 +217,20 @@ async def test_invalid_response_has_a_reason(
 async def test_silent_server_times_out(servers: Servers, response: bytes) -> None:
     with pytest.raises(FetchError, match=r"no response in 0\.05 s"):
         await put(await servers.serve(response, hangs=True), seconds=0.05)
+
+
+async def test_silent_tls_handshake_times_out(servers: Servers) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        url = f"https://127.0.0.1:{listener.getsockname()[1]}"
+        with pytest.raises(FetchError, match=r"no response in 0\.05 s"):
+            await put(url, seconds=0.05, tls=servers.trusting)
+
+
+async def test_data_from_the_proxy_cannot_pose_as_an_encrypted_response(servers: Servers) -> None:
+    stream = AsyncStream()
+    stream.data_received(OK)
+    with pytest.raises(OSError, match="unencrypted data"):
+        await stream.start_tls(servers.trusting, Address("127.0.0.1", 443, True, ""))
 
 
 async def test_errors_of_the_caller_are_not_blamed_on_the_server(servers: Servers) -> None:

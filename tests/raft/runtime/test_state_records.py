@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 import msgpack
 import pytest
 
+from raft.runtime.state_digest import StateDigests
 from tests.raft.runtime.test_state_digest import Account, as_json, digests
 
 EQUAL, REPORTED, STOPS = "equal", "reported", "stops"
@@ -210,6 +211,13 @@ def test_order_within_a_chunk_is_no_difference() -> None:
     for _ in range(150):
         state = [generate(rng, rng.choice([1, 1, 2])) for _ in range(5)]
         assert verdict([*map(as_json, state)], [*map(as_json, shuffled(rng, state))]) == EQUAL
+
+
+def test_digests_of_release_1_2_are_compared_without_the_newer_ones() -> None:
+    old = StateDigests(*digests(b"[1,2]")[:3])
+    assert not old.differs(digests(b"[2,1]"))
+    assert old.differs(digests(b"[1,3]"))
+    assert old.clearly_differs(digests(b"[1,3]"))
 
 
 def test_shared_objects_are_digested_once() -> None:

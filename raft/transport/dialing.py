@@ -48,16 +48,17 @@ class StepTimeout(TimeoutError):
 class _Steps:
     """Tracks the current step of one `step_timeout` block."""
 
-    def __init__(self, target: str, seconds: float) -> None:
+    def __init__(self, target: str, seconds: float, timeout: asyncio.Timeout) -> None:
         self.current = ""
-        self.timeout = asyncio.timeout(seconds)
+        # None once the block has exited.
+        self.timeout: asyncio.Timeout | None = timeout
         self._target = target
         self._seconds = seconds
         self._loop = asyncio.get_running_loop()
         self._began = self._loop.time()
 
     def begin(self, step: str) -> None:
-        if not self.timeout.expired():
+        if self.timeout is not None and not self.timeout.expired():
             self.log_if_slow()
             self.current, self._began = step, self._loop.time()
             self.timeout.reschedule(self._began + self._seconds)
@@ -76,17 +77,21 @@ _steps: Final[ContextVar[_Steps | None]] = ContextVar("steps", default=None)
 @asynccontextmanager
 async def step_timeout(seconds: float, target: str) -> AsyncIterator[None]:
     """Raise StepTimeout if the block runs for `seconds` without calling `begin_step`."""
-    steps = _Steps(target, seconds)
+    timeout = asyncio.timeout(seconds)
+    steps = _Steps(target, seconds, timeout)
     token = _steps.set(steps)
     try:
-        async with steps.timeout:
+        async with timeout:
             yield
     except TimeoutError:
-        if not steps.timeout.expired():
+        if not timeout.expired():
             raise
         raise StepTimeout(target, steps.current, seconds) from None
     finally:
         _steps.reset(token)
+        # A connection keeps a copy of this context, and the timeout refers to the task that returns
+        # the connection. That cycle would keep the connection's buffers long after it is closed.
+        steps.timeout = None
     steps.log_if_slow()
 
 

@@ -80,6 +80,8 @@ class Peer:
         for task in (self._task, self._snapshot_task):
             if task is not None:
                 task.cancel()
+        # A cancelled task keeps its frames, which refer to this peer and to its last connection.
+        self._task = self._snapshot_task = None
         channel = self.channel
         for stream in (channel.outgoing, channel.incoming):
             if stream is not None:

@@ -1,6 +1,7 @@
 """Members use TLS for https URLs, and connect only if they trust the certificates."""
 
 import asyncio
+import gc
 import ssl
 from dataclasses import replace
 from pathlib import Path
@@ -59,6 +60,26 @@ def test_tls_members_exchange_messages_and_snapshots(run: Run, pem: Path) -> Non
             b.transport.send([heartbeat(2, 1, 6)])
             await until(lambda: a.commits == [6])
             assert b"".join(b.disk.received) == bytes(900_000)
+
+    run(scenario())
+
+
+@pytest.mark.usefixtures("collector_off")
+def test_closed_streams_are_freed_without_the_garbage_collector(run: Run, pem: Path) -> None:
+    """Streams live long enough to reach the oldest generation, and TLS buffers never shrink."""
+
+    def buffers() -> int:
+        return sum(isinstance(it, ssl.MemoryBIO) for it in gc.get_objects())
+
+    async def scenario() -> None:
+        server, client = contexts(pem, trust=True)
+        a = Member(1, server_tls=server, client_tls=client)
+        b = Member(2, server_tls=server, client_tls=client)
+        async with cluster(a, b):
+            assert buffers() > 0
+            a.transport.remove_peer(2)
+            b.transport.remove_peer(1)
+            await until(lambda: buffers() == 0)
 
     run(scenario())
 

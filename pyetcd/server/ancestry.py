@@ -1,7 +1,8 @@
-"""Records where a cluster branched from its predecessor, so backups can tell which is current.
+"""Records where a cluster branched from its predecessor, to tell whose backups are current.
 
 A restore writes the record into the new cluster's first snapshot, and the log entries of
-`--force-new-cluster` replace it. It reaches other members with the rest of the replicated state.
+`--force-new-cluster` replace it. Other members receive the record with the rest of the replicated
+state.
 """
 
 from collections.abc import Iterator
@@ -12,20 +13,21 @@ import msgpack
 
 # The request ID that marks the log entries of --force-new-cluster. Earlier releases ignore it.
 FORCED: Final = int.from_bytes(b"force")
-# Release 1.2 rejects unknown chunks, so this one looks like an empty table of revision times, which
-# the real table then overwrites. It must therefore directly precede the v3 state.
+# The start of the record's chunk. Release 1.2 rejects unknown chunks, so the chunk is disguised as
+# an empty table of revision times. It must directly precede the v3 state, whose real table then
+# overwrites the empty one.
 _PREFIX: Final = msgpack.packb(("times", (), (("ancestry", None),)))[:-1]
 
 
 class Ancestry(NamedTuple):
     """A cluster's predecessor, and the last state that the two had in common."""
 
-    # 0 after a restore from a snapshot or a data directory
+    # The predecessor's ID, or 0 after a restore from a snapshot or a data directory
     cluster_id: int
     raft_index: int
-    # The term of that entry, or of the following entry after `--force-new-cluster`
+    # The term of the entry at `raft_index`, or of the next entry after `--force-new-cluster`
     term: int
-    # 0 after `--force-new-cluster`, which leaves the revision unchanged
+    # The last common revision, or 0 after `--force-new-cluster`, which does not change it
     revision: int
 
     @staticmethod

@@ -64,14 +64,15 @@ from raft import (
 
 log = logging.getLogger(__name__)
 
-# The first chunk of a snapshot names its format. The previous release must be able to read it, both
-# during an upgrade and after a rollback, so a new format is written only once its feature is used.
+# The format name in the first chunk of a snapshot. The previous release must be able to read
+# snapshots during an upgrade and after a rollback, so a newer format is written only once the
+# feature that needs it is in use.
 SNAPSHOT_FORMAT = "pyetcd/6"
 # Adds the times and users of revisions, which an earlier release would mistake for corruption.
 DATED_FORMAT = "pyetcd/7"
-# Adds a `UsedFeature` to the header. Its version determines which releases can read the rest.
+# Adds a `UsedFeature` to the header, whose version determines which releases can read the rest.
 FEATURE_FORMAT = "pyetcd/8"
-# Names and URLs may contain bytes that are not valid UTF-8.
+# The Unicode error handler, needed because names and URLs may contain invalid UTF-8
 _UNICODE = "surrogateescape"
 
 
@@ -105,7 +106,7 @@ class ApiState(Protocol):
         """
 
     def outcome(self, result: Result) -> tuple[int, str]:
-        """Summarize a result as a number and a string that are equal on consistent members."""
+        """Summarize a result as a number and a string, for the consistency check to hash."""
 
     def on_membership_changed(self, hidden_keys: int) -> None:
         """Account for the hidden keys that etcd 2 writes for a membership change."""
@@ -169,7 +170,7 @@ class Applier:
     def __init__(self, states: Sequence[ApiState], cluster: Membership, observer: Observer) -> None:
         self.states = states
         self.cluster = cluster
-        # None if the cluster was bootstrapped without data
+        # Where this cluster branched from its predecessor; None if it was bootstrapped empty
         self.ancestry: Ancestry | None = None
         self.raft_index = 0
         self.time = 0
@@ -181,7 +182,7 @@ class Applier:
         # To report slow commands, a member sets `clock` and `on_slow_apply`, which receives the
         # command, its waiter and the duration in seconds.
         self.clock: Callable[[], float] = lambda: 0.0
-        # Slower commands are reported, because they block the event loop.
+        # Commands that block the event loop for longer than this are reported.
         self.slow_seconds = 0.1
         self.on_slow_apply: Callable[[Command, Proposal | None, float], None] = lambda *_: None
         # Called before each batch of entries
@@ -210,13 +211,13 @@ class Applier:
     def apply(self, entries: list[Entry]) -> int:
         """Apply entries other than configuration changes, and return how many were applied.
 
-        After `SLICE_SECONDS`, the rest is left for a later event-loop iteration, because hundreds
-        of large deletions can be committed together.
+        Stops after `SLICE_SECONDS` and leaves the rest for a later event-loop iteration. Otherwise,
+        hundreds of large deletions that commit together would stall the member.
         """
         self.before_apply()
         waiters = self.waiters
-        # A single member has no peers to compare digests with. Configuration entries are always
-        # digested, because every cluster starts with one member.
+        # A sole member skips the digest, as it has no peers to compare it with. `apply_config`
+        # never skips it, because every cluster passes through one member while it is bootstrapped.
         is_alone = len(self.cluster.members) == 1
         check = self.consistency_check
         used_version = self.cluster.used_version
@@ -252,8 +253,8 @@ class Applier:
                 elif auth_revision == state.auth_revision:
                     result = state.execute(command, self.time, user)
                 else:
-                    # The proposer may have authorized the command before it learned of a
-                    # revocation.
+                    # Permissions have changed since the proposer authorized the command, so the
+                    # user may no longer be allowed to run it.
                     result = PermissionsChanged(waiter.last_sweep if waiter is not None else 0)
                 now = clock()
                 seconds = now - began
@@ -283,7 +284,7 @@ class Applier:
         return count
 
     def apply_config(self, entry: Entry, change: ConfigChange) -> bool:
-        """Apply a membership change. Return False if it is rejected, so Raft ignores it too."""
+        """Apply a membership change, or return False to reject it and make Raft ignore it."""
         self.raft_index, self.time = entry.index, entry.time
         if not change.changes:
             # The leader is leaving the joint configuration that a `ReplaceMember` entered.
@@ -312,7 +313,7 @@ class Applier:
         return result is None
 
     def _record_use(self, command: Command) -> None:
-        """Record the command's version. Rejected commands count too: they stay in the log."""
+        """Record a command version's first use, even by a rejected command: it stays in the log."""
         version = version_of(command)
         if version > self.cluster.used_version:
             self.cluster.record_use(UsedFeature(version, type(command).__name__, self.raft_index))
@@ -524,7 +525,7 @@ def _check_member(command: Any) -> None:
 
 
 _COMMANDS: Final = declare(
-    # Number, class, command version, handler, check, space, blocking alarms
+    # Columns: number, class, command version, handler, check, space, blocking alarms
     CommandRow(8, Sync, 1, Applier._sync, None, None, NO_ALARM),
     CommandRow(9, Publish, 1, Applier._publish, None, None, NO_ALARM),
     CommandRow(10, UpdateMember, 1, Applier._update, _check_member, None, NO_ALARM),

@@ -37,7 +37,7 @@ TOO_MANY_REQUESTS: Final = "etcdserver: too many requests"
 # The history limit is a quarter of the quota, within these bounds.
 MIN_HISTORY_BYTES: Final = 16 << 20
 MAX_HISTORY_BYTES: Final = 512 << 20
-# Larger than any machine's memory, but still an unboxed integer in compiled code
+# Stands for "no limit": larger than any machine's memory, but still an unboxed integer in mypyc
 UNLIMITED: Final = 1 << 60
 
 # The log message for each cause of a rejection. Its arguments are the size of the write, the
@@ -85,7 +85,7 @@ class StateBudget:
         self.listeners: list[Callable[[], object]] = []
         # Called when a write exceeds the quota
         self.on_full: Callable[[], object] = lambda: None
-        # Error responses deferred until the proposed NOSPACE alarm is applied; otherwise None
+        # Error responses deferred until a pending NOSPACE alarm is applied; None if none is pending
         self.after_alarm: list[Callable[[], object]] | None = None
         # Whether the NOSPACE alarm is active
         self.has_alarm = False
@@ -93,7 +93,8 @@ class StateBudget:
         self.memory_limit = UNLIMITED
         self.size = 0
         self.history_size = 0
-        # The size of this member's writes in flight, and the level up to which more start at once
+        # The size of this member's writes in flight, and the size above which new writes may have
+        # to wait
         self.in_flight = 0
         self.in_flight_limit = 0
         # This member's share of the free space, which can exceed `in_flight_limit`
@@ -110,7 +111,8 @@ class StateBudget:
         # The combined limit on state and history
         self._total = 0
         self._configured_history = 0
-        # The history budget at the current state size, and the limit if no retention is configured
+        # The most history that fits beside the current state, and the history limit that applies if
+        # no retention is configured
         self.history_allowance = 0
         self.history_limit = 0
         self.slack = 0
@@ -175,7 +177,8 @@ class StateBudget:
     def can_start(self, size: int) -> bool:
         """Return whether a write of `size` bytes may be proposed without waiting.
 
-        A write that exceeds the remaining slack is recorded for `pressure_seconds`.
+        If the write exceeds the remaining slack, `pressure_seconds()` reports the slack as
+        exhausted from then on.
         """
         if not self._is_pacing:
             return self.in_flight <= self.in_flight_limit
@@ -190,7 +193,7 @@ class StateBudget:
         )
 
     def restart_pacing(self) -> None:
-        """Reset pacing after a compaction, so that the next one's readers get the full time."""
+        """Reset pacing after a compaction, so that readers again get the full time to finish."""
         self._is_pacing = False
         self._measure()
 
@@ -198,8 +201,8 @@ class StateBudget:
         """Return how long the history has been delaying writes.
 
         The result is negative if no write is waiting, and infinite if the slack is exhausted.
-        Writes through other members can exhaust it early, since they do not wait for this member's
-        readers.
+        Writes through other members can exhaust the slack early, since they do not wait for this
+        member's readers.
         """
         if self.history_size > self.history_allowance + self.slack:
             return math.inf
@@ -222,7 +225,7 @@ class StateBudget:
         return NO_SPACE
 
     def refuse(self, size: int, client: Client, done: Callable[[OverBudget], object]) -> None:
-        """Reject a write that does not fit, but only once its client can see the alarm."""
+        """Reject a write that does not fit, waiting until any proposed NOSPACE alarm is applied."""
         respond = partial(done, OverBudget(self.refusal(size, client)))
         if self.after_alarm is None:
             respond()

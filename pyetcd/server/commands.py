@@ -105,7 +105,7 @@ def check_command(command: Command) -> None:
 class Sync(NamedTuple):
     """Remove everything that has expired by this entry's cluster time, earliest first."""
 
-    # The maximum number of keys per API version, because removing them blocks all other requests
+    # The most keys to remove per API version, since removing keys blocks all other requests
     limit: int
 
 

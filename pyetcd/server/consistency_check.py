@@ -24,10 +24,10 @@ log = logging.getLogger(__name__)
 # only compare digests of the same version; otherwise, the first member to be upgraded would exit.
 DIGEST_VERSION: Final = 2
 BLOCK_ENTRIES: Final = 1_000
-# Reports can arrive late if thousands of entries are in flight.
+# How many blocks are remembered, since reports arrive late if thousands of entries are in flight
 BLOCKS_KEPT: Final = 16
-# For speed, a digest covers only the two ends of long data, and only the start of a replaced value,
-# which an earlier digest has already covered as data.
+# For speed, a digest covers only the two ends of long data. It also covers only the start of a
+# replaced value, because that value was hashed when it was written.
 _END_BYTES: Final = 2_048
 _LONG_BYTES: Final = 2 * _END_BYTES
 _TEXT_CHARACTERS: Final = 64
@@ -68,7 +68,7 @@ class ConsistencyCheck:
         self._data_digest = 0
         self._text_digest = 0
         self._number_digest = 0
-        # Buffered input that has not been hashed yet
+        # Entry data and outcome strings that have not been hashed yet
         self._data: list[bytes] = []
         self._data_bytes = 0
         self._texts: list[str] = []

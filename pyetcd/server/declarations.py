@@ -1,4 +1,4 @@
-"""The row type with which replicated commands are declared.
+"""The row type of the tables that declare replicated commands.
 
 The tables are at the end of `pyetcd/v3/machine/state.py`, `pyetcd/v2/state.py` and `apply.py`.
 """
@@ -9,7 +9,7 @@ from typing import Any, Final, NamedTuple
 
 
 class BlockedBy(Enum):
-    """The alarms that block a command. NOSPACE never blocks one whose `space` is 0."""
+    """The alarms that block a command. NOSPACE never blocks a command that needs no space."""
 
     NO_ALARM = 1
     # For v3 commands. The alarms are part of the v3 state, so every member checks them on apply.
@@ -28,9 +28,9 @@ NOSPACE: Final = BlockedBy.NOSPACE
 class CommandRow(NamedTuple):
     """The declaration of one command. No field has a default, so none can be forgotten."""
 
-    # Part of the log format, so it must never be changed or reused.
+    # Identifies the command in the log, so it must never be changed or reused.
     number: int
-    # A NamedTuple, or a class with its own binary encoding
+    # The command's class: a NamedTuple, or a class with its own binary encoding
     kind: type[Any]
     # The command version that introduced the command
     version: int

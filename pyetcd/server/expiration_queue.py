@@ -11,7 +11,7 @@ from typing import Generic, TypeVar
 
 T = TypeVar("T", str, int)
 
-# The number of stale entries that never triggers a rebuild
+# Up to this many stale entries are tolerated, however small the queue is.
 _SMALLEST_REBUILD = 1000
 
 
@@ -59,8 +59,8 @@ class ExpirationQueue(Generic[T]):
             del expirations[item]
         removed = count - len(expirations)
         if removed > max(_SMALLEST_REBUILD, count // 10):
-            # Otherwise, `first` might have to pop all the stale entries one by one, which is ten
-            # times slower.
+            # Without a rebuild, `first` might have to pop all the stale entries one by one, which
+            # is ten times slower.
             self._rebuild()
         else:
             self._forget_stale()

@@ -59,8 +59,8 @@ class Expiry:
     def now(self) -> int:
         """Return the cluster time of the last applied entry, plus the time elapsed since.
 
-        The estimate stops advancing after IDLE_SECONDS without an entry, because then either no key
-        has a TTL, or there is no leader and cluster time is paused.
+        The estimate stops advancing after IDLE_SECONDS without an entry. Such a gap means either
+        that no key has a TTL, or that there is no leader and cluster time is paused.
         """
         return self._applier.time + round(min(self._idle_seconds(), IDLE_SECONDS) * 1e9)
 

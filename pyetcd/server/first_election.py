@@ -47,8 +47,8 @@ class FirstElection:
         if 2 * len(connected) > len(voters) and leadership.role != "candidate":
             if self._checks >= connected.index(self._member_id) * CHECKS_APART:
                 self._node.campaign()
-                # Each member backs off for a different time. Otherwise, two members that once
-                # campaigned simultaneously would keep splitting the vote.
+                # Each member backs off for a different time. Otherwise, two members whose campaigns
+                # have collided would keep splitting the vote.
                 rank = sorted(voters).index(self._member_id)
                 self._checks -= (len(voters) + rank) * CHECKS_APART
             self._checks += 1

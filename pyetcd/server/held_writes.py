@@ -1,7 +1,8 @@
 """Holds writes back until the budget allows them to be proposed.
 
-A write waits while the writes in flight could fill the quota, or while the history is paced; see
-`budget.py`. It is charged to its client's connection budget, and its usual deadline applies.
+A write waits while the writes in flight could fill the quota, or while the history exceeds its
+allowance; see `budget.py`. A waiting write is charged to its client's connection budget, and its
+usual deadline applies.
 """
 
 from collections import deque
@@ -41,7 +42,7 @@ class HeldWrites:
 
     def add(self, proposal: Proposal, client: Client) -> None:
         """Start a write that needs space, now or as soon as the budget allows it."""
-        # Discard the encoded copy, which would double the memory that a waiting write uses.
+        # Keep only the size: storing the encoding would double the memory of a waiting write.
         size = len(encode(0, proposal.command))
         # A v3 command is the decoded request itself, which its transport has already charged for.
         charge = size if isinstance(proposal.command, tuple) else 0
@@ -92,13 +93,12 @@ class HeldWrites:
         if held.client.has_left:
             cause = TOO_MANY_REQUESTS
         elif budget.room <= 0 or budget.has_alarm:
-            # Earlier writes have filled the quota. This write's encoded size is no guide to whether
-            # it fits, because it includes data that is not stored, such as comparisons.
+            # Earlier writes have filled the quota. Only a full quota is checked for, because a
+            # write's encoded size includes data that is never stored, such as comparisons.
             cause = budget.refusal(held.size, held.client)
         self._end(held, cause)
 
     def _end(self, held: _Held, cause: str) -> None:
-        """Start a write, or reject it if `cause` is not empty."""
         held.client.release(held.charge)
         if cause:
             self._refuse(held.proposal, OverBudget(cause))

@@ -41,7 +41,7 @@ class RaftNode(Protocol):
     def save_snapshot(self, given_up: Callable[[], None]) -> bool:
         """Start a snapshot. Return False if one is in progress or nothing has changed.
 
-        `given_up` is called if the disk is full.
+        `given_up` is called if the snapshot is abandoned because the disk is full.
         """
 
     def limit_log(self, max_bytes: int) -> None:
@@ -117,4 +117,4 @@ class Peers(Protocol):
         """Close the connections to a member."""
 
     def mark_removed(self, member_ids: Iterable[int]) -> None:
-        """Reject these members permanently."""
+        """Permanently reject connections from these members."""

@@ -18,7 +18,7 @@ class LeaderChange(NamedTuple):
     at: int
     term: int
     leader: int
-    # How long the member had no leader; 0 for the first leader, which may predate its startup
+    # How long the member had no leader; 0 for the first leader that it sees after startup
     seconds_without: float
     reason: str
 

@@ -18,15 +18,16 @@ log = logging.getLogger(__name__)
 
 # A member must be healthy for this many election timeouts before it is made the leader.
 WAIT_ELECTION_TIMEOUTS: Final = 5
-# The wait doubles, up to this limit, whenever a member fails to take over or leads for less than
-# this time. Otherwise, a member in a crash loop would interrupt writes twice with each crash.
+# A member's waiting period doubles whenever it fails to take over or leads for less than this time,
+# which also caps the period. Otherwise, a member in a crash loop would interrupt writes twice with
+# each crash.
 STABLE_SECONDS: Final = 600.0
 # How long priorities are suspended after an operator overrides them with `move-leader`.
 SUSPENSION_SECONDS: Final = 600.0
 
 _PRIORITY: Final = re.compile(r" leader-priority=([0-9]{1,20})\b")
 
-# See `MemberServer.move_leader`.
+# The signature of `MemberServer.move_leader`
 MoveLeader = Callable[[int, Callable[[bool], None]], None]
 
 
@@ -64,12 +65,13 @@ class LeaderPriority:
         # The last known leader, and when it took over
         self._leader = 0
         self._leader_since = 0.0
-        # The increased wait of each member that has failed as a leader
+        # The extended waiting period, in seconds, of each member that has failed as a leader
         self._waits: dict[int, float] = {}
         # The followers that were healthy at the last check, and the commit index at that time.
         self._healthy: dict[int, _Streak] = {}
         self._commit_index = 0
-        # The previous leader, if it handed over despite an equal or higher priority; otherwise 0
+        # The previous leader, if it handed over to this member although its own priority is at
+        # least as high; otherwise 0
         self._predecessor = 0
         self._suspension = _Streak(None, 0.0)
         self._is_moving = False
@@ -116,7 +118,7 @@ class LeaderPriority:
         core = self._node.core
         predecessor = core.status().followers.get(self._predecessor)
         if predecessor is not None and predecessor.is_impaired:
-            self._predecessor = 0  # Its disk caused the handover, not an operator.
+            self._predecessor = 0  # The handover was due to its disk, not to an operator.
         if self._is_moving or self._is_suspended(now) or not core.can_commit:
             return
         candidates = [
@@ -150,7 +152,8 @@ class LeaderPriority:
     def _is_suspended(self, now: float) -> bool:
         """Return whether this member leads because of a recent `move-leader`.
 
-        A leader that is shutting down hands over in the same way, but then disconnects.
+        A leader that is shutting down hands over in the same way. It then disconnects, which is how
+        the two cases are told apart.
         """
         connected_at, began = self._suspension
         return (

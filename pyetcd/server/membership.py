@@ -24,9 +24,9 @@ from pyetcd.version import major_minor
 log = logging.getLogger(__name__)
 
 MAX_ID: Final = 2**64 - 1
-# JavaScript, and jq before 1.7, round larger numbers in JSON.
+# The largest ID that survives as a JSON number in JavaScript, and in jq before 1.7
 MAX_EXACT_ID: Final = 2**53 - 1
-# The IDs of removed members are kept forever, and this many need about 30 MB.
+# The limit on removed members. Their IDs are kept forever, and this many need about 30 MB.
 MAX_REMOVED: Final = 100_000
 
 
@@ -133,7 +133,7 @@ class Member(NamedTuple):
 
     @property
     def is_started(self) -> bool:
-        """Whether the member has ever started and published its name."""
+        """Whether the member has started at least once and published its name."""
         return self.name != ""
 
     def client_json(self) -> bytes:
@@ -210,11 +210,11 @@ class Membership:
     command_version: int = 1
     # None until a command above `UNRECORDED_VERSION` is applied
     used_feature: UsedFeature | None = None
-    # The names of members removed since this process started. For display only, so not in
-    # snapshots.
+    # The names of members removed since this process started. They are only for display, so
+    # snapshots omit them.
     former_names: dict[int, str] = field(default_factory=dict, compare=False)
-    # Maps each member that replaced a lost one since this process started to the ID it replaced.
-    # Also for display only.
+    # Maps the ID of each member that has replaced a lost member since this process started to the
+    # lost member's ID. Also only for display.
     replaced: dict[int, int] = field(default_factory=dict, compare=False)
 
     @staticmethod
@@ -412,7 +412,6 @@ class Membership:
             self.command_version = lowest
 
     def _check_is_new(self, member: Member) -> None:
-        """Raise MembershipError if the ID or a peer URL is already taken."""
         if member.id in self.removed:
             raise IdRemoved(member.id)
         if member.id in self.members:
@@ -426,7 +425,6 @@ class Membership:
             raise IdNotFound(member)
 
     def _check_urls_are_free(self, member: int, peer_urls: Urls) -> None:
-        """Raise PeerUrlExists if another member has one of the URLs."""
         for other in self.members.values():
             if other.id != member and not set(peer_urls).isdisjoint(other.peer_urls):
                 raise PeerUrlExists(member)
@@ -436,8 +434,9 @@ def member_id(peer_urls: Iterable[str], token: str, *, added_at_seconds: int | N
     """Compute a member's ID.
 
     For a member added to a running cluster, the hash includes the Unix time, so a machine that is
-    removed and added again becomes a new member. Such an ID is chosen by one member, so it can be
-    truncated to `MAX_EXACT_ID`. Initial IDs cannot: every member and release must compute the same.
+    removed and added again becomes a new member. A single member computes that ID, so it is safe to
+    truncate it to `MAX_EXACT_ID`. The IDs of initial members are not truncated, because all members
+    and releases must agree on them.
     """
     text = "".join(sorted(peer_urls)) + token
     if added_at_seconds is not None:
@@ -478,7 +477,7 @@ def _strings(value: object) -> Urls:
 
 
 def _checked_id(value: object) -> int:
-    # bool is a subclass of int.
+    # Exclude bool explicitly, because it is a subclass of int.
     if isinstance(value, int) and not isinstance(value, bool) and 0 < value <= MAX_ID:
         return value
     raise BadMembers(f"not an id: {value!r:.100}")

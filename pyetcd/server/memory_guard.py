@@ -1,4 +1,4 @@
-"""Derives a member's budgets from its container's memory limit, and tracks changes to it.
+"""Derives a member's budgets from its container's memory limit, and tracks changes to that limit.
 
 The top quarter of the limit is headroom. The process, its data and its history share the rest:
 
@@ -7,9 +7,9 @@ The top quarter of the limit is headroom. The process, its data and its history 
 
 The quota charges a key little more than its size, which is accurate for large values. Small keys
 need up to 50% more, and so can a fragmented heap. Rather than always assume the worst case, the
-guard measures the process whenever the data has grown. If it has reached the ceiling, the budgets
-are capped at what the member currently holds. Only writes trigger this check, and it excludes
-connection memory, so readers cannot lower the quota.
+guard measures the process whenever the data has grown. If the process has reached the ceiling, the
+budgets are capped at what the member currently holds. Only writes trigger this check, and it
+excludes connection memory, so readers cannot lower the quota.
 """
 
 import logging
@@ -25,10 +25,10 @@ from pyetcd.system.memory import anonymous_memory, release_free_memory
 log = logging.getLogger(__name__)
 
 CHECK_SECONDS: Final = 2.0
-# Requests do not shrink with the limit, so even a small container gets this much headroom, up to
-# half of its limit.
+# The minimum headroom, capped at half of the limit. Requests are no smaller in a small container.
 MIN_HEADROOM_BYTES: Final = 64 << 20
-# Slightly less than an empty member needs, so that the plan never refuses data that would fit
+# The memory set aside for the process itself. Slightly less than an empty member needs, so that the
+# plan never refuses data that would fit.
 PROCESS_BYTES: Final = 24 << 20
 # The process is measured whenever data and history have grown by this much.
 MEASURED_BYTES: Final = 1 << 20
@@ -79,7 +79,7 @@ class MemoryGuard:
         self._mark = UNLIMITED
         # The smallest size of data and history since the last measurement
         self._measured_at = 0
-        # Their peak size since `_recover` last returned memory to the kernel
+        # The peak size of data and history since `_recover` last returned memory to the kernel
         self._largest = 0
 
     def start(self) -> None:
@@ -181,7 +181,7 @@ class MemoryGuard:
     def _on_timer(self) -> None:
         self._server.call_later(CHECK_SECONDS, self._on_timer)
         if not self._measure():
-            return  # Out of file descriptors, so the limit cannot be read either.
+            return  # The process is out of file descriptors, so it cannot read the limit either.
         self._follow_limit()
         if self._budget.memory_limit != UNLIMITED:
             if self._capacity < self._plan.capacity:

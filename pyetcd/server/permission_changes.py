@@ -1,6 +1,6 @@
 """Queues the retries of concurrent changes to users and roles.
 
-Each applied change invalidates all others that were proposed before it. If they were all retried at
+Applying one change invalidates all other changes that are in flight. If those were all retried at
 once, a hundred changes would need five thousand log entries.
 """
 
@@ -26,7 +26,7 @@ class PermissionChanges:
         self._under_way = 0
 
     def propose(self, command: Command, done: Done, last_sweep: int, client: Client) -> None:
-        """Propose a change; see `MemberServer.propose`. Retries have a `last_sweep`."""
+        """Propose a change; see `MemberServer.propose`. A nonzero `last_sweep` marks a retry."""
         if last_sweep:
             self._under_way += 1
             done = partial(self._end, done)
@@ -45,7 +45,8 @@ class PermissionChanges:
 
     def _end(self, done: Done, result: Result) -> None:
         self._under_way -= 1
-        # If the cluster is unresponsive, run the rest together rather than time out one by one.
+        # If the cluster is unresponsive, start the remaining retries together, so that they do not
+        # time out one after another.
         waits = not isinstance(result, RaftInternal)
         # Deferred, so that writes invalidated by this change are retried before the next change.
         self._server.call_later(0, partial(self._continue, waits=waits))

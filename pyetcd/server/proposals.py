@@ -54,22 +54,22 @@ from raft import (
 log = logging.getLogger(__name__)
 
 SWEEP_SECONDS: Final = 0.25
-# How long clients wait on a member that has lost its quorum. An election takes less time.
+# How long requests wait on a member that has lost its quorum. Longer than an election takes.
 PATIENCE_SECONDS: Final = 3.0
 # Proposals that never reached a log are retried at this interval until they time out.
 RETRY_SECONDS: Final = 0.05
-# Proposals of disconnected clients are not charged to any budget. Up to this many bytes of them are
-# kept, because a client that has only half-closed its connection can still read the result.
+# How many bytes of proposals are kept for disconnected clients, which no budget is charged for.
+# Some are kept because a client that has only half-closed its connection can still read a result.
 MAX_ABANDONED_BYTES: Final = 16 << 20
 
-# Raft keeps a timed-out read until it can confirm it. Once it holds this many, new reads are no
-# longer passed to it and simply time out.
+# The limit on timed-out reads, which Raft keeps until it can confirm them. Beyond this limit, new
+# reads are not passed to Raft and simply time out.
 MAX_ABANDONED_READS: Final = 100_000
 
 # The overhead that a proposal reserves on top of its data: enough for a lease or a key
 _PROPOSAL_BYTES: Final = 600
 
-# Later than any sweep.
+# A deadline that is never reached
 _LAST_SWEEP: Final = 1 << 64
 
 ReadDone = Callable[[EtcdError | None], None]
@@ -106,7 +106,7 @@ class Pending:
         Requests that wait longer than `slow_seconds` are recorded as slow.
         """
         self._loop = asyncio.get_running_loop()
-        # Latency, sampled once per sweep because reading the clock for every proposal is too slow
+        # Proposal latency, sampled once per sweep because timing every proposal is too expensive
         self.durations = Durations()
         # The number of proposals that timed out or were rejected.
         self.failed = 0
@@ -263,7 +263,7 @@ class Pending:
                 self._start(proposal)
 
     def on_restored(self) -> None:
-        """Never retry the current proposals, because the restored snapshot may contain them."""
+        """Rule out retries of the proposals in flight, which the snapshot may already contain."""
         for proposal in self._waiters.values():
             if proposal.place is Place.PROPOSED:
                 proposal.place = Place.UNKNOWN
@@ -286,7 +286,6 @@ class Pending:
         self._loop.call_soon(proposal.answer, refusal)
 
     def _start(self, proposal: Proposal) -> None:
-        """Propose a command under a new request ID."""
         request_id = proposal.request_id = self._ids.next()
         if proposal.kind == NORMAL:
             proposal.data = encode(
@@ -321,7 +320,7 @@ class Pending:
     def _drop(self, proposal: Proposal, reason: str) -> None:
         """Retry or fail a proposal that did not reach any log."""
         if reason == NO_ROOM:
-            # Another member's full disk would not block writes on its own.
+            # Unless this member's disk is full, several are: one alone would not block writes.
             is_own = self._node.core.disk_full
             owner = f"member {self._member_id:x}" if is_own else "too many members"
             self._refuse(proposal, RaftInternal(f"etcdserver: {NO_ROOM} of {owner}"))
@@ -356,7 +355,7 @@ class Pending:
             self._queue(first)
 
     def _is_worthwhile(self, proposal: Proposal) -> bool:
-        """Return whether the proposal's client is still connected, and drop it if not."""
+        """Return whether the proposal's client is still connected; if not, fail the proposal."""
         client = proposal.client
         if client is None or not client.has_left:
             return True
@@ -376,14 +375,13 @@ class Pending:
             reader.answer(None)
 
     def _sweep(self) -> None:
-        """Time out all overdue requests."""
         self._sweep_timer = self._loop.call_later(SWEEP_SECONDS, self._sweep)
         self.sweeps += 1
         self._sample_due = True
         for waiter in _take_due(self._waiters, self.sweeps):
             self.failed += 1
             error = self._timeouts.error()
-            # Clients retry after NotSent, so it is only safe for a proposal that is not in any log.
+            # Clients retry after NotSent, so use that error only if the proposal is not in any log.
             is_unsent = waiter.place is Place.QUEUED and not self._node.core.leader
             waiter.answer(NotSent(error.cause) if is_unsent else error)
         for reader in _take_due(self._readers, self.sweeps):
@@ -425,7 +423,7 @@ class Pending:
         try:
             done(RaftInternal("etcdserver: internal error"))
         except Exception:
-            pass  # It had already responded, or hit the same bug again.
+            pass  # The handler had already responded, or hit the same bug again.
 
     def _timed(self, done: Done) -> Done:
         """Wrap `done` to measure this proposal's latency, as the only sample of this sweep."""

@@ -20,7 +20,8 @@ from pyetcd.server.proposals import Pending, ReadDone
 
 log = logging.getLogger(__name__)
 
-# Shorter than most client timeouts, so that clients receive the reason.
+# How long a request waits for readiness. Shorter than most client timeouts, so that clients see why
+# it failed.
 PATIENCE_SECONDS: Final = 3.0
 # How often the reason for having no leader is logged.
 COMPLAINT_SECONDS: Final = 30.0
@@ -116,7 +117,7 @@ class Readiness:
         self._rejections.pop(peer_id, None)
 
     def on_leader(self, leader: int) -> None:
-        """Track the current leader (0 for none), and log the reason if there is none for long."""
+        """Track the leader (0 for none), and log the reason if the member stays without one."""
         if leader:
             self._stop_complaining()
         elif self._complaint is None and not self._has_ended:
@@ -128,14 +129,14 @@ class Readiness:
         return f"{leader:x} leads" if leader else f"there is no leader: {self._missing()}"
 
     def _complain(self) -> None:
-        """Periodically log what this member is waiting for."""
         if self._has_ended or (self.is_ready and self._node.leadership.leader):
             self._complaint = None
             return
         text = self.reason
         if self.is_ready:
             text = f"member {self._member_id:x} cannot accept writes: {self._missing()}"
-        # The reason can change: a hung peer takes longer to detect than one that has exited.
+        # Log a changed reason at once. It can change because a hung peer takes longer to detect
+        # than one that has exited.
         last, again_at = self._last_complaint
         if text != last or self._loop.time() >= again_at:
             self._last_complaint = text, self._loop.time() + COMPLAINT_SECONDS

@@ -37,7 +37,7 @@ def check_change(change: MemberChange, members: Iterable[Member], connected: Set
         case AddLearner(member_id):
             _require_connected(len(connected), len(voters) + 1, member_id)
         case PromoteMember(member_id):
-            # The leader only promotes a learner that has started.
+            # Count the learner as started, because the leader would not promote it otherwise.
             _require_started(len(started) + 1, len(voters) + 1, member_id)
         case RemoveMember(member_id) | ReplaceMember(_, member_id) if member_id in voters:
             rest = len(voters) - 1
@@ -45,7 +45,7 @@ def check_change(change: MemberChange, members: Iterable[Member], connected: Set
             if member_id in connected:
                 _require_connected(len(connected) - 1, rest, member_id)
         case RemoveMember() | ReplaceMember():
-            pass  # Either a learner, or an unknown member, which is rejected on apply.
+            pass  # A learner does not affect the quorum, and an unknown ID is rejected on apply.
 
 
 def _require_started(started: int, voters: int, member_id: int) -> None:

@@ -64,8 +64,9 @@ class Removal:
     def _shut_down_if_known(self) -> None:
         """Shut down if another member knows that the removal is committed.
 
-        If this member was the leader, it may be the only one that knows. The others may then need
-        it to elect a leader, because its response to their vote requests carries the commit index.
+        If this member was the leader, it may be the only one that knows. The remaining members may
+        then be unable to elect a leader until they learn the commit index from this member's
+        responses to their vote requests.
         """
         another_leads = self._peers.active_since(self._node.leadership.leader) is not None
         if another_leads or self._is_known:

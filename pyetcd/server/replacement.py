@@ -53,7 +53,7 @@ LATER: Final = "later: "
 REFUSED: Final = "refused: "
 # How often a learner requests its promotion while it is catching up
 VOTE_SECONDS: Final = 0.2
-# The delay before retrying after any other rejection
+# The delay before retrying a rejected change, unless the learner is merely catching up
 RETRY_SECONDS: Final = 2.0
 
 _REQUEST: Final = "replace"

@@ -18,7 +18,7 @@ class RequestIds:
     __slots__ = ("_counter", "_prefix")
 
     def __init__(self, member: int, first: int) -> None:
-        """`first` must be random, because the wall clock may read the same at every start."""
+        """`first` seeds the counter. It must be random, as the clock can repeat across starts."""
         self._prefix = (member & 0xFFFF) << 48
         self._counter = first
 

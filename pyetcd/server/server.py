@@ -85,7 +85,7 @@ Connect: TypeAlias = Callable[["MemberServer"], tuple[Peers, RaftNode]]
 
 
 class MemberServer:
-    """One member of a cluster. It implements `raft.transport.Events` and `apply.Observer`."""
+    """One member of a cluster. Implements `raft.transport.Events` and `apply.Observer`."""
 
     def __init__(
         self,
@@ -111,14 +111,14 @@ class MemberServer:
         self.member_id = member
         self.name = name
         self.cluster_id = cluster.id
-        # For timestamps shown to clients. No decision depends on the wall clock.
+        # Used for timestamps that clients see. No decision depends on the wall clock.
         self.wall_clock = wall_clock
         self.started_at = wall_clock()
         self.applier = Applier(states, cluster, self)
         self.traffic = Traffic()
         # Set while the web UI is displaying this member.
         self.observer: RaftObserver | None = None
-        # Event-loop time in seconds, or 0 if there has been no leader yet
+        # The event-loop time at which the latest leader became known, or 0 if there was none yet
         self.leader_since = 0.0
         self.leader_changes = 0
         self.is_learner = False
@@ -148,7 +148,7 @@ class MemberServer:
         # Set once this member is ready to serve clients.
         self.ready = self._readiness.opened
         self._expiry = Expiry(self.applier, self.pending, self.node)
-        # Returns nanoseconds, and can pause while there are no entries; see `Expiry.now`.
+        # Returns the cluster time in nanoseconds, which can pause while idle; see `Expiry.now`.
         self.cluster_time = self._expiry.now
         self._snapshots = MemberSnapshots(
             self.applier,
@@ -173,7 +173,8 @@ class MemberServer:
             self.node, self.transport, self._end_requests, on_removed, self.call_later
         )
         self._stopping = False
-        # Pending callbacks by number. Timers refer only to this dict, so `close` can drop them all.
+        # Pending `call_later` callbacks by number. Timers refer to this dict instead of to the
+        # callbacks, so that `close` can drop them all.
         self._calls: dict[int, Callable[[], object]] = {}
         self._last_call = 0
         self._is_closed = False
@@ -222,7 +223,6 @@ class MemberServer:
             await self._transfer_to(max(active)[-1])
 
     async def _transfer_to(self, transferee: int) -> bool:
-        """Transfer leadership to another member, and return whether that succeeded."""
         try:
             await self.node.transfer_leadership(
                 transferee, self.config.election_milliseconds / 1000
@@ -293,7 +293,7 @@ class MemberServer:
 
     @property
     def leader_problem(self) -> str:
-        """Why this member cannot act as the leader: either another one is, or there is none."""
+        """Why this member cannot act as the leader: another member leads, or no member does."""
         return self._readiness.leader_problem()
 
     def wait_ready(self, done: ReadDone) -> None:
@@ -363,7 +363,7 @@ class MemberServer:
     ) -> Member:
         """Add a member with these peer URLs; `done` receives None or a MembershipError."""
         added_at = self.wall_clock() // 1_000_000_000
-        # The time alone would repeat the ID of a member that was removed within the same second.
+        # Without a salt, a member removed and re-added within one second would get its old ID.
         salt = f"{self.member_id:x} {self.raft_index} "
         new_id = member_id(peer_urls, salt, added_at_seconds=added_at)
         if is_learner:
@@ -403,7 +403,7 @@ class MemberServer:
         async def move() -> None:
             done(transferee == self.member_id or await self._transfer_to(transferee))
 
-        # The event loop only holds weak references to tasks.
+        # Keep a reference to the task, because the event loop only holds a weak one.
         task = self._loop.create_task(move())
         self._transfers.add(task)
         task.add_done_callback(self._transfers.discard)
@@ -437,7 +437,7 @@ class MemberServer:
 
     def _change_members(self, change: MemberChange, done: Done, client: Client | None) -> None:
         if change.member_id == 0:
-            done(IdNotFound(0))  # No member has this ID, and Raft would refuse it as malformed.
+            done(IdNotFound(0))  # No member has ID 0, and Raft would reject it as malformed.
             return
         if isinstance(change, (AddMember, AddLearner)) and len(self.cluster.removed) >= MAX_REMOVED:
             done(TooManyRemoved(change.member_id))
@@ -480,7 +480,7 @@ class MemberServer:
             " ".join(self.config.advertise_client_urls),
             self.cluster_id,
         )
-        # Startup scripts for etcd 2 wait for the line above; those for etcd 3 may wait for this.
+        # Startup scripts for etcd 2 wait for the message above; those for etcd 3, for this one.
         log.info("published local member to cluster through raft")
         self._readiness.open()
         if self.config.initial_cluster_state == AUTO:
@@ -519,7 +519,7 @@ class MemberServer:
         if member_id == self.member_id:
             self._leave()
         elif self.transport.active_since(member_id) is None:
-            # Block it immediately, because another member may already be running at its URLs.
+            # Block the removed member now, because a successor may already be running at its URLs.
             self.transport.mark_removed([member_id])
         else:
             # Wait, so that the removed member still receives the entry that removes it.
@@ -573,7 +573,7 @@ class MemberServer:
             self._loop.call_soon(self.observer.on_leadership, leadership)
 
     def on_envelopes(self, envelopes: list[Envelope]) -> None:
-        # The event loop's clock only has millisecond resolution.
+        # Use a finer clock than the event loop's, which only has millisecond resolution.
         now = time.monotonic()
         if self.observer is not None:
             self._loop.call_soon(self.observer.on_envelopes, envelopes)
@@ -610,7 +610,7 @@ class MemberServer:
     def _check_leader(self, peer_id: int) -> None:
         """Trigger an election if both connections to the leader are lost.
 
-        Both break when the leader's process exits. If only one breaks, the leader is still running.
+        Both break when the leader's process exits. If one is still open, the leader is running.
         """
         if (
             peer_id == self.node.core.expected_leader

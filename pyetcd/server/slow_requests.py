@@ -112,7 +112,7 @@ class SlowRequests:
             self._timer.cancel()
 
     def on_slow_apply(self, command: object, waiter: Proposal | None, seconds: float) -> None:
-        """Record a slow apply, before `waiter`, if there is one, receives the result."""
+        """Record a slow apply. Must be called before `waiter`, if any, receives the result."""
         self.slow_applies += 1
         if waiter is None:
             self._add(command, None, seconds, Cause.ITSELF)
@@ -160,7 +160,6 @@ class SlowRequests:
         return Cause.MAJORITY if len(core.configuration.voters) > 1 else Cause.OTHERS
 
     def _writes(self) -> tuple[int, float]:
-        """Return the number of disk writes since startup, and their total duration."""
         writes = self._node.disk_durations.writes
         return sum(writes.counts), writes.total_seconds
 
@@ -168,7 +167,7 @@ class SlowRequests:
         """Record a tracked request that has completed, if it was slow."""
         cause = max(followed.waits, key=followed.waits.__getitem__)
         seconds = max(self._loop.time() - followed.since, followed.waits[cause])
-        # Slow applies have already passed their own threshold.
+        # Always record a slow apply, which has already exceeded the applier's own threshold.
         if seconds >= self.slow_seconds or Cause.ITSELF in followed.waits:
             self._add(followed.request, followed.client, seconds, cause)
 
@@ -203,8 +202,8 @@ class _Followed:
     __slots__ = ("_done", "_slow", "client", "request", "since", "waits")
 
     def __init__(self, slow: SlowRequests, waiter: Waiter, since: float) -> None:
-        # The waiter refers to this object, so storing it would create a cycle that pins the
-        # request.
+        # Copy fields instead of storing the waiter, which refers to this object. The resulting
+        # cycle would keep the request in memory.
         self.request = waiter.request
         self.client = waiter.client
         self.since = since
@@ -221,7 +220,6 @@ class _Followed:
 
 
 def _describe(request: object, client: Client | None) -> tuple[str, bytes, bytes]:
-    """Return the kind of a request, its first key, and the end of its range."""
     if isinstance(client, Request):
         return client.method.decode(), client.path, b""
     kind = type(request).__name__.removesuffix("Request")

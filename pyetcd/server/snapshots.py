@@ -11,24 +11,27 @@ from pyetcd.server.interfaces import RaftNode
 from pyetcd.step_size import StepSize
 from raft import SnapshotPolicy
 
-# The log must first grow by this fraction of the last snapshot, which keeps snapshot I/O
-# proportional to client writes, however large the state is. A restart reads that whole log into
-# memory.
+# Before the next snapshot, the log must grow by this fraction of the last snapshot's size. This
+# keeps snapshot I/O proportional to client writes, however large the state is. The cost is that a
+# restart reads that whole log into memory.
 LOG_SHARE: Final = 1 / 3
-# Large values can exhaust memory long before the log has `--snapshot-count` entries.
+# The log size at which a snapshot is due regardless of `--snapshot-count`, because large values
+# could exhaust memory long before the log has that many entries
 MAX_LOG_BYTES: Final = 64 << 20
-# Unless `--snapshot-count` is given, the log must also reach this size, or this multiple of the
-# default count. Otherwise a small state that changes quickly would be written every second.
+# Unless `--snapshot-count` is given, a snapshot also waits until the log reaches this size, or this
+# multiple of the default count. Otherwise, a small state that changes quickly would be written
+# every second.
 MIN_LOG_BYTES: Final = 16 << 20
 MAX_COUNTS: Final = 10
-# The tail of the log stays in memory for followers that briefly disconnect: either this size or
-# this fraction of the last snapshot, whichever is larger.
+# How much of the log stays in memory for followers that briefly disconnect: this size or this
+# fraction of the last snapshot, whichever is larger
 KEPT_LOG_BYTES: Final[StepSize] = 48 << 20
 KEPT_LOG_SHARE: Final = 0.05
 # A single-member cluster keeps less, since a joining member can start from a snapshot.
 KEPT_ALONE_BYTES: Final[StepSize] = 256 << 10
 # In a small container, MAX_LOG_BYTES and KEPT_LOG_BYTES are capped at this fraction of the memory
-# limit. A log of twice that size always triggers a snapshot, so that a full member can restart.
+# limit. A log of twice that size triggers a snapshot regardless of LOG_SHARE, so that a member
+# whose quota is full still has enough memory to restart.
 MEMORY_SHARE: Final = 1 / 16
 # How often to check whether a follower needs a snapshot, while part of the log is only on disk
 POLL_SECONDS: Final = 0.25

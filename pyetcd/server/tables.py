@@ -10,7 +10,7 @@ import msgpack
 
 from pyetcd.step_size import StepSize
 
-# About 1 ms of work
+# The number of rows per step, which is about 1 ms of work
 _ROWS_AT_ONCE: Final[StepSize] = 1000
 
 
@@ -34,14 +34,16 @@ class Table(NamedTuple):
 def pack_in_steps(record: list[object]) -> Iterator[bytes]:
     """Capture a record now, and return an iterator that lazily encodes it as one chunk.
 
-    Each earlier step yields an empty chunk, which is not saved.
+    Until that chunk is complete, the iterator yields an empty chunk after each step. Empty chunks
+    are not saved.
     """
     return _pack([it.frozen() if isinstance(it, Table) else it for it in record])
 
 
 def _pack(record: list[object]) -> Iterator[bytes]:
     packer = msgpack.Packer(unicode_errors="surrogateescape")
-    # Unlike a bytearray, BytesIO returns its contents, which can be most of the quota, uncopied.
+    # The result can be almost as large as the quota, and BytesIO, unlike a bytearray, returns it as
+    # bytes without a copy.
     packed = BytesIO()
     packed.write(packer.pack_array_header(len(record)))
     for field in record:

@@ -57,7 +57,7 @@ class Traffic:
             latency.add((now - latency.timed_since) * 1000)
 
     def on_leadership_changed(self) -> None:
-        """Stop timing, because the acknowledgement may never come or belong to another term."""
+        """Abandon the timed Appends, whose acknowledgements may be lost or from another term."""
         for latency in self.latencies.values():
             latency.timed_index = 0
 
@@ -93,7 +93,7 @@ class Rate:
 class Latency:
     """The time from sending an Append to a follower until its acknowledgement, in milliseconds.
 
-    Only one Append is timed at once.
+    Only one Append is timed at a time.
     """
 
     current: float = 0.0

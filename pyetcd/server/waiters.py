@@ -40,7 +40,7 @@ class Waiter:
         client: Client | None,
         request: object,
     ) -> None:
-        """`sweep` is the deadline. If `done` raises, `on_bug` receives it and the exception.
+        """`sweep` is the deadline. If `done` raises, `on_bug` receives `done` and the exception.
 
         `client` is None for the member's internal requests.
         """
@@ -62,11 +62,11 @@ class Waiter:
 class Place(Enum):
     """What is known about a proposal's presence in the log."""
 
-    # It may be in the log of the leader of the term in which it was proposed.
+    # The proposal may be in the log of the leader of the term in which it was proposed.
     PROPOSED = 1
-    # It is not in any log, and is waiting for a leader.
+    # The proposal is not in any log, and is waiting for a leader.
     QUEUED = 2
-    # It may be included in a snapshot that this member has installed.
+    # The proposal may be included in a snapshot that this member has installed.
     UNKNOWN = 3
 
 
@@ -100,7 +100,7 @@ class Proposal(Waiter):
         Waiter.__init__(self, done, on_bug, sweep, client, command)
         self.command = command
         self.auth_revision = auth_revision
-        # As in `commands.ProposedCommand`
+        # The sender of the command; see `commands.ProposedCommand`
         self.user = user
         # The Raft entry kind: NORMAL or CONFIG
         self.kind = kind
@@ -108,7 +108,7 @@ class Proposal(Waiter):
         self.data = b""
         self.request_id = 0
         self.place = Place.QUEUED
-        # The term in which it was last proposed
+        # The term in which the command was last proposed
         self.term = 0
         # The budget in which the proposal holds `reserved` bytes until it completes
         self.budget: StateBudget | None = None

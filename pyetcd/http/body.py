@@ -57,7 +57,7 @@ class ChunkedBody(Body):
                 position = self._add(data, position)
                 if self._missing:
                     return position
-                # Reading the CRLF with the chunk saves a step, which matters for short chunks.
+                # The CRLF is read with the chunk and stripped here, which speeds up short chunks.
                 if not self.received.endswith(_LINE_END):
                     raise Refused(400)
                 del self.received[-len(_LINE_END) :]

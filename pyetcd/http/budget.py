@@ -1,15 +1,16 @@
 """Limits the memory that clients can make a server hold: `--quota-connection-bytes`.
 
-Each connection has an `Account`. It is charged for the connection itself, for its open requests and
-whatever their handlers keep (such as watches), and for response bytes that the client has not read.
-Three rules keep the total within the budget without letting one client lock out the others:
+Each connection has an `Account`, which is charged for the connection itself, for its open requests
+and whatever their handlers keep (such as watches), and for response bytes that the client has not
+read. Three rules keep the total within the budget without letting one client lock out the others:
 
 1. A connection may use three quarters of what the others leave free. Further requests are refused.
 2. Responses may use the remaining quarter freely. Beyond that, the budget is *congested*: streams
    buffer one piece instead of a window, and large responses are queued (`reservation.py`). While
-   any of them is waiting, stalled streams are reset.
+   any response is queued, stalled streams are reset.
 3. The last eighth is a reserve. While it is in use, stalled streams are reset and a client must
-   read before it is sent more. If it runs out, the largest host's largest connections are closed.
+   read before it is sent more. If the reserve runs out, connections are closed, starting with the
+   largest ones of the host that holds the most memory.
 
 Large requests are queued as well (`uploads.py`), so that a burst of them never reaches the reserve.
 """
@@ -26,7 +27,7 @@ DEFAULT_BUDGET_BYTES: Final = 512 << 20
 # Producers that support backpressure, such as watches and ranges, pause while this much of their
 # stream is unread.
 WINDOW_BYTES: Final[StepSize] = 512 << 10
-# A connection is no longer read once this many bytes of its requests are queued.
+# Reading from a connection pauses once this many bytes of its requests are queued.
 BACKLOG_BYTES: Final = 64 << 10
 # A client that has read nothing for this long is stalled, and is evicted first if memory is short.
 STALLED_SECONDS: Final = 3
@@ -155,7 +156,7 @@ class ConnectionBudget:
         self.is_wanted = False
 
     def _close_stalled(self, accounts: list["Account"]) -> None:
-        """Close connections whose socket is stuck, for as long as memory is short."""
+        """Close connections whose clients have stopped reading, while memory is short."""
         for account in accounts:
             is_stuck = account.socket_bytes > 0 and account.stalled_seconds >= STALLED_SECONDS
             if is_stuck and self._is_short and account in self.accounts:
@@ -172,7 +173,7 @@ class ConnectionBudget:
         return self._seconds
 
     def shed(self) -> None:
-        """Close connections until the whole reserve is free, so that this search is rare."""
+        """Close connections until the whole reserve is free, so that shedding is rarely needed."""
         self._close_stalled([*self.accounts])
         hosts: dict[str, list[Account]] = {}
         for account in sorted(self.accounts, key=lambda it: (it.stalled_seconds, it.used)):
@@ -206,15 +207,15 @@ class Account:
         # The part of the buffered bytes that is in the write buffer of the socket
         self.socket_bytes = 0
         self.reservations = 0
-        # How many of its large requests hold an upload slot, and whether one is queued for a slot;
-        # see `uploads.py`
+        # How many of the connection's large requests hold an upload slot, and whether one is queued
+        # for a slot; see `uploads.py`
         self.slots = 0
         self.awaits_slot = False
         self.waiting: dict[Waiter, None] = {}
         # Whether the client has read anything since the last tick
         self.has_progress = False
         self.stalled_seconds = 0
-        # The budget's clock at the last refusal
+        # The value of `budget.clock()` when a request was last refused
         self.refused_at = -1.0
         self._log: ThrottledLog | None = None
         budget.accounts[self] = None
@@ -237,10 +238,10 @@ class Account:
         return self._buffered_bytes > 0 and budget.spare < 0 and budget.is_congested
 
     def can_spare(self, size: int) -> bool:
-        """Return whether a search or similar work may start, and log a refusal if not.
+        """Return whether work that needs `size` bytes may start, and log a refusal if not.
 
-        Many connections with one such request each would all pass `admit`, only to be closed by
-        rule 3.
+        This is stricter than `admit`. Many connections with one expensive request each would all
+        pass that check, only to be closed by rule 3.
         """
         if size <= self.budget.spare or self.host != self.budget.largest_host():
             return True
@@ -273,7 +274,7 @@ class Account:
         self._log.warning(text, self.address, first, second)
 
     def describe(self) -> str:
-        """Return the figures that explain a refusal."""
+        """Describe the memory usage and the limit, for a log message."""
         return (
             f"it holds {self.used} bytes and all clients hold {self.budget.used},"
             f" with --quota-connection-bytes={self.budget.limit}"

@@ -45,8 +45,8 @@ def wrap(
 ) -> Handler:
     """Wrap a handler with checks of the Origin and Host headers.
 
-    `member_urls` returns the client URLs of all members, or none for a proxy. If `has_v3_auth`
-    returns true, a foreign page cannot read from the v3 API anyway, because it has no token.
+    `member_urls` returns the client URLs of all members, or none for a proxy. While `has_v3_auth`
+    returns true, v3 GET requests skip the DNS rebinding check, because a foreign page has no token.
     """
     return _check_hosts(_check_origins(handler, origins, hosts, member_urls, has_v3_auth), hosts)
 
@@ -98,11 +98,10 @@ def _check_origins(
             return
         site, members = _site(origin.decode("latin-1")), [_site(url) for url in member_urls()]
         if origin in allowed or site in members:
-            # The origin cannot inject headers, because requests with control characters are
-            # rejected.
+            # Safe to echo, because the request parser rejects control characters.
             request.add_head(_HEAD % origin)
         elif request.method not in SAFE_METHODS:
-            # With TLS, the certificate proves the name.
+            # TLS rules out DNS rebinding, because the certificate must match the host name.
             is_known = request.is_secure or _is_known(site.host, hosts, members)
             if not is_known or not _is_own(origin, request):
                 error(request, 403, _REFUSAL % (origin, origin))
@@ -118,7 +117,7 @@ def _check_hosts(handler: Handler, hosts: frozenset[str]) -> Handler:
     names = {host.lower() for host in map(_encode, hosts)}
 
     def handle(request: Request) -> None:
-        # With TLS, the certificate proves the name.
+        # TLS rules out DNS rebinding, because the certificate must match the host name.
         if request.is_secure or _host_name(request) in names:
             handler(request)
         else:
@@ -170,7 +169,6 @@ def _address(host: str) -> IPv4Address | IPv6Address | None:
 
 
 def _host_name(request: Request) -> bytes:
-    """Return the name in the Host header, without the port or IPv6 brackets."""
     host = (request.header(b"host") or b"").lower()
     if host.startswith(b"["):
         return host[1:].partition(b"]")[0]

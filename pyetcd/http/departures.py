@@ -10,7 +10,7 @@ from typing import Final
 
 from pyetcd.step_size import StepSize
 
-# A few milliseconds of work, most of it in the kernel
+# How many connections to close per iteration: a few milliseconds of work, mostly in the kernel
 CLOSED_PER_ITERATION: Final[StepSize] = 100
 
 

@@ -1,8 +1,8 @@
 """Writes stream messages to their sockets, a few connections in each event-loop iteration.
 
 One change can produce watch events for hundreds of connections, and each write is a system call.
-Spreading them out lets other requests run in between, and events that are produced meanwhile share
-the write of those that are still waiting.
+Spreading the writes out lets other requests run in between. It also batches events: those produced
+while a connection is waiting go out in the same write.
 """
 
 from collections import deque
@@ -11,9 +11,10 @@ from typing import Final
 
 from pyetcd.step_size import StepSize
 
-# About a tenth of a millisecond of work
+# How many connections to flush per iteration: about a tenth of a millisecond of work
 FLUSHED_PER_ITERATION: Final[StepSize] = 8
-# A connection that has waited this long is flushed anyway, since a busy loop has few iterations.
+# A connection that has waited this long is flushed regardless of that limit, because iterations are
+# far apart on a busy event loop.
 MAX_DELAY_SECONDS: Final = 0.005
 
 

@@ -20,7 +20,7 @@ _MEDIA_TYPE_BYTES: Final = 1024
 
 Fields: TypeAlias = dict[bytes, list[bytes]]
 
-# For long inputs with many matches, `translate` is several times faster than `replace`.
+# Tables for `translate`, which is several times faster than `replace` if there are many matches
 _SPACES: Final = bytes.maketrans(b"+", b" ")
 _SEPARATORS: Final = bytes.maketrans(b";", b"&")
 _QUOTED_PRINTABLE: Final = bytes.maketrans(b"%", b"=")
@@ -111,11 +111,12 @@ def unquote(text: bytes) -> bytes:
     """Decode percent escapes. Raises BadEscape."""
     if 0x25 not in text:  # "%"
         return text
-    # Quoted-printable uses "=" where URLs use "%", and its decoder is written in C, whereas
-    # `unquote_to_bytes` takes a second for a few megabytes.
+    # Convert to quoted-printable, which uses "=" where URLs use "%", because its decoder is written
+    # in C. `unquote_to_bytes` would take a second for a few megabytes.
     decoded = a2b_qp(text.replace(b"=", b"=3D").translate(_QUOTED_PRINTABLE))
-    # The decoder keeps malformed escapes, but drops a "%" before a line break or at the very end.
-    # The first four checks let most long inputs skip the others, which are ten times slower.
+    # Detect malformed escapes. The decoder keeps them, except that it drops a "%" before a line
+    # break or at the very end. The first four checks let most long inputs skip the last three,
+    # which are ten times slower.
     if (0x3D in decoded or 0x0A in text or 0x0D in text or text[-1] == 0x25) and (
         len(decoded) != len(text) - 2 * text.count(b"%") or b"%\n" in text or b"%\r" in text
     ):

@@ -12,13 +12,14 @@ from mypy_extensions import i64
 from pyetcd.http.budget import HEADER_FIELD_BYTES
 
 Field: TypeAlias = tuple[bytes, bytes]
-# A field in the decoder, which compares fields by identity. mypyc would copy a fixed-length tuple.
+# A field inside the decoder, which compares fields by identity. The type has a variable length
+# because mypyc would copy a fixed-length tuple, losing its identity.
 _Entry: TypeAlias = tuple[bytes, ...]
 
 # The size of the dynamic tables. A client may choose a smaller one for the fields that it receives.
 TABLE_BYTES: Final = 4096
-# The limit on the decoded headers of one request. A block of a few kilobytes can refer to the same
-# long field a thousand times.
+# The limit on the decoded headers of one request. Limiting the encoded size is not enough, since a
+# block of a few kilobytes can refer to the same long field a thousand times.
 HEADER_BYTES: Final = 64 << 10
 # The overhead that is added to the size of each field (RFC 7541 4.1)
 _FIELD_OVERHEAD: Final = 32
@@ -59,7 +60,7 @@ _STATIC_TABLE: Final[tuple[_Entry, ...]] = (
     ),
 )
 _STATIC_COUNT: Final = len(_STATIC_TABLE)
-# The byte that refers to the newest field of the dynamic table, whose index follows the static ones
+# The byte that refers to the newest field of the dynamic table: index 62, after the static table
 _NEWEST: Final = 0x80 + 62
 # Connection-specific HTTP/1 headers, which HTTP/2 forbids
 _FORBIDDEN: Final = frozenset(
@@ -131,23 +132,24 @@ class Decoder:
         # Whether the client has ever sent a name that HTTP/2 forbids. Checking requests for such
         # names is slow, so it is skipped until then.
         self.has_forbidden_names = False
-        # The last block had more than HEADER_BYTES, so its headers were dropped.
+        # Whether the last block exceeded HEADER_BYTES, in which case its headers were dropped
         self.is_too_large = False
         # The number of pseudo-headers, such as `:path`, in the last block, or -1 if one was
         # repeated or followed a regular field
         self.pseudo_fields = 0
         # The memory allocated for the last headers, or 0 if the previous block's were reused
         self.new_bytes = 0
-        # The newest field is the last one.
+        # The dynamic table, oldest field first
         self._table: list[_Entry] = []
         self._table_bytes: i64 = 0
         self._limit: i64 = TABLE_BYTES
-        # The previous request, unless it was large or repeated a name. Clients usually send the
-        # same block again, or one that differs in a single value such as a deadline.
+        # A cache of the previous request, unless it was large or repeated a name. Clients usually
+        # send the same block again, or one that differs in a single value such as a deadline.
         self._last_fields: list[_Entry] = []
         self._last_headers: dict[bytes, bytes] = {}
         self._last_bytes: i64 = 0
-        # Empty if the block changed the table, because it would mean something else a second time.
+        # The encoded form of the cached request. Empty if that block changed the table, because the
+        # same bytes would then decode differently.
         self._last_block = b""
         self._has_table_changed = False
         # The most recent `_last_headers` that `is_request` accepted
@@ -168,7 +170,7 @@ class Decoder:
             headers = self._collect(fields)
         total = self._last_bytes
         self.new_bytes = 2 * total + (HEADER_FIELD_BYTES - 2 * _FIELD_OVERHEAD) * len(headers)
-        # Don't cache a large block, which an idle connection would keep without being charged.
+        # Don't cache a large block: an idle connection would hold that memory uncharged.
         if total <= TABLE_BYTES and len(block) <= TABLE_BYTES and len(headers) == len(fields):
             self._last_fields, self._last_headers = fields, headers
             self._last_block = b"" if self._has_table_changed else block
@@ -294,7 +296,7 @@ class Encoder:
     """
 
     def __init__(self) -> None:
-        # The table only grows, and never so far that the client would evict a field.
+        # The dynamic table. It only grows, and never so far that the client would evict a field.
         self._table: list[Field] = []
         self._max_fields = _MAX_INDEXED_FIELDS
         # Caches blocks that consist only of table references, until the table changes.

@@ -62,17 +62,17 @@ from pyetcd.step_size import StepSize
 # Creates the stream for a new request, or returns None to leave it to the HTTP/1.1 handlers.
 OpenStream: TypeAlias = Callable[[Streams, bytes, dict[bytes, bytes]], Http2Stream | None]
 
-# New requests wait while this many cancelled ones are still running. Otherwise, a client could
-# start an unlimited number by cancelling each one immediately.
+# New requests wait while this many cancelled requests are still running. Otherwise, a client could
+# start unlimited work by cancelling each request immediately.
 _MAX_ABANDONED: Final = 1000
 # The limit on empty DATA frames per event-loop iteration
 _MAX_EMPTY_FRAMES: Final = 1000
 # The number of requests that one connection may start per event-loop iteration
 _REQUESTS_PER_ITERATION: Final[StepSize] = 128
 # Input beyond this size is deferred to the next iteration, because uvloop can read megabytes at
-# once. Applications add to the count for work that the input size does not reflect.
+# once. Applications add to `Streams.read_bytes` for work that the input size does not reflect.
 _READ_BYTES_PER_ITERATION: Final[StepSize] = 256 << 10
-# The cost, in equivalent bytes, of a frame and of opening or cancelling a request
+# How many bytes a frame, and opening or cancelling a request, count towards that limit
 _FRAME_COST: Final = 64
 _HEAD_COST: Final = 1 << 10
 # A larger header block closes the connection. Smaller ones are always decoded, even if rejected.
@@ -86,11 +86,11 @@ _SHUTDOWN_TEXT: Final = "the server is shutting down"
 
 
 class Http2Connection:
-    """One connection. It implements asyncio.Protocol, as the HTTP/1.1 `Connection` does.
+    """One HTTP/2 connection. Implements asyncio.Protocol, as the HTTP/1.1 `Connection` does.
 
     Invariants:
     1. `_partial[_position:]` is empty or holds an incomplete preface or frame. If `_has_deferred`
-       is set, that is preceded by complete frames that were deferred to the next iteration.
+       is set, it starts with complete frames that were deferred to the next iteration.
     2. `_continued` is not empty while a header block is incomplete.
     """
 
@@ -142,28 +142,26 @@ class Http2Connection:
         self._has_preface = False
         self._has_settings = False
         self._ignores_input = False
-        # The highest stream that the client has opened.
+        # The highest stream ID that the client has opened
         self._highest = CONNECTION
-        # The stream ID of an incomplete header block, and its flags followed by the fragments so
-        # far
+        # For an incomplete header block: its stream ID, and its flags followed by its fragments
         self._continued = b""
         self._block = bytearray()
         # Bytes received since the last WINDOW_UPDATE for the connection
         self._received = 0
-        # The number of requests started in this event-loop iteration, and the queue of deferred
-        # ones
+        # The number of requests started in this iteration, and the queue of deferred requests
         self._started = 0
         self._waiting: deque[Http2Stream] = deque()
         self._reading_paused = False
         self._empty_frames = 0
-        # The pending PING acknowledgement. If a stream is open, it is sent with the next write,
-        # because gRPC clients send a PING after most messages and an extra write would dominate the
-        # cost.
+        # The pending PING acknowledgement. If a stream is open, the acknowledgement waits for the
+        # next write: gRPC clients send a PING after most messages, so separate writes would be
+        # expensive.
         self._pong = b""
         self._has_pong_timer = False
-        # The client has been told to use another connection.
+        # Whether the client has been told to use another connection
         self._is_shutting_down = False
-        # No new requests are accepted.
+        # Whether new requests are refused because of the shutdown
         self._is_draining = False
         # How long the connection has been waiting for the client
         self._waiting_seconds = 0
@@ -171,7 +169,7 @@ class Http2Connection:
     # --- called by the transport ---
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Send the settings. Some clients send nothing before they have received them."""
+        """Send the server's settings, which some clients wait for before they send anything."""
         self._transport = cast(asyncio.Transport, transport)
         call_soon, flushes = self._shared.call_soon, self._shared.flushes
         assert call_soon is not None, "HTTP/2 needs an event loop"
@@ -209,7 +207,6 @@ class Http2Connection:
         self._end_iteration()
 
     def _read(self, data: bytes) -> None:
-        """Handle complete frames, and keep the rest."""
         position = 0
         if self._partial:
             if data:
@@ -264,7 +261,7 @@ class Http2Connection:
         streams = self._streams
         streams.count_second()
         if self._waiting:
-            # Memory may have been freed by other clients reading their responses.
+            # Retry the waiting requests, since other clients may have freed memory.
             streams.schedule()
         if streams.is_paused:
             self._account.count_socket(self._transport.get_write_buffer_size())
@@ -283,7 +280,7 @@ class Http2Connection:
             self.abort()
 
     def _is_stalled(self) -> bool:
-        """Return whether the socket is stuck and has no open stream whose timeout would apply."""
+        """Return whether the socket is stuck, with no open stream to enforce a timeout."""
         streams = self._streams
         return streams.is_paused and not streams.open and not self._account.has_progress
 
@@ -324,7 +321,7 @@ class Http2Connection:
 
     def _begin_iteration(self) -> None:
         self._streams.hold()
-        # Reset the counters again, because responses sent between iterations also add to them.
+        # Reset the counters here too, because responses sent between iterations add to them.
         self._started = self._empty_frames = self._streams.read_bytes = 0
 
     def _end_iteration(self) -> None:
@@ -343,7 +340,7 @@ class Http2Connection:
             self._transport.close()
 
     def _can_hold_pong(self) -> bool:
-        """Return whether the acknowledgement may be delayed, and start its timer if so."""
+        """Return whether the PING acknowledgement may be delayed, and start its timer if so."""
         call_later = self._shared.call_later
         if call_later is None or not self._streams.open:
             return False
@@ -362,7 +359,6 @@ class Http2Connection:
         self._pong = b""
 
     def _may_start(self) -> bool:
-        """Return whether another request may start in this iteration."""
         return (
             self._started < _REQUESTS_PER_ITERATION
             and self._streams.read_bytes < _READ_BYTES_PER_ITERATION
@@ -371,7 +367,6 @@ class Http2Connection:
         )
 
     def _submit(self, stream: Http2Stream) -> None:
-        """Start a complete request now, or queue it for a later iteration."""
         if stream.upload is not None:
             stream.upload.complete()
         if self._waiting or not self._may_start():
@@ -387,7 +382,7 @@ class Http2Connection:
     def _is_held_up(self) -> bool:
         """Return whether to stop reading, because the socket is backed up or requests are queued.
 
-        Large responses are paced and never fill the socket this far, so they don't block requests.
+        Large responses are paced, so they never back up the socket enough to block requests.
         Reading also continues while responses are blocked by flow control, because only the
         client's window updates can unblock them.
         """
@@ -407,7 +402,6 @@ class Http2Connection:
                 self._transport.resume_reading()
 
     def _fail(self, error: Http2Error) -> None:
-        """Tell the client what is wrong, and close the connection."""
         self._ignores_input = True
         self._waiting_seconds = 0
         self._pong = b""
@@ -415,7 +409,7 @@ class Http2Connection:
         self._streams.write()
         self._streams.cancel_all()
         if self._transport.can_write_eof():
-            # Only half-close, because a client that is still sending would otherwise miss the
+            # Only half-close: a full close could make a client that is still sending miss the
             # error.
             self._transport.write_eof()
         else:
@@ -454,7 +448,7 @@ class Http2Connection:
                 break
             kind, flags = data[position + 3], data[position + 4]
             stream_id = data[position + 5 : start]
-            if data[position + 5] >= 0x80:  # a reserved bit
+            if data[position + 5] >= 0x80:  # clear the reserved bit
                 stream_id = number(int.from_bytes(stream_id, "big") & MAX_WINDOW)
             position = start + size
             streams.read_bytes += _FRAME_COST + size
@@ -533,7 +527,7 @@ class Http2Connection:
             self._on_block(stream_id, block[0], block[1:])
 
     def _on_block(self, stream_id: bytes, flags: int, block: bytes) -> None:
-        """Handle a complete header block, which either opens a request or is its trailers."""
+        """Handle a complete header block, which holds a request's headers or its trailers."""
         self._streams.read_bytes += _HEAD_COST
         try:
             headers = self._decoder.decode(block)
@@ -583,7 +577,7 @@ class Http2Connection:
             return stream
         stream.on_refused()
         if stream.state == ENDING:
-            # The refusal must not wait for flow control, because its memory is not accounted for.
+            # The refusal is blocked by flow control, and its memory is uncharged, so reset instead.
             stream.reset_with(ENHANCE_YOUR_CALM)
         return None
 
@@ -628,7 +622,7 @@ class Http2Connection:
             stream.enlarge_window(size)
 
     def _on_last_ping(self) -> None:
-        """Announce the last stream that will be served. The client retries later ones elsewhere."""
+        """Announce the last stream to be served, so that the client retries the rest elsewhere."""
         if self._is_shutting_down and not self._is_draining:
             self._is_draining = True
             self._send_goaway(self._highest, NO_ERROR, _SHUTDOWN_TEXT)

@@ -26,7 +26,7 @@ _DROPPED = frozenset((b"connection", b"transfer-encoding"))
 
 
 class RequestStream(Http2Stream):
-    """The stream of one request. It also serves as that request's `RequestConnection`.
+    """The HTTP/2 stream of one request, which also serves as the request's `RequestConnection`.
 
     Invariants:
     1. The request is in `_incoming` until its body is complete, and then in `_started` until its
@@ -79,10 +79,10 @@ class RequestStream(Http2Stream):
         if self._incoming is not None:
             self._body += data
             received = len(self._body)
+            # An upload counts twice its size, because handlers keep a decoded copy of the body.
             if received > self._shared.limits.body_bytes:
                 self._refuse(request_head.Refused(413))
             elif not self.hold(len(data)) or (
-                # Count the size twice, because handlers keep a decoded copy alongside the body.
                 received > BACKLOG_BYTES and not self.count_upload(received, 2 * self._size)
             ):
                 self.on_refused()
@@ -130,7 +130,6 @@ class RequestStream(Http2Stream):
             request.stream.finish()
 
     def _notify(self, told: Request | StreamedResponse) -> None:
-        """Call `on_disconnect`, and report any exception as a crash."""
         notify, told.on_disconnect = told.on_disconnect, None
         try:
             if notify is not None:
@@ -187,7 +186,7 @@ class RequestStream(Http2Stream):
     ) -> StreamedResponse:
         self._send_head(status, request.extra_head + head)
         has_body = request.method != b"HEAD"
-        # The inner stream decides how long to wait for the client.
+        # Disable this stream's timeout, because the `StreamedResponse` has its own.
         self.patience_seconds = FOREVER
         request.stream = StreamedResponse(
             self, self.account, on_disconnect, chunked=False, body=has_body

@@ -27,7 +27,7 @@ from pyetcd.http.streams import Streams
 # How much unread data a client may send on one stream, and on the whole connection
 STREAM_WINDOW: Final = 1 << 20
 CONNECTION_WINDOW: Final = 16 << 20
-# A client can have thousands of watches, each with a stream of its own.
+# The limit on concurrent streams. A client can have thousands of watches, each on its own stream.
 MAX_STREAMS: Final = 100_000
 _MAX_SETTINGS: Final = 32
 
@@ -64,7 +64,7 @@ def apply_settings(streams: Streams, payload: bytes) -> None:
 
 
 def _is_valid(name: int, value: int) -> bool:
-    """Check a setting that the server does not use."""
+    """Return whether the value is valid, for a setting that the server otherwise ignores."""
     if name == MAX_FRAME_SIZE:
         return MAX_PAYLOAD <= value < 1 << 24
     return name != ENABLE_PUSH or value <= 1

@@ -12,11 +12,11 @@ from pyetcd.http.request import Request
 
 JSON_HEAD: Final = b"Content-Type: application/json\r\n"
 
-# The limit is low because a parsed value can take a hundred times as much memory as its JSON.
+# The limit on a JSON body. It is low because parsing can multiply the size by a hundred.
 MAX_BYTES: Final = 64 << 10
-# Go replaces unpaired surrogates as well.
+# Matches unpaired surrogates, which are replaced with U+FFFD as in Go.
 _SURROGATE: Final = r"[\ud800-\udfff]"
-# Also matches whole strings, so that brackets inside them are skipped.
+# Matches brackets, and also whole strings so that brackets inside them are skipped.
 _BRACKETS: Final = re.compile(r'[\[\]{}]|"(?:[^"\\]|\\.)*"', re.DOTALL)
 # JSON allows fewer whitespace characters than `str.strip` removes.
 _BLANKS: Final = " \t\r\n"
@@ -45,9 +45,10 @@ def read_field(body: bytes, name: str, *, whole: bool = True, go_type: str = "st
 
 
 def read_value(body: bytes, *, whole: bool = True) -> object:
-    """Return the value in the body; `fields_of` reads the objects in it. Raises BadBody.
+    """Return the JSON value in the body. Raises BadBody.
 
-    Without `whole`, data after the value is ignored.
+    Use `fields_of` to read the objects that it contains. Without `whole`, data after the value is
+    ignored.
     """
     if len(body) > MAX_BYTES:
         raise BadBody("request body too large")
@@ -135,7 +136,7 @@ _WORDS: Final = {
 
 
 def _go_words(error: json.JSONDecodeError, text: str) -> str:
-    """Return Go's message for a syntax error. It differs for bad literals and escapes."""
+    """Return Go's message for a syntax error, or an approximation for bad literals and escapes."""
     at = error.pos
     words = _WORDS.get(error.msg)
     if error.msg.startswith("Illegal trailing comma"):

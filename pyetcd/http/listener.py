@@ -35,8 +35,8 @@ SHUTDOWN_SECONDS = 2.0
 # The limit on unsent data in the kernel's buffer. With megabytes buffered there, small responses
 # would queue behind a large one, and a slow client would appear stalled while it drained them.
 UNSENT_BYTES = 128 << 10
-# The kernel detects an unreachable client after about a minute. TCP_USER_TIMEOUT is not among these
-# options, because Linux also applies it to a client that is alive but reads nothing.
+# These options make the kernel detect an unreachable client after about a minute. TCP_USER_TIMEOUT
+# is left out, because Linux also applies it to a client that is alive but reads nothing.
 KEEPALIVE_OPTIONS = {
     "SO_KEEPALIVE": 1,
     "TCP_KEEPIDLE": 30,
@@ -50,7 +50,7 @@ log = logging.getLogger(__name__)
 # How long a closing listener waits for a final request on each connection
 LAST_REQUEST_SECONDS = 0.1
 
-# Receives the transport of a connection, and the bytes that were read from it.
+# Takes over an HTTP/2 connection, given its transport and the bytes already read from it.
 TakeHttp2: TypeAlias = Callable[[asyncio.Transport, bytes], None]
 
 
@@ -103,7 +103,7 @@ class Listener:
         ssl: tls.SSLContext | None = None,
         requires_tls: bool = True,
     ) -> None:
-        """Start accepting connections on bound sockets. May be called again with more.
+        """Start accepting connections on bound sockets. May be called again to add sockets.
 
         With `ssl`, clients must use TLS unless `requires_tls` is false. Raises ListenError if
         another socket that was bound concurrently is already listening on the address.
@@ -115,7 +115,7 @@ class Listener:
         self._shared.flushes = self._shared.flushes or Flushes(loop.call_soon, loop.time)
         connect = cast(Callable[[], asyncio.Protocol], self.connect)
         for bound in sockets:
-            # Connections inherit the option.
+            # Accepted connections inherit this option.
             try_options(bound, {"TCP_NOTSENT_LOWAT": UNSENT_BYTES})
             _listen(bound)
             if ssl is None:
@@ -182,8 +182,9 @@ class Listener:
         empty = asyncio.Event()
         connections.on_empty = empty.set
         if connections.open and grace_seconds > LAST_REQUEST_SECONDS:
-            # If a connection closes while a request is in flight, the client cannot tell whether it
-            # was executed. Give busy clients a chance to learn of the shutdown from a response.
+            # If a connection closes with a request in flight, the client cannot tell whether the
+            # request was executed. Wait, so that busy clients learn of the shutdown from a
+            # response.
             with suppress(TimeoutError):
                 await asyncio.wait_for(empty.wait(), LAST_REQUEST_SECONDS)
         connections.is_closed = True
@@ -223,7 +224,7 @@ def bind_tcp(host: str, port: int) -> socket.socket:
 
 
 def _listen(bound: socket.socket) -> None:
-    """Call `listen` explicitly, because uvloop ignores its errors."""
+    """Call `listen` explicitly, because uvloop would ignore a failure of its own call."""
     try:
         bound.listen(BACKLOG)
     except OSError as error:
@@ -233,7 +234,7 @@ def _listen(bound: socket.socket) -> None:
 
 
 def bind_unix(path: str) -> socket.socket:
-    """Bind a unix socket, and replace an abandoned one. Raises ListenError."""
+    """Bind a unix socket, replacing a stale socket file. Raises ListenError."""
     try:
         return addresses.bind_unix(path)
     except OSError as error:

@@ -20,7 +20,7 @@ from pyetcd.step_size import StepSize
 
 # Longer bodies are decoded in steps: `if is_long(request): scheduler.add(decode_first(...))`.
 _LONG_BYTES: Final[StepSize] = 1 << 20
-# A few milliseconds of work
+# How many bytes to decode per step: a few milliseconds of work
 _STEP_BYTES: Final[StepSize] = 512 << 10
 
 
@@ -43,7 +43,7 @@ def _decode(request: Request) -> Iterator[None]:
     size = 0
     try:
         is_form = has_form(request)
-        # Every copy of a large body takes milliseconds, including the one the caller just made.
+        # Yield first, because the caller has just spent milliseconds copying the large body.
         yield
         pairs = split_fields(request.body) if is_form else []
         for pair in filter(None, pairs):
@@ -58,7 +58,7 @@ def _decode(request: Request) -> Iterator[None]:
                 size = 0
                 yield
         add_fields(fields, request.query)
-        yield  # the handler also needs a few milliseconds
+        yield  # give the handler a step of its own
         request.form = fields
     except FormError as error:
         request.form = error

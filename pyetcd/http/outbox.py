@@ -2,8 +2,8 @@
 
 An `Outbox` owns the state of one stream, the bytes that its client has not read, and the decision
 to give up on that client. It accepts data only while it is OPEN, and discards data only when it is
-ABORTED, which the client sees as a broken stream. So a client receives a prefix of the messages
-without gaps, and a final status only after all of them.
+ABORTED, which the client sees as a broken stream. A client therefore receives a prefix of the
+messages without gaps, and a final status only after all of them.
 
 Backpressure is per stream, and `budget.py` limits the sum of all streams. Client sockets do not use
 `TCP_USER_TIMEOUT`, which Linux applies to paused and unreachable clients alike.
@@ -17,7 +17,7 @@ from mypy_extensions import mypyc_attr
 from pyetcd.http.budget import STALLED_SECONDS, TOO_SLOW, WINDOW_BYTES, Account
 from pyetcd.http.uploads import Upload
 
-# A stream whose producer cannot wait, such as a v2 watch, fails when it gets this far ahead.
+# A stream whose producer cannot pause, such as a v2 watch, fails once this much of it is unread.
 MAX_BACKLOG_BYTES: Final = 16 << 20
 # How long a client may go without reading any of a response. Watches have no limit, because they
 # resume from the history.
@@ -26,8 +26,8 @@ FOREVER: Final = 1 << 30
 
 # States
 OPEN: Final = 0  # accepts data
-ENDING: Final = 1  # its status, OK or an error, is fixed and follows the queued data
-DELIVERED: Final = 2  # the connection has all data and the status
+ENDING: Final = 1  # the final status is decided, and will be sent after the queued data
+DELIVERED: Final = 2  # all data and the status have been passed to the connection
 ABORTED: Final = 3  # the client has disconnected, or the server has reset the stream
 
 # Events
@@ -36,7 +36,7 @@ _END_DRAINED: Final = 1  # the producer is done, and nothing is queued
 _DRAIN: Final = 2  # the connection has taken the last queued data
 _ABORT: Final = 3
 
-# An event that is missing in a row is ignored in that state.
+# Maps a state and an event to the next state. Events that a state does not list are ignored.
 _TRANSITIONS: Final[dict[int, dict[int, int]]] = {
     OPEN: {_END: ENDING, _END_DRAINED: DELIVERED, _ABORT: ABORTED},
     ENDING: {_DRAIN: DELIVERED, _ABORT: ABORTED},
@@ -84,13 +84,14 @@ class Outbox:
         self.upload: Upload | None = None
         self._queue: deque[bytes] | None = None
         self._position = 0
-        # The leading part of the queue that was written while the producer respected backpressure
+        # How many leading bytes of the queue were written while the producer respected backpressure
         self._paced_bytes = 0
         self._held_bytes = 0
         # Whether the client has read any of this stream since the last tick
         self._has_progress = False
         self._is_awaited = False
-        # Messages held back behind the large response, and the bytes that its current message lacks
+        # Messages held back behind the large response, their total size, and how many bytes of that
+        # response's current message have yet to be written
         self._deferred: list[bytes] | None = None
         self._deferred_bytes = 0
         self._missing_bytes = 0
@@ -102,7 +103,7 @@ class Outbox:
         raise NotImplementedError
 
     def on_queued(self) -> None:
-        """Arrange for calls of `take` when the connection can send more."""
+        """Arrange for `take` to be called when the connection can send more."""
         raise NotImplementedError
 
     def on_delivered(self) -> None:
@@ -148,7 +149,7 @@ class Outbox:
 
     @property
     def has_room(self) -> bool:
-        """Whether more of a large response may be sent. If not, the stall timer is running."""
+        """Whether more of a large response may be sent. If not, the stall timeout applies."""
         is_ahead = self.state == OPEN and self.queued_bytes > self.window_bytes()
         self._is_awaited = is_ahead or self.is_backlogged
         return not self._is_awaited
@@ -225,7 +226,7 @@ class Outbox:
         self._advance(_END_DRAINED if self._queue is None else _END)
 
     def give_up(self, reason: str) -> None:
-        """Log the slow client and fail the stream, or reset it if its status is already fixed."""
+        """Log the slow client and fail the stream, or reset it if it already has a status."""
         if self.state == OPEN or self.state == ENDING:
             self._log_failure(reason)
             self.stalled_seconds = 0
@@ -296,7 +297,7 @@ class Outbox:
         account = self.account
         # A stream that is only queued behind others on a busy connection is not stalled.
         is_moving = self._has_progress or (account.has_progress and self.has_own_window())
-        # Neither is one whose window updates the server is currently not reading.
+        # Nor is a stream stalled while the server itself is not reading its window updates.
         is_moving = is_moving or account.awaits_slot
         self._has_progress = False
         if self._queue is None:

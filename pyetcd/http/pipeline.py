@@ -32,9 +32,9 @@ class Limits(NamedTuple):
 
     # Connections beyond this number are closed immediately.
     connections: int = 1 << 20
-    # Kept low because a connection can have many queued requests.
+    # The size limit on a request head, kept low because a connection can queue many requests
     head_bytes: int = 128 << 10
-    # Larger than any valid form, because the API itself refuses forms that are too long.
+    # The size limit on a body. Larger than any valid form, so that the API reports oversized forms.
     body_bytes: int = 16 << 20
     # The memory that all clients together can use; see `budget.py`.
     budget_bytes: int = DEFAULT_BUDGET_BYTES
@@ -94,19 +94,19 @@ class Pipeline:
         self._backlog: deque[Request] = deque()
         self._backlog_bytes = 0
         self._advancing = False
-        # No further request is started.
+        # Whether the connection is closing, in which case no further request is started
         self._is_closing = False
-        # After a refusal, input is read and discarded.
+        # Whether input is being read and discarded after a refusal
         self.lingering = False
-        # The client has half-closed the connection and can still receive responses.
+        # Whether the client has half-closed the connection and can still receive responses
         self.is_half_open = False
-        # The client is waiting for 100 Continue.
+        # Whether the client is waiting for 100 Continue
         self.continue_due = False
-        # The socket's write buffer is full.
+        # Whether the socket's write buffer is full
         self.write_paused = False
         self._is_resume_due = False
         self.reading_paused = False
-        # The rest of the last read is processed in the next event-loop iteration.
+        # Whether the rest of the last read was deferred to the next event-loop iteration
         self._has_deferred = False
         # Seconds since a response was sent or the client last read part of one
         self.stalled_seconds = 0
@@ -268,7 +268,6 @@ class Pipeline:
 
     @property
     def _stream(self) -> StreamedResponse | None:
-        """The response to the first pending request, if it is streamed."""
         return self._pending[0].stream if self._pending else None
 
     def submit(self, request: Request) -> None:
@@ -319,7 +318,7 @@ class Pipeline:
     def advance(self) -> None:
         """Send queued responses and start queued requests, as far as possible."""
         if self._advancing:
-            return  # called from the loop below
+            return  # re-entered from the loop below
         self._advancing = True
         while self._step():
             pass
@@ -338,8 +337,8 @@ class Pipeline:
     def resume_writing(self) -> None:
         """Start requests again, because the socket's write buffer has drained."""
         self._is_resume_due = True
-        # Defer this, because asyncio calls `connection_lost` twice if we close inside this
-        # callback.
+        # Defer the work: if it closed the transport inside this callback, asyncio would call
+        # `connection_lost` twice.
         if self._shared.call_soon is None:
             self._resume()
         else:
@@ -412,7 +411,7 @@ class Pipeline:
             try:
                 transport.write_eof()
             except OSError:
-                transport.abort()  # the client has disconnected, and asyncio does not know it yet
+                transport.abort()  # the client has disconnected, but asyncio has not noticed yet
         else:
             transport.close()
 
@@ -506,4 +505,4 @@ class Pipeline:
 
 
 def _drop(data: bytes) -> None:
-    """Replace `transport.write` after the connection is lost."""
+    """Discard the data. Stands in for `transport.write` after the connection is lost."""

@@ -42,7 +42,7 @@ class AnyConnection(Protocol):
 class Connection:
     """One connection and the request that is being read from it.
 
-    It implements asyncio.Protocol, but mypyc cannot compile a subclass of it.
+    Implements asyncio.Protocol without subclassing it, which mypyc cannot compile.
 
     Invariants:
       1. `_head` is empty, or an incomplete head.
@@ -65,7 +65,7 @@ class Connection:
         self._head_bytes = 0
         # Seconds since the start of the incomplete head or body.
         self._incomplete_seconds = 0
-        # The client has sent a complete head.
+        # Whether the client has sent at least one complete head
         self._has_sent_head = False
 
     # --- called by the listener ---
@@ -82,13 +82,14 @@ class Connection:
         elif pipeline.write_paused:
             pipeline.check_progress()
             if pipeline.has_stream:
-                return  # Its outbox decides how long to wait.
+                return  # The stream's outbox enforces its own timeout.
             seconds, limit = pipeline.stalled_seconds, UNREAD_SECONDS
         elif pipeline.reading_paused:
-            # The server does not notice a disconnected client while reading is paused.
+            # A timeout is needed because a disconnect goes unnoticed while reading is paused.
             limit = UNREAD_SECONDS
         elif not pipeline.is_idle:
-            # A pipelined request may start waiting for events after the client has half-closed.
+            # Only half-open connections time out here. That includes those with a stream, if a
+            # pipelined request has started waiting for events since the half-close.
             if not pipeline.is_half_open or (pipeline.has_stream and not pipeline.waits_for_events):
                 return
             limit = limits.half_open_seconds
@@ -273,7 +274,7 @@ class Connection:
 
         Raises Refused.
         """
-        # The blank line may start in the buffered part.
+        # Search from just before the new data, because the blank line may span both parts.
         position = max(0, len(self._head) - 2)
         self._head += data
         if head.find_end(self._head, position) == -1:
@@ -290,7 +291,6 @@ class Connection:
         pipeline.upload = Upload(uploads, pipeline.account, size, pipeline.read_on)
 
     def _read_body(self, data: bytes, position: int) -> int:
-        """Add data to the body; start its request if it is complete."""
         body, request = self._body, self._request
         assert body is not None, "a body without a head"
         assert request is not None, "a body without a request"
@@ -323,7 +323,6 @@ class Connection:
         self._pipeline.submit(request)
 
     def _count_incomplete(self, count: int) -> None:
-        """Charge for an incomplete request of this size. Raises Refused."""
         if not self._pipeline.account.admit(count - self._held_bytes):
             raise head.Refused(429, TOO_MANY_REQUESTS)
         self._held_bytes = count
@@ -336,7 +335,6 @@ class Connection:
         self._held_bytes = 0
 
     def _refuse(self, refused: head.Refused) -> None:
-        """Send an error response for a malformed request, and close the connection."""
         self._ignores_input = True
         self._discard_incomplete()
         pipeline = self._pipeline
@@ -355,9 +353,9 @@ class Connections:
         self.uploads = Uploads(self.budget)
         # Connections dropped since the last warning because the connection limit was reached
         self.dropped = 0
-        # The next request of each connection is its last one.
+        # Whether each connection is closed after its next request
         self.is_ending = False
-        # New connections are closed at once.
+        # Whether new connections are closed immediately
         self.is_closed = False
         # Called when the last connection has closed.
         self.on_empty: Callable[[], None] | None = None

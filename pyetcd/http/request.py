@@ -132,7 +132,7 @@ class Request:
     @property
     def common_name(self) -> str:
         """The common name of the client's certificate; empty without a verified one."""
-        # Otherwise all clients of a proxy would have the permissions of the proxy's certificate.
+        # Ignore a proxy's certificate, whose permissions all of its clients would otherwise get.
         return "" if self.header(PROXY_HEADER) is not None else self._connection.common_name
 
     @property

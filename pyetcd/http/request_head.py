@@ -14,7 +14,7 @@ from pyetcd.http.request import Request, RequestConnection
 
 # The longest request line. A head may be longer.
 LINE_BYTES: Final = 64 << 10
-# Limits the memory for headers.
+# The limit on headers per request, which bounds their memory
 MAX_HEADERS: Final = 1000
 # Longer header blocks are not cached, because they rarely repeat.
 _CACHED_BYTES: Final = 1024
@@ -23,7 +23,8 @@ _TOKEN: Final = b"!#$%&'*+-.^_`|~" + string.digits.encode() + string.ascii_lette
 _NOT_IN_TARGETS: Final = bytes((*range(0x21), 0x7F))
 _NOT_IN_VALUES: Final = bytes((*range(0x09), *range(0x0A, 0x20), 0x7F))
 
-# Also matches bare line feeds, so that `read` rejects them instead of the client timing out.
+# Matches the end of a head. Bare line feeds match too, so that `read` rejects such a head instead
+# of leaving the client to time out.
 _END = re.compile(rb"\n\r?\n")
 _BLANK_LINES = re.compile(rb"[\r\n]*")
 _VERSION = re.compile(rb"HTTP/\d\.\d")
@@ -61,7 +62,7 @@ class Headers:
                 words += value.lower().split(b",")
             elif name in _ONCE:
                 if name in seen:
-                    # A proxy may use the other value (RFC 9112 3.2, 6.3).
+                    # Reject duplicates, as a proxy might pick the other value (RFC 9112 3.2, 6.3).
                     raise Refused(400)
                 seen[name] = value
         if words:
@@ -106,7 +107,7 @@ def find_end(data: bytes | bytearray, position: int) -> int:
 def check_size(head: bytes | bytearray, limit: int) -> None:
     """Raise Refused if a possibly incomplete head is too long or is not HTTP."""
     if head[0] not in _TOKEN:
-        raise Refused(400)  # such as the first byte of TLS
+        raise Refused(400)  # for example, a TLS handshake
     if len(head) > limit or (len(head) > LINE_BYTES and head.find(b"\n", 0, LINE_BYTES) == -1):
         raise Refused(431)
 
@@ -144,7 +145,7 @@ def create(
     if target.translate(None, _NOT_IN_TARGETS) != target:
         raise Refused(400)
     if not target.isascii():
-        # curl does not escape such characters.
+        # Escape non-ASCII bytes instead of rejecting them, because curl sends them unescaped.
         target = _NOT_ASCII.sub(lambda byte: b"%%%02X" % byte[0][0], target)
     path, _, query = target.partition(b"?")
     if target[0] != 0x2F or 0x25 in path or method == b"CONNECT":  # "/", "%"
@@ -168,7 +169,7 @@ def _parse_headers(block: bytes) -> Headers:
     return Headers(tuple(map(read_header, lines[:-2])))
 
 
-# A client sends the same headers with every request.
+# Parsing is cached because a client usually sends the same headers with every request.
 _cached_headers = lru_cache(maxsize=1024)(_parse_headers)
 
 
@@ -178,8 +179,7 @@ def read_header(line: bytes) -> tuple[bytes, bytes]:
     if not colon:
         raise Refused(400)
     check_header(name, value)
-    # Keep a trailing tab, so that a coding like "chunked\t", which some proxies ignore, is
-    # rejected.
+    # Keep a trailing tab so that "chunked\t" is rejected, because some proxies ignore that coding.
     return name.lower(), value.lstrip(b" \t").rstrip(b" ")
 
 

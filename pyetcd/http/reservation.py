@@ -16,10 +16,10 @@ _SOCKET_BYTES: Final = 80 << 10
 
 
 class Reservation:
-    """Memory for encoding a response and for what it collects, such as a sorted range's keys.
+    """Memory for encoding a response, and for data it collects, such as a sorted range's keys.
 
-    Work yields a reservation to the scheduler, which resumes the work once it has been granted. The
-    reservation lasts until it is released or garbage-collected.
+    A generator yields a reservation to the scheduler, which resumes the generator once the memory
+    has been granted. The reservation lasts until it is released or garbage-collected.
     """
 
     def __init__(
@@ -45,8 +45,8 @@ class Reservation:
         if self._must_wait() or (self._collected_bytes > available and budget.collectors):
             budget.is_wanted = True
             return False
-        # One response at a time may collect more than the budget allows. The excess is only a
-        # fraction of what the keys themselves count against the storage quota.
+        # One response at a time may collect more than the budget allows. That is tolerable because
+        # the excess is only a fraction of what the same keys count against the storage quota.
         self._size = _ENCODER_BYTES + min(self._collected_bytes, available)
         self._buffer_bytes = _BUFFER_BYTES + (0 if account.reservations else _SOCKET_BYTES)
         self._granted_by = budget
@@ -58,8 +58,8 @@ class Reservation:
     def _must_wait(self) -> bool:
         """Return whether responses of this kind have used up their share of the budget.
 
-        Each kind leaves some memory for the next, so that neither a greedy connection nor slow
-        range reads can hold up a watch event or a single value.
+        The checks go from the strictest to the most lenient, so that neither a greedy connection
+        nor slow range reads can hold up a watch event or a single value.
         """
         account, budget = self._account, self._account.budget
         if account.reservations and account.unsent > WINDOW_BYTES:

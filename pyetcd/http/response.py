@@ -43,7 +43,7 @@ REASONS: Mapping[int, bytes] = {
     505: b"HTTP Version Not Supported",
     508: b"Loop Detected",
 }
-# A proxy may forward any status.
+# Covers all statuses, including those without a known reason, because a proxy may forward any.
 STATUS_LINES: Final[Mapping[int, bytes]] = {
     status: b"HTTP/1.1 %d %b\r\n" % (status, REASONS.get(status, b"status code %d" % status))
     for status in range(100, 600)
@@ -120,7 +120,7 @@ class StreamedResponse(Outbox):
             self.write_data(chunk(payload) if self._chunked else payload)
 
     def write_chunk(self, framed: bytes) -> None:
-        """Send one or more chunks encoded by `chunk`, which many streams can share."""
+        """Send data that `chunk` has already encoded, so that many streams can share it."""
         if self._body:
             self.write_data(framed if self._chunked else unframed(framed))
 

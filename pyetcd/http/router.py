@@ -53,8 +53,8 @@ class Router:
     def __call__(self, request: Request) -> None:
         """Pass the request to its handler, or refuse it."""
         path = request.path
-        # Only these paths can need a redirect. `replace` is faster than `find`, and `in` is only
-        # fast with an integer operand.
+        # Only a path containing "//" or "/." can need a redirect. The test is written for speed:
+        # `replace` is faster than `find`, and `in` is only fast with an integer operand.
         if path.replace(b"//", b"/") != path or (_DOT in path and path.find(b"/.") >= 0):
             clean = clean_path(path)
             # etcd responds to OPTIONS before it looks at the path.

@@ -1,7 +1,7 @@
 """The streams of an HTTP/2 connection, and how they share it.
 
-All frames of one event-loop iteration are one write. Large responses are sent round-robin, one
-frame each, so that they never hold up the small frames of other streams.
+All frames of one event-loop iteration go out in a single write. Large responses are sent
+round-robin, one frame at a time, so that they never hold up the small frames of other streams.
 """
 
 import asyncio
@@ -73,9 +73,9 @@ class Http2Stream(Outbox):
         self.streams = streams
         self.id = stream_id
         self.headers = headers
-        # The client has sent the whole request.
+        # Whether the client has sent the whole request
         self.is_complete = False
-        # The client has cancelled the request, but the application is still working on it.
+        # Whether the client has cancelled the request while the application is still working on it
         self.is_abandoned = False
         self.is_ready = False
         # Bytes received since the last WINDOW_UPDATE for this stream
@@ -97,7 +97,7 @@ class Http2Stream(Outbox):
     def on_reset(self) -> bool:
         """Handle a client that has cancelled the request, or disconnected.
 
-        Returns whether the application continues to work on it until it calls `finish`.
+        Returns True if the application keeps working on the request and will call `finish` later.
         """
         raise NotImplementedError
 
@@ -119,7 +119,7 @@ class Http2Stream(Outbox):
             self.streams.send(header_frames(0, self.id, self.streams.encoder.encode(fields)))
 
     def finish(self, trailers: tuple[Field, ...]) -> None:
-        """Finish the response with these trailers, which may be empty or its only headers."""
+        """Finish the response with these trailers. They may be empty, or be its only headers."""
         if self.state == OPEN:
             self._trailers = trailers
             self.end_output()
@@ -200,7 +200,7 @@ class Http2Stream(Outbox):
         """Send queued data, at most the size of one frame."""
         self.is_ready = False
         streams = self.streams
-        # This can be negative if the client has reduced the window size.
+        # `room` can be negative if the client has reduced the window size.
         room = min(streams.window, streams.stream_window + self.window_change, MAX_PAYLOAD)
         while self.queued_bytes and room > 0:
             data = self.take(room)
@@ -236,16 +236,15 @@ class Streams:
         # The connection's send window, and the initial send window of a stream
         self.window = DEFAULT_WINDOW
         self.stream_window = DEFAULT_WINDOW
-        # `stream_window` has changed in this iteration.
+        # Whether `stream_window` has changed in this iteration
         self._has_new_windows = False
-        # The client reads too slowly: the socket is full.
+        # Whether the socket's write buffer is full
         self.is_paused = False
         # The input size of this iteration, plus any extra cost that applications add
         self.read_bytes = 0
         # The number of cancelled requests that the application is still working on
         self.abandoned = 0
-        # Each callback is called with its name every `reminder_seconds` while the connection is
-        # open.
+        # Periodic callbacks by name. Each is called with its name every `reminder_seconds`.
         self.reminders: dict[str, Callable[[str], None]] = {}
         self.reminder_seconds = 0
         self.seconds = 0
@@ -253,14 +252,14 @@ class Streams:
         self._ready: deque[Http2Stream] = deque()
         # The frames of the next write.
         self._frames: list[bytes] = []
-        # The last DATA frame, while it can still be extended: its stream (empty if there is no such
-        # frame), its size, and the index of its header, which is filled in last.
+        # The last DATA frame, while it can still be extended: its stream ID (empty if there is no
+        # such frame), its size, and the index in `_frames` of its header, which is filled in last
         self._data_stream = b""
         self._data_size = 0
         self._data_at = 0
         # The bytes added to the next write directly, without being queued
         self.direct_bytes = 0
-        # Whether `_run` is scheduled. It is scheduled only once, since it does an iteration's work.
+        # Whether `_run` is scheduled. Scheduling it twice would exceed the per-iteration limits.
         self._is_scheduled = False
         # Whether `_flush` is scheduled, possibly for several iterations later
         self._awaits_flush = False
@@ -383,12 +382,12 @@ class Streams:
             raise Http2Error(FLOW_CONTROL_ERROR, "INITIAL_WINDOW_SIZE is too large")
         if size != self.stream_window:
             self.stream_window = size
-            # Defer the scan, because one read can contain thousands of changes for thousands of
-            # streams.
+            # Let `write` scan the streams once, because a single read can contain thousands of
+            # changes, each affecting thousands of streams.
             self._has_new_windows = True
 
     def cancel_all(self) -> None:
-        """Handle a lost connection. Thousands of streams take several iterations of the loop."""
+        """Cancel all streams of a lost connection, a batch per event-loop iteration."""
         # Break the reference cycle that would keep the connection in memory.
         self._on_iteration = _do_nothing
         self._ready.clear()

@@ -1,11 +1,11 @@
 """Accepts TLS connections, and starts only a few handshakes in each event-loop iteration.
 
 A handshake costs about a millisecond of CPU time, and after a network outage a thousand clients may
-reconnect at once. asyncio would compute all their handshakes together and serve nobody else
-meanwhile. So a connection waits in a queue once its first bytes have arrived.
+reconnect at once. asyncio would perform all their handshakes together and block all other clients
+meanwhile. To avoid that, each connection waits in a queue once its first bytes have arrived.
 
 A port can also accept connections without TLS, so that old clients can use `http` while a cluster
-changes to `https`.
+migrates to `https`.
 """
 
 import asyncio
@@ -22,14 +22,14 @@ from raft.transport.network import Tcp
 
 log = logging.getLogger(__name__)
 
-# All members dial at once when a large cluster starts.
+# The length of the peer accept queue. All members dial at once when a large cluster starts.
 _PEER_BACKLOG: Final = 1024
 # The most connections that one event-loop iteration accepts, and the most handshakes it starts.
 _ACCEPTS_PER_ITERATION: Final = 16
 _HANDSHAKES_PER_ITERATION: Final = 4
-# The pause after an error, such as too many open files
+# How long to stop accepting after an error, such as too many open files
 _RETRY_SECONDS: Final = 0.1
-# The type of the first record of a TLS connection. No HTTP request begins with it.
+# The first byte of a TLS connection (the handshake record type). No HTTP request begins with it.
 _HANDSHAKE: Final = b"\x16"
 
 

@@ -63,7 +63,7 @@ class Uploads:
 
 
 class Upload:
-    """One large request. Its bytes are charged to the account as they arrive, not by this class."""
+    """One large request. The caller charges its bytes to the account as they arrive."""
 
     def __init__(
         self, uploads: Uploads, account: Account, size: int, resume: Callable[[], None]
@@ -76,7 +76,8 @@ class Upload:
         self._account = account
         self._resume = resume
         self._is_announced = size > 0
-        # Requests this large already run one at a time, so counting more would only reject others.
+        # Cap the size: a request this large already runs alone, so counting more would only cause
+        # other requests to be refused.
         self.size = min(size or _ASSUMED_BYTES, uploads.budget.limit // 8)
         self.is_complete = False
         self._received = 0
@@ -105,7 +106,7 @@ class Upload:
                 uploads.queue[self] = None
                 account.awaits_slot = True
             else:
-                # The data already read from the queued requests fills the budget.
+                # Refuse, because queued requests have already filled the budget with their data.
                 return False
         return True
 

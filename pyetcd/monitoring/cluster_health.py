@@ -1,7 +1,7 @@
 """Serves `/health/cluster`: collects the reports of all members, and responds with the verdict.
 
-Reports are fetched through the peer ports, so a client only has to reach one member. The page works
-without a quorum. That is also why it is public: logging in requires a quorum.
+Reports are fetched through the peer ports, so a client only has to reach one member. The page must
+work without a quorum, so it is public: logging in would require a quorum.
 """
 
 import asyncio
@@ -22,9 +22,10 @@ from raft.transport.dialing import StepTimeout, step_timeout
 REPORT_SECONDS: Final = 2.0
 # A disconnected member is only probed to diagnose the cause, so it gets a shorter timeout.
 _CAUSE_SECONDS: Final = 1.0
-# A timeout in these steps suggests a frozen process, since the kernel handles the earlier ones.
+# A timeout in one of these connection steps suggests a frozen process, because the kernel completes
+# the earlier steps on its own.
 _STEPS_OF_THE_PROCESS: Final = ("TLS handshake", "HTTP request")
-# The pause between two rounds, so that clients cannot flood the peers through this page
+# The pause between two rounds of reports, so that clients cannot flood the peers through this page
 _PAUSE_SECONDS: Final = 0.25
 
 
@@ -73,7 +74,7 @@ class ClusterHealth:
         others = [it for it in members if it.id != server.member_id]
         observed = await asyncio.gather(*map(self._observe, others))
         own = self._reporter.report()
-        # A member that is joining is not in its own list yet.
+        # A joining member is not in its own member list yet, and counts as a learner.
         is_learner = server.is_learner or len(others) == len(members)
         observed.append(Observed(own.id, server.name, is_learner, own))
         verdict = judge(own, sorted(observed, key=lambda it: it.label))
@@ -92,7 +93,7 @@ class ClusterHealth:
             member.id, member.name, member.is_learner, is_connected=is_connected
         )
         seconds = probe_seconds(server.config, REPORT_SECONDS) if is_connected else _CAUSE_SECONDS
-        # One of its URLs may drop packets, so all are tried at once.
+        # Try all of the member's URLs at once, because some may silently drop packets.
         attempts = [asyncio.create_task(self._ask(silent, it, seconds)) for it in member.peer_urls]
         try:
             for attempt in asyncio.as_completed(attempts):

@@ -62,7 +62,6 @@ def _family(metric: Metric | Histogram) -> Family:
 
 
 def _buckets(durations: Durations, units: int) -> list[tuple[str, float]]:
-    """Return the upper bound and the cumulative count of each bucket."""
     # Format whole numbers without a decimal point, as Go does.
     texts = [floatToGoString(it * units) for it in durations.bounds]  # type: ignore[no-untyped-call]
     bounds = [text.removesuffix(".0") for text in texts]

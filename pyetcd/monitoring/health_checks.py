@@ -45,7 +45,8 @@ class HealthChecks:
         self._alarms = alarms
         # The number of `/health` responses, by whether the member was healthy
         self._answers = {True: 0, False: 0}
-        # The last result and the result counts of the other checks, by endpoint and check name
+        # The last result and the result counts of the `/livez` and `/readyz` checks, by endpoint
+        # and check name
         self._last: dict[tuple[str, str], bool] = {}
         self._results: Counter[tuple[str, str, str]] = Counter()
 
@@ -71,8 +72,8 @@ class HealthChecks:
     def health(self, request: Request) -> None:
         """Serve `/health`: true if no alarm is active, the disk works, and a quorum commits.
 
-        The query can exclude alarms, and `serializable=true`, which liveness probes use, ignores
-        the disks and the quorum.
+        The query parameter `exclude` names alarms to ignore. `serializable=true`, which liveness
+        probes use, skips the checks of the disks and the quorum.
         """
         server, core = self._server, self._server.node.core
         fields = _query_fields(request)
@@ -147,7 +148,8 @@ class HealthChecks:
             # Fail immediately, because a probe gives up before the request timeout.
             respond(RaftInternal("etcdserver: no leader"))
         elif not server.node.core.can_commit:
-            # Reads bypass the disks here but not in etcd, so probes expect this check to fail.
+            # The read would succeed, because it needs no disk. Fail anyway, since etcd's read would
+            # fail and probes rely on that.
             respond(RaftInternal(f"etcdserver: {_NO_PROGRESS}"))
         else:
             server.read_index(respond)
@@ -167,7 +169,6 @@ def _respond(
 
 
 def _query_fields(request: Request) -> Fields:
-    """Return the query parameters, or an empty dict if the query is malformed."""
     try:
         return read_form(request)
     except FormError:

@@ -65,7 +65,7 @@ def _disk_metrics(server: MemberServer) -> Iterator[Metric | Histogram]:
         "etcd_wal_fsync_durations_seconds",
         "etcd_disk_wal_fsync_duration_seconds",
         "etcd_disk_wal_write_duration_seconds",
-        # There is no separate backend: a write is durable once it is in the log.
+        # pyetcd has no backend database, so report log writes as backend commits too.
         "etcd_disk_backend_commit_duration_seconds",
     ):
         yield histogram(name, "Duration of durable log writes.", durations.writes)

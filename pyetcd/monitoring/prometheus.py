@@ -10,7 +10,7 @@ from pyetcd.http import Request
 from pyetcd.monitoring.metric import Collect, Metric, counters, gauge
 from pyetcd.scheduler import CallLater
 
-# Imported lazily, because it would account for a tenth of the startup time
+# The module that renders the page, imported lazily to save a tenth of the startup time
 _WRITER: Final = "pyetcd.monitoring.exposition"
 _PAUSE_SECONDS: Final = 0.005
 _HEAD: Final = b"Content-Type: text/plain; version=0.0.4\r\n"
@@ -24,7 +24,7 @@ class MetricsPage:
         self._functions = functions
         self._waiting: list[Request] = []
         self._answered = 0
-        # The import runs in a thread, because it would block the event loop for 50 ms.
+        # The thread that imports `_WRITER`, which would otherwise block the event loop for 50 ms
         self._importing: Thread | None = None
 
     def get(self, request: Request) -> None:

@@ -1,4 +1,4 @@
-"""Determines from the members' reports which of them can commit writes, and how many can fail."""
+"""Determines from the members' reports which members can commit writes, and how many can fail."""
 
 from collections.abc import Sequence
 from typing import NamedTuple
@@ -8,20 +8,20 @@ from pyetcd.monitoring.tolerance import failure_tolerance
 
 
 class Observed(NamedTuple):
-    """What the member that evaluates the cluster's health has learned about one member."""
+    """One member's state, as observed by the member that evaluates the cluster's health."""
 
     id: int
     # Empty if the member has never started
     name: str
     is_learner: bool = False
     report: Report | None = None
-    # The member responded, but its release does not support reports.
+    # Whether the member responded, but runs a release that does not support reports
     is_outdated: bool = False
     # Lower and upper bounds on how many seconds its clock is ahead of the evaluating member's
     clock_ahead: tuple[float, float] = (0.0, 0.0)
-    # Whether the evaluating member exchanges Raft messages with it
+    # Whether the member exchanges Raft messages with the evaluating member
     is_connected: bool = True
-    # Its host accepted a connection, but its process did not respond.
+    # Whether the member's host accepted a connection, but its process did not respond
     is_frozen: bool = False
 
     @property
@@ -42,7 +42,7 @@ class Quorum(NamedTuple):
     full: set[int]
     stalled: set[int]
     behind: set[int]
-    # -1 if writes have stopped
+    # How many more voters can fail; -1 if writes have stopped
     tolerance: int = -1
 
     @property
@@ -59,7 +59,7 @@ class Quorum(NamedTuple):
 def assess(own: Report, members: Sequence[Observed]) -> Quorum:
     """Return the state of the quorum, as seen by the member whose report is `own`."""
     reports = [own, *(it.report for it in members if it.report is not None)]
-    # A member that is cut off from the leader may still reach one that is not.
+    # Use the best-informed report: this member may be cut off from the leader while a peer is not.
     newest = max(reports, key=lambda it: (it.term, it.leader == it.id, _leader_of(it)))
     leader = _leader_of(newest)
     if leader == newest.id:
@@ -76,7 +76,8 @@ def assess(own: Report, members: Sequence[Observed]) -> Quorum:
         stalled={*newest.stalled, *(it.id for it in reports if it.id in it.stalled)},
         behind=set(newest.lagging),
     )
-    # Members of release 1.2 do not report stalled disks, but the others see the effect.
+    # Members of release 1.2 do not report stalled disks, so also check whether the other members
+    # report that writes have stopped.
     writes = {it.writes for it in reports if it.leader == leader and it.writes}
     if not leader or writes == {STOPPED}:
         return quorum
@@ -88,7 +89,7 @@ def assess(own: Report, members: Sequence[Observed]) -> Quorum:
 
 
 def _leader_of(report: Report) -> int:
-    """Return a member's leader if it is still connected. A learner can report a stale one."""
+    """Return the reported leader, or 0 if it is disconnected, as a learner's leader can be."""
     return report.leader if report.leader in report.responsive else 0
 
 

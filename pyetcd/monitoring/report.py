@@ -44,7 +44,7 @@ class Report:
     # The peers that can reach this member, but that it cannot reach
     one_way: list[int] = field(default_factory=list)
     alarms: list[str] = field(default_factory=list)
-    # Each alarm with the ID of its member, as in "NOSPACE 8e9e05c52164694d"
+    # Each alarm with the ID of the member it was raised for, as in "NOSPACE 8e9e05c52164694d"
     alarm_owners: list[str] = field(default_factory=list)
     # A quota or limit of 0 means unlimited.
     data_bytes: int = 0
@@ -68,8 +68,8 @@ class Report:
     def is_too_slow_to_vote(self) -> bool:
         """Whether an election that needs this member's disk would time out.
 
-        The candidate's and the voter's writes are sequential, and both must fit into the randomized
-        election timeout, which averages 1.5 times the configured one.
+        The candidate and the voter write to their disks one after the other. Both writes must fit
+        into the randomized election timeout, which averages 1.5 times the configured one.
         """
         return 2 * self.disk_seconds > 1.5 * self.election_seconds > 0
 
@@ -153,7 +153,7 @@ class Reporter:
             quota_bytes=budget.quota % UNLIMITED,
             memory_bytes=anonymous_memory(),
             memory_limit=budget.memory_limit % UNLIMITED,
-            # Release 1.2 ignores `stalled`, but warns about a slow disk.
+            # Also report a stalled disk as slow, because release 1.2 ignores `stalled`.
             disk_seconds=max(disk_seconds, STALL_SECONDS if core.disk_stalled else 0.0),
             election_seconds=server.config.election_milliseconds / 1000,
             certificate=certificate,

@@ -15,7 +15,7 @@ from pyetcd.http.json_body import JSON_HEAD
 from pyetcd.server.server import MemberServer
 from pyetcd.version import PREVIOUS_COMMAND_VERSION, PREVIOUS_RELEASE, VERSION, major_minor
 
-# Enough for an election, and less than the default --command-timeout of pyetcdctl
+# How long to wait for a quorum: longer than an election, shorter than pyetcdctl's default timeout
 QUORUM_SECONDS: Final = 3.0
 _RELEASE: Final = re.compile(r"(\d{1,9})\.(\d{1,9})\.\S*")
 
@@ -41,7 +41,8 @@ class RollbackPage:
         release, understood = PREVIOUS_RELEASE, PREVIOUS_COMMAND_VERSION
         feature = server.cluster.used_feature
         if any(_minor(it) > _minor(VERSION) for it in versions):
-            # This member still runs the previous release, and has understood every entry so far.
+            # A peer runs a newer release, so the rollback target is this member's own release,
+            # which has understood every entry so far.
             release, understood = major_minor(VERSION), server.cluster.used_version
         status, reason = "possible", ""
         if feature is not None and feature.version > understood:

@@ -20,7 +20,7 @@ CRITICAL: Final = "critical"
 _QUOTA_SHARE: Final = 0.8
 _CERTIFICATE_SECONDS: Final = 14 * 86400
 _FIRST_BACKUP_SECONDS: Final = 600
-# Slightly below the fraction of the memory limit at which `MemoryGuard` intervenes
+# The fraction of the memory limit that triggers a warning, shortly before `MemoryGuard` intervenes
 _MEMORY_SHARE: Final = 0.7
 _SLOW_DISK_SECONDS: Final = 0.1
 _SKEW_SECONDS: Final = 1.0
@@ -114,7 +114,6 @@ def _summary(quorum: Quorum) -> str:
 
 
 def _obstacle(quorum: Quorum) -> str:
-    """Return why a reachable quorum cannot commit writes."""
     running = quorum.voters & quorum.up
     if running & quorum.stalled:
         return "too few disks are working"

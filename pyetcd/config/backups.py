@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 from pyetcd.config.command_line import ConfigError, Settings
 from pyetcd.parsers.backup_location import S3Url, parse_backup_location
 
-# More frequent backups would only copy the log.
+# The shortest intervals for full and continuous backups. Shorter ones would merely copy the log.
 MIN_SECONDS: Final = 1.0
 MIN_CHANGES_SECONDS: Final = 0.1
 S3_EXTRA_MISSING: Final = "s3:// requires boto3; install it with: pip install 'pyetcd-server[s3]'"
@@ -18,7 +18,7 @@ class BackupConfig(NamedTuple):
 
     directory: Path | S3Url
     interval_seconds: float
-    # The most recent full backups, which are kept with their changes; 0 keeps everything.
+    # How many recent full backups are kept, with their changes; 0 keeps everything.
     max_files: int
     max_daily: int = 0
     max_weekly: int = 0

@@ -41,8 +41,8 @@ from pyetcd.parsers.urls import (
 from pyetcd.system.logs import one_line
 from pyetcd.version import ETCD_VERSION, IS_COMPILED, VERSION
 
-# A str for TEXT, CHOICE and ADDRESS, an int for NUMBER and LIMIT, a bool for SWITCH, a tuple for
-# URLS, and seconds for DURATION.
+# A flag's parsed value: a str for TEXT, CHOICE and ADDRESS, an int for NUMBER and LIMIT, a bool for
+# SWITCH, a tuple for URLS, and seconds for DURATION
 Value: TypeAlias = str | int | float | bool | Urls
 
 # Exit status of Go programs for a syntax error in the command line.
@@ -54,7 +54,7 @@ _TRUE: Final = frozenset(("1", "t", "true", "y", "yes", "on"))
 _FALSE: Final = frozenset(("0", "f", "false", "n", "no", "off"))
 _DIGITS: Final = re.compile("[0-9][0-9a-zA-Z_]*")
 _MAX_NUMBER: Final = 2**64 - 1
-# Keyed by `Flag.unit`
+# Parsers for numbers with a unit, such as 64MiB, keyed by `Flag.unit`
 _UNIT_PARSERS: Final[dict[str, Callable[[str], int] | None]] = {
     "": None,
     "bytes": parse_size,
@@ -165,8 +165,8 @@ class Settings:
     def set(self, row: Flag, text: str) -> None:
         """Set a flag. Raises ValueError with a description of the valid values.
 
-        An empty value is ignored, because scripts often pass unset variables. A switch still
-        requires a value, since it may control a security feature.
+        An empty value is ignored, because scripts often pass unset variables. For a switch it is an
+        error, since the switch may control a security feature.
         """
         if row.kind not in (Kind.TEXT, Kind.SWITCH, Kind.IGNORED) and not _unquoted(text).strip():
             return
@@ -313,7 +313,6 @@ def _help_lines(section: Section) -> list[str]:
 def _read_arguments(
     argv: Sequence[str], settings: Settings, help_text: Callable[[], str] = help_text
 ) -> None:
-    """Apply the command-line flags. A later flag overrides an earlier one."""
     words = iter(argv)
     for word in words:
         if len(word) < 2 or not word.startswith("-"):
@@ -472,12 +471,12 @@ def parse_seconds(text: str) -> float:
 def parse_number(text: str, with_unit: Callable[[str], int] | None = None) -> int:
     """Parse an integer in Go's syntax, such as 10_000 or 0x0a. Raises ValueError.
 
-    Any other input is passed to `with_unit`.
+    Input that is not a plain integer is passed to `with_unit`, if given.
     """
-    # Go reads 012 as an octal number, too.
+    # As in Go, a leading zero makes a number octal.
     digits = re.sub("^0(?=[0-9_])", "0o", text)
     try:
-        # Python refuses to convert thousands of digits.
+        # Truncate the input, because Python refuses to convert thousands of digits.
         number = int(digits[:99], 0) if _DIGITS.fullmatch(digits) else -1
     except ValueError:
         number = -1
@@ -507,7 +506,6 @@ def _unknown(name: str, flags: Iterable[str]) -> str:
 
 
 def _closest(word: str, known: Iterable[str], *, similarity: float = 0.6) -> str:
-    """Return the most similar known word, or "" if none is close."""
     # Imported lazily, because only an invalid command line needs it.
     from difflib import get_close_matches
 

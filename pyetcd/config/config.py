@@ -53,19 +53,21 @@ from pyetcd.system.log_outputs import Rotation
 
 # A longer election timeout is probably a mistake in the unit.
 MAX_ELECTION_MILLISECONDS: Final = 50_000
-# Otherwise one lost heartbeat could cause an election.
+# With fewer heartbeats per election timeout, one lost heartbeat could cause an election.
 MIN_HEARTBEATS_PER_ELECTION: Final = 5
 # The connection budget is at least this many times --max-request-bytes.
 _CONNECTION_QUOTA_REQUESTS: Final = 16
 # The quota that applies if the flag is 0
 DEFAULT_QUOTA_BYTES: Final = 2 * 1024**3
-# A write is never split, even in snapshots and in messages to other members.
+# The cap on --max-request-bytes, needed because a write is never split, even in snapshots and in
+# messages to other members
 MAX_REQUEST_BYTES: Final = 60 * 1024**2
 DEFAULT_HISTORY_BYTES: Final = 512 * 1024**2
 DEFAULT_TOKEN_SECONDS: Final = 300
-# More frequent progress notifications would flood clients.
+# The shortest interval between progress notifications, so that they cannot flood clients
 MIN_PROGRESS_SECONDS: Final = 0.1
-# `isprintable` would be too strict, because it excludes characters that some languages need.
+# Characters forbidden in a member's name. `isprintable` would be too strict, because it excludes
+# characters that some languages need.
 _NOT_IN_NAME: Final = re.compile(r"[,=\x00-\x1f\x7f-\x9f\ud800-\udfff]")
 # Hosts that stand for all of the machine's addresses
 _WILDCARDS: Final = ("", "0.0.0.0", "::")
@@ -76,7 +78,7 @@ class ProxyConfig:
     """The `--proxy` flags."""
 
     enabled: bool
-    # Forward only GET.
+    # Whether to forward only GET requests
     readonly: bool
     # How long a member is avoided after a failure
     failure_wait_seconds: float
@@ -133,7 +135,7 @@ class Config:
     strict_reconfig_check: bool
     max_learners: int
     leader_priority: int
-    # If one of these two is set, it replaces `initial_cluster`; "" if not set.
+    # Either of these replaces `initial_cluster` if it is not empty.
     discovery_url: str
     discovery_srv: str
     # The suffix after etcd-server in the SRV record names; usually empty
@@ -173,7 +175,7 @@ class Config:
     client_tls: TlsFiles
     peer_tls: TlsFiles
 
-    # By etcd package, for `pyetcd.system.logs.setup`; "*" means all others.
+    # Log levels by etcd package name, for `pyetcd.system.logs.setup`; "*" means all other packages.
     log_package_levels: Mapping[str, int]
     # Passed to `pyetcd.system.log_outputs`
     log_outputs: tuple[str, ...]
@@ -409,7 +411,7 @@ def _connection_quota_bytes(settings: Settings, request_bytes: int) -> int:
 
 
 def _seconds_or_default(settings: Settings, name: str) -> float:
-    """Return a duration flag that has a deprecated alias. As in etcd, 0 selects the default."""
+    """Return a duration flag or its `experimental-` alias. As in etcd, 0 selects the default."""
     seconds = settings.seconds(settings.newer(name, f"experimental-{name}"))
     return seconds or parse_seconds(FLAGS[name].default)
 
@@ -433,7 +435,7 @@ def _check_times(settings: Settings) -> None:
 
 
 def _time_advice(heartbeat: int, election: int) -> str:
-    """Suggest a longer election timeout, or a shorter heartbeat if that would be too long."""
+    """Suggest a longer election timeout, or a shorter heartbeat if no timeout is long enough."""
     least = MIN_HEARTBEATS_PER_ELECTION * heartbeat
     if least <= MAX_ELECTION_MILLISECONDS:
         return f"set --election-timeout {least} or more"
@@ -444,8 +446,8 @@ def _time_advice(heartbeat: int, election: int) -> str:
 def _urls(settings: Settings, name: str, old: str, bind_default: str = "") -> Urls:
     """Return the URLs of a flag, or of its deprecated form from etcd 0.4.
 
-    `bind_default` names the deprecated flag for the advertised address. If only that is set, the
-    member listens on its port on all interfaces, as in etcd.
+    `bind_default` names the deprecated flag for the advertised address. If only that flag is set,
+    the member listens on all interfaces at the advertised port, as in etcd.
     """
     urls = settings.urls(name)
     if settings.text(old):
@@ -499,8 +501,7 @@ def _check_listeners(peer_urls: Urls, client_urls: Urls, metrics_urls: Urls) -> 
         for url in urls:
             host, port = address(url)
             host_port = ("" if host in _WILDCARDS else host, port)
-            # One client port can serve both http and https. The URLs are sorted, so http comes
-            # first.
+            # One client port can serve both http and https. http comes first in the sorted URLs.
             is_second_scheme = seen.get(host_port) == (name, False) and is_secure(url)
             if host_port in seen and (port != 0 or is_unix(url)):  # 0 picks any free port
                 if not is_second_scheme or name == "listen-peer-urls":
@@ -511,7 +512,7 @@ def _check_listeners(peer_urls: Urls, client_urls: Urls, metrics_urls: Urls) -> 
 def _if_backups_exist(settings: Settings) -> str:
     policy = settings.text("if-backups-exist")
     if policy == "restore" and settings.text("initial-cluster-state") == "new":
-        # Such members would bootstrap an empty cluster.
+        # With `new`, the members would bootstrap an empty cluster instead of restoring.
         raise ConfigError("--if-backups-exist=restore requires --initial-cluster-state=auto")
     return policy
 
@@ -549,7 +550,7 @@ def _data_dir(settings: Settings, name: str) -> Path:
 
 
 def _path(text: str) -> Path:
-    """Normalize a path, because `..` would fail if the directory before it does not exist."""
+    """Normalize a path, because the OS cannot resolve `dir/..` unless `dir` exists."""
     return Path(os.path.normpath(text))
 
 

@@ -42,7 +42,7 @@ _EMPTY: Final = ("", "~", "null", "Null", "NULL")
 # Numbers such as 1e4 and 1.5e9
 _YAML_NUMBER: Final = re.compile(r"[1-9][0-9_]*(\.[0-9]+)?([eE]\+?[0-9]{1,2})?")
 MAX_FILE_BYTES: Final = 16 << 20
-# Nested aliases can expand a small file to billions of values.
+# The limit on values after expanding aliases, which could turn a small file into billions of them
 _MAX_VALUES: Final = 1_000_000
 # At most this many unknown settings are logged individually.
 _MAX_UNKNOWN: Final = 20
@@ -66,7 +66,7 @@ class Setting(NamedTuple):
 
 
 def parse_file(content: bytes) -> Iterator[Setting]:
-    """Yield the settings of a file that have a value. Raises FileError."""
+    """Yield the file's settings, skipping those without a value. Raises FileError."""
     if len(content) > MAX_FILE_BYTES:
         raise FileError(f"it is larger than {MAX_FILE_BYTES >> 20} MiB; check the path")
     # Text copied from web pages often contains no-break spaces.
@@ -107,7 +107,7 @@ def _size(node: yaml.Node, sizes: dict[int, int]) -> int:
     if isinstance(node, yaml.ScalarNode):
         return 1
     if id(node) not in sizes:
-        sizes[id(node)] = _MAX_VALUES  # in case it contains itself
+        sizes[id(node)] = _MAX_VALUES  # provisional, so that a node that contains itself fails
         children = chain(*node.value) if isinstance(node, yaml.MappingNode) else node.value
         sizes[id(node)] = 1 + sum(_size(child, sizes) for child in children)
     return sizes[id(node)]

@@ -1,7 +1,7 @@
-"""The flag table: every flag of etcd 2.3.8 to 3.7, how pyetcd treats it, and pyetcd's own.
+"""The table of all flags: those of etcd 2.3.8 to 3.7, with their level of support, and pyetcd's.
 
 The parser, the environment variables, `--help` and docs/configuration.md are all derived from this
-table. `pyetcd.config.config` has the rules that involve several flags.
+table. `pyetcd.config.config` holds the rules that involve several flags.
 
 A flag that protects data or connections is either implemented or rejected. Other flags that do not
 apply to pyetcd are accepted with a warning.
@@ -76,7 +76,7 @@ class Flag(NamedTuple):
 
     @property
     def is_switch(self) -> bool:
-        """Whether a value must follow an equals sign rather than be the next argument."""
+        """Whether the flag may stand alone, and takes a value only after an equals sign."""
         return self.kind in (Kind.SWITCH, Kind.IGNORED)
 
     @property

@@ -31,7 +31,7 @@ MAX_CERTIFICATE_YEARS: Final = 100
 class JwtConfig(NamedTuple):
     """The options of `--auth-token jwt`."""
 
-    # As in RFC 7518, such as HS256.
+    # The algorithm's name in RFC 7518, such as HS256
     algorithm: str
     # The secret or the private key. None if this member issues no tokens.
     key_file: Path | None
@@ -93,7 +93,7 @@ def read_tls_files(
     files = _files(settings, prefix)
     has_tls = any(map(is_secure, urls))
     if not prefix and not has_tls and not files.is_empty:
-        # As in etcd, the files need not exist.
+        # No URL uses the files, so, as in etcd, they need not exist.
         _note_plain_urls(settings, files, listen_urls)
         return TlsFiles(protocol=files.protocol)
     files = _with_auto_tls(settings, files, urls, data_dir)
@@ -147,7 +147,7 @@ def _check_no_certificate(
             f" --{files.prefix}cert-file and --{files.prefix}key-file"
         )
     if files.client_cert_auth:
-        # etcd accepts every client in this case, even though the flag is meant to prevent that.
+        # Fail here, whereas etcd would accept every client despite the flag.
         raise ConfigError(
             f"--{files.prefix}client-cert-auth without https: use https URLs in"
             f" --listen-{files.port}-urls, and set --{files.prefix}cert-file and"
@@ -181,7 +181,6 @@ def _check_authorities(settings: Settings, files: TlsFiles) -> None:
 
 
 def _note_plain_urls(settings: Settings, files: TlsFiles, urls: Urls) -> None:
-    """Add a warning for each URL that does not use the certificates."""
     port = files.port
     for url in urls:
         if not is_secure(url):
@@ -195,7 +194,6 @@ def _note_plain_urls(settings: Settings, files: TlsFiles, urls: Urls) -> None:
 
 
 def _with_auto_tls(settings: Settings, files: TlsFiles, urls: Urls, data_dir: Path) -> TlsFiles:
-    """Return settings for a generated certificate if `--auto-tls` asks for one."""
     flag = f"{files.prefix}auto-tls"
     if not settings.switch(flag):
         return files
@@ -272,7 +270,7 @@ def _tls_protocol(settings: Settings) -> TlsProtocol:
                 f"--cipher-suites: ignoring {suite}, which is insecure and not supported by OpenSSL"
             )
     if suites and not any(ciphers):
-        lowest = ssl.TLSVersion.TLSv1_3  # older versions have no cipher left
+        lowest = ssl.TLSVersion.TLSv1_3  # no usable cipher remains for older versions
     if any(ciphers) and lowest == ssl.TLSVersion.TLSv1_3:
         settings.warn(
             "--cipher-suites has no effect, because TLS 1.3 cipher suites are not configurable"

@@ -75,7 +75,8 @@ COMMANDS: Final[Mapping[type[Message], Callable[[Any], Command]]] = {
     api.AuthRoleGrantPermissionRequest: _grant_permission,
     api.AuthRoleRevokePermissionRequest: lambda it: RevokePermission(it.role, it.key, it.range_end),
 }
-# Log formats, filled in with a command's leading fields. Keys are omitted, as they may be secret.
+# The log format for each command, filled in with the command's leading fields. Keys are not logged,
+# because they may be secret.
 _NOTICES: Final[Mapping[type[Command], str]] = {
     EnableAuth: "auth: enabled auth",
     DisableAuth: "auth: disabled auth",
@@ -117,7 +118,7 @@ class AuthService(WaitingService):
 
     async def authenticate(self, request: api.AuthenticateRequest, call: Call) -> Message:
         """Verify a user's password and return a token."""
-        # The password may have just been changed through another member.
+        # Catch up first, because the password may have just been changed through another member.
         await self.catch_up(request, call)
         while True:
             stored = await self._check_password(request, call)

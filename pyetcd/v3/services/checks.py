@@ -19,8 +19,8 @@ from pyetcd.v3.services.guard import Guard
 from pyetcd.v3.services.leader_check import LeaderCheck
 from pyetcd.v3.transport.call import Call, Receiver, StreamMethod, UnaryMethod, charge
 
-# How much a client may send on a stream before the member has caught up, and the memory overhead of
-# each buffered message
+# How many bytes a client may send on a stream before the member has caught up, and the memory
+# overhead of each buffered message
 _MAX_WAITING_BYTES: Final = 1024**2
 _MESSAGE_BYTES: Final = 1_000
 
@@ -40,7 +40,8 @@ def checked(
 
     def checked(request: Message, call: Call) -> None:
         if is_endless:
-            # Mark the call cancellable, so that its deadline applies and shutdown does not wait.
+            # Mark the call as cancellable, so that its deadline applies and shutdown does not wait
+            # for it.
             call.on_cancel(_do_nothing)
         if not server.is_ready and waits_for_start:
             server.wait_ready(partial(_go_on, row, checked, request, call))

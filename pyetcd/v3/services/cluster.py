@@ -24,7 +24,7 @@ from pyetcd.v3.transport.call import Call
 _BAD_URLS: Final = (INVALID_ARGUMENT, "etcdserver: given member URLs are invalid")
 _NOT_FOUND: Final = (NOT_FOUND, "etcdserver: member not found")
 _NOT_ENOUGH_STARTED: Final = (UNKNOWN, membership.NotEnoughStartedMembers.message)
-# Some membership errors have different messages in the v3 API than in the v2 API.
+# The v3 status code and message for each membership error. Some messages differ from the v2 API's.
 _REFUSALS: Final[dict[type[membership.MembershipError], tuple[int, str]]] = {
     membership.IdExists: (FAILED_PRECONDITION, "etcdserver: member ID already exist"),
     membership.IdNotFound: _NOT_FOUND,
@@ -50,7 +50,7 @@ class ClusterService(WaitingService):
         return api.MemberListResponse(self._header(), self._members())
 
     async def member_add(self, request: api.MemberAddRequest, call: Call) -> Message:
-        """Add a member, which can be started afterwards."""
+        """Add a member to the cluster. The caller starts the new member afterwards."""
         peer_urls = _read_urls(request.peerURLs)
         added: list[membership.Member] = []
 

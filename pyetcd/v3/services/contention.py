@@ -48,7 +48,7 @@ class Winner(NamedTuple):
 
 
 class Contention:
-    """The logic shared by locks and elections. Every request runs with the client's permissions."""
+    """The logic shared by locks and elections. Its requests run with the client's permissions."""
 
     def __init__(self, kv: KVService, leases: LeaseService) -> None:
         self.kv = kv
@@ -57,12 +57,15 @@ class Contention:
         self._grant = kv.guard.guarded(as_callback(leases.grant))
 
     async def lease_for(self, lease: int, call: Call) -> int:
-        """Return the lease of a request, or a new one if it has none."""
+        """Return `lease`, or grant a new lease if it is 0."""
         return lease or int((await ask(self._grant, LeaseGrantRequest(_TTL), call)).ID)
 
     async def contend(self, name: bytes, value: bytes, lease: int, call: Call) -> Winner | None:
-        """Put the lease's key and wait until it is the oldest. Return None if it gets deleted."""
-        # Take the reference early, because a queue is dropped as soon as nothing refers to it.
+        """Create the candidate's key and wait until it is the oldest under `name`.
+
+        Returns None if the key was deleted in the meantime.
+        """
+        # Get the queue before the first wait. It stays cached only while something refers to it.
         queue = self.queues.get(name)
         lease = await self.lease_for(lease, call)
         key = b"%b/%x" % (name, lease)
@@ -83,7 +86,7 @@ class Contention:
             if response.succeeded:
                 self._withdraw(key, created, call)
             raise
-        # A key that was deleted and created again has lost its place.
+        # Check that the key still exists. If it was deleted and recreated, it has lost its place.
         own = RangeRequest(key, min_create_revision=created, max_create_revision=created)
         if not self.kv.store.range(own).kvs:
             return None
@@ -95,7 +98,8 @@ class Contention:
         server = self.kv.server
         while (older := queue.newest_before(create_revision)) is not None:
             await until_or_cancel(partial(self._watch_for_deletion, older, call))
-            # On a lagging member, the lease may have expired and the lock passed to another client.
+            # Catch up before continuing. If this member lags, the lease may already have expired
+            # and the lock may have passed to another client.
             while await until(server.read_index) is not None or self.kv.store.is_dropped:
                 await until(partial(server.call_later, _RETRY_SECONDS))
 
@@ -113,11 +117,11 @@ class Contention:
         return partial(store.unwatch, watcher)
 
     def _withdraw(self, key: bytes, create_revision: int, call: Call) -> None:
-        """Delete the key of a disconnected client, even if it has since lost its permission.
+        """Delete the key of a disconnected client, even if the client has lost its permission.
 
-        If its token is no longer valid, the key stays until its lease expires. The deletion is not
-        retried, because a late attempt could take the lock away from the client, which may by then
-        be waiting on another member with the same key.
+        If the client's token is no longer valid, the key stays until its lease expires. A failed
+        deletion is not retried, because a late attempt could take the lock away from the client,
+        which may by then be waiting on another member with the same key.
         """
         inner = _InnerCall(call, lambda _: None, None, is_cleanup=True)
         inner.invoke(self.kv.txn, removal(key, create_revision))
@@ -125,7 +129,7 @@ class Contention:
 
 def _entry(name: bytes, key: bytes, value: bytes, lease: int) -> TxnRequest:
     """Return the transaction that puts a candidate's key, or reads it if it exists."""
-    # As in etcd, the client must be permitted to read all keys of the lock or election.
+    # Count the keys under the name so that, as in etcd, the client needs permission to read them.
     every = RangeRequest(name + b"/", oldest_key(name).range_end, count_only=True)
     count = RequestOp(request_range=every)
     return TxnRequest(

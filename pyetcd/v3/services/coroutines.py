@@ -1,10 +1,12 @@
 """Runs coroutine methods without asyncio's tasks and futures.
 
 A method returns its response or raises V3Error. It waits for callbacks with `until` and resumes
-inside the callback, so nothing else can run between an event and the code after the `await`. It
-cannot await anything from asyncio. Once its client disconnects, its next wait raises `ClientLeft`.
+inside the callback, so nothing else can run between an event and the code after the `await`. A
+method cannot await anything from asyncio. Once the client disconnects, the method's next wait
+raises `ClientLeft`.
 
-Do not compile modules with such methods: compiled code does not run `finally` on every path.
+Do not compile modules that contain coroutine methods: compiled code does not run `finally` on every
+path.
 """
 
 from collections.abc import Callable, Coroutine, Generator
@@ -15,9 +17,9 @@ from pyetcd.v3.errors import CANCELED, V3Error
 from pyetcd.v3.messages import Message
 from pyetcd.v3.transport.call import Call, UnaryMethod, charge
 
-# Resumes the method. Its optional argument becomes the result of the `await`.
+# A callback that resumes the method. Its optional argument becomes the result of the `await`.
 Resume: TypeAlias = Callable[..., None]
-# A method returns None if it has handed the call over to something else that will complete it.
+# A running method. It returns None if it has handed the call to other code that will complete it.
 Running: TypeAlias = Coroutine[Any, Any, Message | None]
 # Completes a call with the method's response
 Answer: TypeAlias = Callable[[Call, Message], None]
@@ -26,7 +28,7 @@ METHOD_BYTES: Final = 4000
 
 
 class ClientLeft(BaseException):
-    """Raised in a method whose client disconnected. It may clean up, but must not wait again."""
+    """Raised in a method whose client has disconnected. The method may clean up, but not wait."""
 
 
 def _answer(call: Call, response: Message) -> None:
@@ -72,7 +74,7 @@ async def until_or_cancel(
 
 
 class _Wait:
-    """What a suspended method waits for."""
+    """An awaitable that tells `_Runner` how to start a wait and whether it can be cancelled."""
 
     def __init__(
         self, start: Callable[[Resume], object], *, is_cancellable: bool, is_finite: bool

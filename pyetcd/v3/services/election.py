@@ -35,7 +35,7 @@ class ElectionService(Contention):
         return api.CampaignResponse(winner.header, leader)
 
     async def proclaim(self, request: api.ProclaimRequest, call: Call) -> api.ProclaimResponse:
-        """Change the value of the leader."""
+        """Change the value that the leader publishes, without a new election."""
         leader = _leader_of(request)
         lease = await self.lease_for(leader.lease, call)
         txn = replacement(leader.key, leader.rev, request.value, lease)
@@ -61,7 +61,7 @@ class ElectionService(Contention):
         """Stream the leader's key and value, initially and after each change."""
         count = oldest_key(request.name)
         count.count_only = True
-        # This also checks the permissions of the client.
+        # Read the keys once, which also checks the client's permissions.
         await self._read(count, call)
         if not call.is_closed:
             _Observer(self.kv, self.queues, request.name, call).look()
@@ -106,7 +106,7 @@ class _Observer:
         except V3Error as error:
             self._call.fail(V3Error(UNKNOWN, error.message))
             return
-        # During a restore, the watcher waits for the new keys.
+        # While a snapshot is being restored, report no leader. The watcher waits for the new keys.
         leader = None if store.is_dropped else self._queue.oldest()
         found = [] if leader is None else store.range(RangeRequest(leader)).kvs
         key, range_end = (

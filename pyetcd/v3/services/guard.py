@@ -1,6 +1,6 @@
 """Authenticates v3 requests and checks their permissions.
 
-A member's view of users, roles and tokens may be stale. Before it rejects a request, it therefore
+A member's view of users, roles and tokens may be stale, so before rejecting a request, the member
 applies all acknowledged changes and checks again.
 """
 
@@ -28,7 +28,7 @@ STREAMS_PER_STEP: Final[StepSize] = 100
 
 
 class Login(NamedTuple):
-    """The user who opened a stream, which can outlive both the token and the password."""
+    """The user who opened a stream. A stream can outlive the user's token and password."""
 
     user: str
     # The auth revision at which the token was valid, or None for a client certificate
@@ -45,7 +45,7 @@ class Guard:
     def __init__(
         self, server: MemberServer, state: V3State, tokens: Tokens, token_seconds: int
     ) -> None:
-        """An unused token expires after `token_seconds`."""
+        """Create a guard for tokens that expire after `token_seconds` without use."""
         self.state = state
         self.auth = state.auth
         self._server = server
@@ -85,9 +85,10 @@ class Guard:
         fail: Callable[[V3Error], None],
         unconfirmed: EtcdError | None = None,
     ) -> None:
-        """Like `admit`, but final. Called after a read index has brought auth up to date.
+        """Like `admit`, but do not check a second time, because auth is already up to date.
 
-        If the read index failed (`unconfirmed`), the client must retry on another member.
+        `unconfirmed` is the error of a failed read index. The client must then retry on another
+        member.
         """
         if unconfirmed is not None:
             fail(unavailable(unconfirmed))
@@ -118,7 +119,8 @@ class Guard:
         if self.auth.enabled and _token_of(call):
             user, revision = self._identify(call)
             return Login(user, revision, self.auth.password_hash(user))
-        # This also identifies the user of a stream that was opened before auth was enabled.
+        # Fall back to the certificate, which also identifies streams opened before auth was
+        # enabled.
         return Login(call.common_name, None, None) if call.common_name else _ANONYMOUS
 
     def check_login(self, request: Message, login: Login) -> None:
@@ -130,8 +132,8 @@ class Guard:
                 raise V3Error(*USER_NAME_EMPTY)
             check_permission(self.state, user, request)
             if revision is not None and not auth.accepts_token_of(user, revision):
-                # After restoring a snapshot, a member does not know when passwords changed. Hashes
-                # are salted, so an equal one proves that this password did not.
+                # A member that has restored a snapshot does not know when passwords changed. Hashes
+                # are salted, so an equal hash proves that this password is unchanged.
                 if not password_hash or password_hash != auth.password_hash(user):
                     raise V3Error(*INVALID_TOKEN)
 
@@ -140,7 +142,7 @@ class Guard:
         return self._identify(call).user if self.auth.enabled else ""
 
     def sender_of(self, call: Call) -> str:
-        """Return the sender of any call, or "" if unknown. For display only; no side effects."""
+        """Return the sender of any call for display, or "" if unknown. Does not renew the token."""
         token = _token_of(call) if self.auth.enabled else ""
         return self._tokens.owner(token.removeprefix("Bearer ")) if token else call.common_name
 
@@ -159,7 +161,8 @@ class Guard:
             token = token.removeprefix("Bearer ")
             identity = self._tokens.identify(token)
             if self._tokens.expire_unused:
-                # Keep the token alive, as many clients cannot log in again after being idle.
+                # Keep the token valid while the connection is open, because many clients cannot log
+                # in again after being idle.
                 call.remind(token, self._renewal_seconds, self._renew)
             return identity
         return Identity(call.common_name, self.auth.revision)

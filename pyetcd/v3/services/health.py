@@ -20,7 +20,7 @@ class HealthService:
 
     def __init__(self, server: MemberServer) -> None:
         self._server = server
-        # The last status sent to each watcher. They share one timer, as there can be thousands.
+        # The last status sent to each watcher. There can be thousands, so they share one timer.
         self._sent: dict[Call, ServingStatus] = {}
         self._has_timer = False
 

@@ -44,15 +44,16 @@ from pyetcd.v3.services.waiting import WaitingService
 from pyetcd.v3.store import Store
 from pyetcd.v3.transport.call import Call, charge_work
 
-# The maximum number of keys per revert, which blocks the member for about half a second
+# The maximum number of keys per revert. A revert of this size blocks the member for about half a
+# second.
 MAX_REVERTED: Final = 100_000
 # The maximum number of changes that a revert examines, unless the range has fewer keys
 MAX_EXAMINED: Final = 500_000
 # The bytes charged to the client's budget for each change or key that a request collects
 ITEM_BYTES: Final = 150
-# The limit on a revert that is proposed as a transaction, which carries its keys and values
+# The maximum size of a revert that is proposed as a transaction, including its keys and values
 MAX_TRANSACTION_BYTES: Final = 4 << 20
-# How many times such a revert is planned if other clients keep changing its keys
+# How many times a revert by transaction is attempted if other clients keep changing its keys
 _ATTEMPTS: Final = 5
 
 
@@ -67,7 +68,8 @@ class HistoryService(WaitingService):
         """Return the revision that was current at a given time."""
         if not request.serializable:
             if not self.server.is_leader:
-                # An idle follower has no recent entry from which to tell the leader's time.
+                # Commit an entry, because an idle follower has no recent entry from which to tell
+                # the leader's time.
                 result = await until(partial(self.server.propose, Sync(1)))
                 if isinstance(result, EtcdError):
                     raise unavailable(result)
@@ -170,7 +172,7 @@ class HistoryService(WaitingService):
         finally:
             reader.release()
         if self.store.installs != installs:
-            # A snapshot was installed, which may lack the revisions that later steps needed.
+            # A snapshot was installed meanwhile, and it may lack revisions that the steps needed.
             raise V3Error(*RESTORING)
 
 
@@ -186,10 +188,10 @@ def _command_for(request: RevertRequest) -> Revert | Undo:
 
 
 def _needs_transaction(plan: RevertPlan, command: Revert | Undo) -> bool:
-    """Return whether the command could lose a renamed value, which a transaction would keep.
+    """Return whether to revert with a transaction, because `command` could lose a renamed value.
 
-    Even if it would not lose one now, a client may write an old name before an undo is applied.
-    Raises V3Error if a value must be kept but the transaction would be too large.
+    An undo that is safe now can still lose one, if a client writes to the old name before the undo
+    is applied. Raises V3Error if a value must be kept but the transaction would be too large.
     """
     if not (plan.kept or (plan.reverses_rename and isinstance(command, Undo))):
         return False

@@ -81,14 +81,17 @@ class KeepAliveService(Service):
 
 
 class KeepAlive:
-    """A stream of renewals. It closes once the client has half-closed it and has all responses."""
+    """A stream of renewals.
+
+    The stream closes once the client has half-closed it and every response has been sent.
+    """
 
     def __init__(self, service: KeepAliveService, call: Call) -> None:
         self._service = service
         self._call = call
         self._user = service.guard.sender_of(call)
         self._address = call.remote_address
-        # The number of pending renewals and its peak, which is what the client is charged for
+        # The current and the peak number of pending renewals. The client is charged for the peak.
         self._waiting = 0
         self._most_waiting = 0
         # Whether the client has sent all its requests

@@ -1,4 +1,4 @@
-"""Parses the files that the web UI imports, so that it reads them exactly as pyetcdctl does."""
+"""Parses the files that the web UI imports, so that the UI reads them exactly as pyetcdctl does."""
 
 from collections.abc import Iterator
 from typing import Final
@@ -12,9 +12,10 @@ from pyetcd.v3.services.waiting import WaitingService
 from pyetcd.v3.store.ranges import size_of
 from pyetcd.v3.transport.call import Call, charge_work
 
-# `ui/static/keys/import.js` checks the same limit before it uploads a file.
+# The maximum file size. `ui/static/keys/import.js` checks the same limit before uploading.
 MAX_FILE_BYTES: Final = 1536 << 10
-# Without libyaml, PyYAML takes about a microsecond per byte of a scalar and cannot pause midway.
+# The limit is lower without libyaml, because PyYAML then takes about a microsecond per byte of a
+# scalar and cannot pause midway.
 _MAX_FILE_BYTES_WITHOUT_LIBYAML: Final = 64 << 10
 MAX_KEYS: Final = 50_000
 # The number of bytes parsed per step (about 1 ms of work)

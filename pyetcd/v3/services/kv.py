@@ -61,7 +61,7 @@ class KVService(Service):
             self.read(request, call, self._range)
 
     def _charge_for(self, request: RangeRequest, call: Call) -> None:
-        """Charge for a range read inside a write, which must collect all its keys at once."""
+        """Charge the client for a range that is read inside a write, and thus collected at once."""
         count = self.store.keys.count(request.key, request.range_end)
         count = min(count, request.limit) if request.limit > 0 else count
         charge(call, count * (_COPY_BYTES if request.keys_only else REFERENCE_BYTES))
@@ -80,7 +80,8 @@ class KVService(Service):
     def range_stream(self, request: RangeRequest, call: Call) -> None:
         """Read a range, and stream it in several messages.
 
-        etcd 3.7 rejects all filters and most sort orders here, or sorts each message separately.
+        Filters and sort orders apply to the whole range. By contrast, etcd 3.7 rejects all filters
+        and most sort orders here, or sorts each message separately.
         """
         check_range(request)
         if request.serializable:
@@ -108,7 +109,7 @@ class KVService(Service):
         self.write(request, call, request, self._written)
 
     def txn(self, request: TxnRequest, call: Call) -> None:
-        """Execute a transaction. A read-only transaction is served as a read and is not logged."""
+        """Execute a transaction. A read-only one is served as a read and bypasses the Raft log."""
         try:
             content = check_txn(request, self.config.max_txn_operations)
         except V3Error as error:
@@ -128,7 +129,7 @@ class KVService(Service):
         self._execute(content, request, call)
 
     def _check_ranges(self, request: TxnRequest, content: TxnContent, call: Call) -> Iterator[None]:
-        """Raise V3Error if a branch reads too much."""
+        """Check the ranges of both branches in steps. Raises V3Error if a branch reads too much."""
         for branch in (request.success, request.failure):
             ranges = ranges_read(request, branch)
             yield from self.store.check_ranges(ranges, at_once=content.can_write)

@@ -1,7 +1,7 @@
 """Fails calls that require a leader while the cluster has none.
 
-A client opts in with the `hasleader` metadata, so that it can fail over to another member. Other
-watches stay open without a leader, because they resume automatically.
+A client opts in with the `hasleader` metadata, so that it can fail over to another member. Watches
+that do not opt in stay open, and resume automatically once there is a leader.
 """
 
 from collections.abc import Callable
@@ -31,9 +31,9 @@ class LeaderCheck:
             raise V3Error(*NO_LEADER)
 
     def add(self, call: Call, fail: Callable[[V3Error], None]) -> None:
-        """If the stream requires a leader, arrange for `fail` to be called when it is lost.
+        """If the stream requires a leader, arrange for `fail` to be called when the leader is lost.
 
-        Raises V3Error if there is no leader now.
+        Raises V3Error if the stream requires a leader and there is none now.
         """
         self.check(call)
         if _needs_leader(call):

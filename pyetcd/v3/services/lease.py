@@ -49,7 +49,7 @@ class LeaseService(WaitingService):
         keep_alive: KeepAliveService,
     ) -> None:
         super().__init__(server, store, config, guard)
-        # As in etcd: one and a half election timeouts
+        # As in etcd, the minimum TTL is one and a half election timeouts.
         self._min_ttl = math.ceil(1.5 * config.election_milliseconds / 1000)
         self._keep_alive = keep_alive
         # Seeding with the time makes ID collisions unlikely. On a collision, `grant` retries.
@@ -83,10 +83,10 @@ class LeaseService(WaitingService):
         lease = self.store.leases.get(request.ID)
         left = -1 if lease is None else lease.expiration - self.server.cluster_time()
         if lease is None or left < 0:
-            # This includes leases that have expired but are not revoked yet.
+            # A lease that has expired but has not been revoked yet is reported as missing, too.
             return LeaseTimeToLiveResponse(self.header(), request.ID, -1)
         keys = list(lease.keys) if request.keys else []
-        # Always report less than the full TTL, as etcd does because some time has always passed.
+        # Report less than the full TTL, to match etcd, where some time has always passed.
         seconds = max(0, left - 1) // NANOSECONDS
         response = LeaseTimeToLiveResponse(self.header(), request.ID, seconds, lease.ttl)
         if len(keys) <= PAGE_KEYS and sum(map(len, keys)) <= PAGE_BYTES:
@@ -100,7 +100,7 @@ class LeaseService(WaitingService):
         """List all leases in order of expiration."""
         await self.catch_up(request, call)
         charge_work(call, _LISTED_BYTES * len(self.store.leases))
-        # This is a copy, so it is safe to read in later steps.
+        # `expirations` returns a copy, which is safe to read in later steps.
         expirations = self.store.leases.expirations()
         pages = sort_in_steps(expirations.items(), key=itemgetter(1, 0), size_of=lambda _: 0)
         response = LeaseLeasesResponse(self.header())

@@ -1,7 +1,8 @@
 """Lists the holders and waiters of locks and elections, and any other keys that block them.
 
-etcd has no such service. `contention.py` describes the keys. A lock waits for every older key under
-its name, even one that belongs to no candidate, such as a restored key without a lease.
+etcd has no such service. `contention.py` describes the keys. A candidate waits for every older key
+under the lock's name, even a key that belongs to no candidate, such as a restored key without a
+lease.
 """
 
 from collections.abc import Iterator

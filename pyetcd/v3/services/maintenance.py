@@ -34,7 +34,8 @@ _VERSION: Final = r"\d+\.\d+(\.\d+([-+].*)?)?"
 
 # The size reported for an empty store, because clients treat a size of 0 as unknown
 _EMPTY_BYTES: Final = 4096
-# A limit is needed because clients can raise alarms for any member ID, and every write scans them.
+# The maximum number of active alarms. Clients can raise alarms for any member ID, and every write
+# scans them all.
 MAX_ALARMS: Final = 1000
 
 
@@ -73,7 +74,8 @@ class MaintenanceService(WaitingService):
         alarms = []
         if request.action == api.AlarmAction.GET:
             await self.catch_up(request, call)
-            # etcd commits this request, and `endpoint health` relies on that to test writes.
+            # Fail if writes cannot commit. etcd sends this request through Raft, and `endpoint
+            # health` relies on that to test writes.
             if not self.server.node.core.can_commit:
                 raise V3Error(*TIMED_OUT)
             alarms = [
@@ -110,7 +112,7 @@ class MaintenanceService(WaitingService):
 
     async def hash_kv(self, request: api.HashKVRequest, call: Call) -> Message:
         """Hash the keys at a revision, where 0 means the current one."""
-        # Take the header before waiting, as older clients compare members by its revision.
+        # Create the header before waiting, because older clients compare members by its revision.
         header, store = self.header(), self.store
         store.check_revision(request.revision)
         compacted, revision = store.compact_revision, request.revision or store.revision

@@ -22,7 +22,8 @@ from pyetcd.v3.transport.call import Call
 
 T = TypeVar("T")
 
-# The default message size limit of gRPC clients, which ordinary responses therefore stay below
+# The maximum size of a response that counts as short. It is the default message size limit of gRPC
+# clients, so ordinary responses stay below it.
 SHORT_BYTES: Final = 4 << 20
 
 # The paths to an operation's response within a transaction, as (field name, field number) pairs
@@ -44,7 +45,7 @@ class _Keys(RangeResponse):
 
 
 def whole_bytes(call: Call) -> int:
-    """Return the size up to which a response to this call is encoded and buffered at once."""
+    """Return the largest response size that this call encodes in one piece rather than in parts."""
     return 4 * PIECE_BYTES if call.account.budget.is_congested else PAGE_BYTES
 
 
@@ -95,7 +96,7 @@ def paged_listing(
     size: Callable[[T], int],
     make: Callable[[list[T]], Message],
 ) -> Parts:
-    """Like `listing`, for items that are found in steps. Each pass iterates over `pages`."""
+    """Like `listing`, for items that are found in steps. `pages` must be iterable repeatedly."""
 
     def draw() -> Iterator[Message | None]:
         yield first
@@ -135,7 +136,7 @@ def range_in_parts(header: ResponseHeader, found: LargeRange) -> Parts:
             elif has_begun:
                 yield from _in_parts(response.kvs, size_of, _range_with)
                 if len(response.kvs) < PAGE_KEYS:
-                    yield None  # Skipping keys takes time, too.
+                    yield None  # End the step, because skipping keys takes time too.
             else:
                 response.header = header
                 has_begun = True

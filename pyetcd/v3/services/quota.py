@@ -1,8 +1,9 @@
 """Raises and clears the NOSPACE alarm.
 
 The first write that exceeds the quota raises the alarm. All members then reject writes that need
-space, until enough keys are deleted or a user disarms it. A member whose memory limit is too low
-for the data also raises it, because it has to apply the writes that the others accept.
+space, until enough keys are deleted or a user disarms the alarm. A member also raises the alarm if
+the data exceeds its own memory limit, because it has to apply every write that other members
+accept.
 """
 
 import logging
@@ -84,7 +85,7 @@ class Quota:
         )
 
     def _is_exhausted(self) -> bool:
-        """Return whether the data exceeds this member's memory limit, which others cannot see."""
+        """Return whether the data exceeds this member's memory limit, unknown to other members."""
         budget = self._budget
         return budget.quota < min(budget.size, budget.configured_quota)
 

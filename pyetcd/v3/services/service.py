@@ -51,7 +51,7 @@ class _Header(ResponseHeader):
 
 @mypyc_attr(allow_interpreted_subclasses=True)  # Only the busiest services are compiled.
 class Service:
-    """The base class of the services."""
+    """The base class of the v3 services."""
 
     def __init__(self, server: MemberServer, store: Store, config: Config, guard: Guard) -> None:
         self.server = server
@@ -80,7 +80,7 @@ class Service:
         call.answer(response)
 
     def crash_later(self, call: Call, error: Exception) -> None:
-        """Fail a call whose watcher hit a bug, once the store has finished the current write."""
+        """Fail a call whose watcher raised an exception, after the store's current write."""
         self.scheduler.call_later(0.0, partial(call.crash, error))
 
     def write(
@@ -110,7 +110,7 @@ class Service:
             return V3Error(*(PROPOSAL_TIMED_OUT if has_timed_out(result) else NOT_SENT))
         if isinstance(result, OverBudget) or NO_ROOM in result.cause:
             return V3Error(RESOURCE_EXHAUSTED, result.cause)
-        # The command may still be applied, and clients do not retry a write after this error.
+        # The command may still be applied, so use an error after which clients do not retry writes.
         return V3Error(UNAVAILABLE, result.cause)
 
     def read(self, request: R, call: Call, respond: Callable[[R], Message]) -> None:
@@ -135,7 +135,7 @@ class Service:
             return
         try:
             if self.guard.auth.revision_in_force != auth_revision:
-                # The permission may have been revoked before the read began.
+                # Check again, because the permission may have been revoked during the wait.
                 self.guard.check(request, call)
             response = respond(request)
         except V3Error as error:

@@ -18,8 +18,8 @@ log = logging.getLogger(__name__)
 
 # RFC 7518 requires a secret at least as long as the hash, which is 32 bytes for HS256.
 MIN_SECRET_BYTES: Final = 32
-# The bytes that a file can contain if a script writes an unset variable to it: whitespace, quotes,
-# and the byte order marks that Windows adds.
+# The bytes that count as blank in a key file. A script that writes an unset variable can leave
+# whitespace, quotes, and the byte order marks that Windows adds.
 _BLANK: Final = b"\xef\xbb\xbf\xff\xfe\0\t\n\v\f\r \"'"
 # PEM markers of content that is public and therefore unfit as a secret
 _PUBLIC: Final = (b"PUBLIC KEY-----", b"-----BEGIN CERTIFICATE")
@@ -89,7 +89,7 @@ class Signatures:
                     " sign-method to match its key pair, or use a file with a secret: openssl rand"
                     " -hex 32 >jwt.secret"
                 )
-            return content  # including any trailing newline, as in etcd
+            return content  # Keep any trailing newline, as etcd does.
         content = b"".join(read_blocks(content)) or content
         try:
             if b"-----BEGIN CERTIFICATE" in content:
@@ -107,7 +107,7 @@ class Signatures:
 
 
 def _recipe(algorithm: str) -> str:
-    """Return the command that creates a private key."""
+    """Return the openssl command that generates a private key for `algorithm`."""
     kinds = {
         "ES256": "EC -pkeyopt ec_paramgen_curve:P-256",
         "ES384": "EC -pkeyopt ec_paramgen_curve:P-384",
@@ -119,5 +119,5 @@ def _recipe(algorithm: str) -> str:
 
 def _reason(error: Exception) -> str:
     text = str(error).partition("\n")[0]
-    _, _, kind = text.partition(", got: ")  # The key is for another algorithm.
+    _, _, kind = text.partition(", got: ")  # Present if the key is for another algorithm
     return (f"it has an {kind}" if kind else text).partition(". ")[0]

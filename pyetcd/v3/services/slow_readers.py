@@ -19,7 +19,7 @@ from pyetcd.v3.transport.call import Call
 
 
 def keep_history_for(call: Call, store: ApiState) -> PastReader:
-    """Retain old versions until the reader is released. Fail the call if that blocks writes."""
+    """Retain old versions until the reader is released, failing the call if it blocks writes."""
     return store.add_reader(partial(_interrupt, call))
 
 
@@ -36,9 +36,9 @@ def keep_versions_of(response: Parts, since: int, call: Call, store: Store) -> S
 def keep_events(
     key: bytes, range_end: bytes, revision: int, call: Call, store: Store
 ) -> Sequence[PastReader]:
-    """Pin the versions that one revision's events in a range refer to.
+    """Pin the versions that the events of `revision` in a key range refer to.
 
-    The later changes that the watch still needs are retained only until memory runs short.
+    Later changes, which the watch also needs, are retained only until memory runs short.
     """
     later = store.keep_history(revision)
     weak = ref(later)

@@ -33,14 +33,15 @@ class SnapshotService(WaitingService):
     async def snapshot(self, request: SnapshotRequest, call: Call) -> None:
         """Send a snapshot with every write that was acknowledged before the request."""
         charge(call, _ENCODER_BYTES + REFERENCE_BYTES * self.store.key_count)
-        # Register before the first wait, so that the transport applies the client's deadline.
+        # Mark the call as cancellable before the first wait, so that the client's deadline applies.
         call.on_cancel(lambda: None)
         if (refused := await until(self.server.read_index)) is not None:
             # Continue anyway, as etcd does, because this may be the last surviving member.
             log.warning(
                 "the snapshot for %s may be outdated: %s", call.remote_address, refused.cause
             )
-        # The applier may be in the middle of a batch, and many downloads can begin at once.
+        # Wait for a time slice, because the applier may be in the middle of a batch, and because
+        # many downloads can begin at once.
         await self.next_slice(request, call)
         if call.is_closed:
             return

@@ -15,9 +15,10 @@ from pyetcd.v3.machine.commands import AddToken, RenewToken
 from pyetcd.v3.machine.users import V3Auth
 from pyetcd.v3.store.leases import MAX_TTL, NANOSECONDS
 
-# A token is renewed only after this fraction of its TTL, so that few requests write to the log.
+# A token is renewed only after this fraction of its TTL has passed, so that few requests cause a
+# write to the Raft log.
 _RENEWED_AFTER: Final = 0.1
-# The size of the cache of verified tokens. Verifying a signature takes longer than a request.
+# How many verified tokens are cached. Verifying a signature takes longer than serving a request.
 _MAX_VERIFIED: Final = 10_000
 
 
@@ -105,7 +106,7 @@ class JsonWebTokens:
     expire_unused: Final = False
 
     def __init__(self, server: MemberServer, auth: V3Auth, config: JwtConfig) -> None:
-        """Raises TlsError if a key is blank or unusable, and OSError if it cannot be read."""
+        """Load the keys. Raises TlsError if one is blank or unusable, or OSError if unreadable."""
         # Import lazily, because the JWT libraries load slowly and few members need them.
         from pyetcd.v3.services.signatures import Signatures
 

@@ -21,7 +21,7 @@ from pyetcd.v3.transport.call import Call
 K = TypeVar("K")
 
 DEFAULT_DEPTH: Final = 2
-# A response includes the top rows by each figure, up to this many per figure.
+# For each figure, a response includes up to this many of the highest-ranking rows.
 MAX_ROWS: Final = 50
 _ITEMS_PER_STEP: Final[StepSize] = 300
 
@@ -77,7 +77,7 @@ class TopService(WaitingService):
             response.prefixes.append(_row("", "", prefix, prefixes[prefix]))
 
     def _items(self) -> Iterator[tuple[Source, Sequence[float]]]:
-        """Yield all contributions to `FIGURES`, iterating over copies since traffic continues."""
+        """Yield each source with its `FIGURES`. Iterates over copies, as traffic continues."""
         for second in [*self._load.seconds]:
             yield from [*second.items()]
         for stream in [*self._watch.streams]:

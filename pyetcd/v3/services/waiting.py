@@ -1,7 +1,7 @@
 """The waits available to coroutine methods: a read index, a command, or long work done in steps.
 
 Permissions can change during any wait. `wait` rechecks them afterwards, and `retrying` proposes a
-command again if such a change invalidated it, so methods need not handle either case.
+command again if a permission change invalidated it, so methods need not handle either case.
 """
 
 from collections.abc import Awaitable, Callable, Iterable
@@ -19,7 +19,8 @@ from pyetcd.v3.services.service import Service
 from pyetcd.v3.transport.call import Call, charge_work
 
 _END: Final = object()
-# The bytes charged to the client's budget for stepwise work: a page of keys and 1,000 results
+# The bytes charged to the client's budget by `in_steps`, enough for a page of keys and 1,000
+# results
 STEPS_BYTES: Final = 200_000
 
 
@@ -37,7 +38,7 @@ class WaitingService(Service):
         await self.wait(request, call, confirmed())
 
     async def next_slice(self, request: Message, call: Call) -> None:
-        """Wait for this client's next time slice, even if it has half-closed the connection."""
+        """Wait for the client's next time slice, even if the connection is half-closed."""
 
         def work(resume: Resume) -> Work:
             resume()
@@ -48,7 +49,7 @@ class WaitingService(Service):
     async def in_steps(self, request: Message, call: Call, steps: Iterable[object]) -> None:
         """Exhaust an iterator, serving other clients between its items.
 
-        A method whose results can outgrow STEPS_BYTES charges its client for them first.
+        If the results can exceed STEPS_BYTES, the caller must charge the client for them first.
         """
         charge_work(call, STEPS_BYTES)
         readable = self.guard.readable(call)
@@ -75,7 +76,8 @@ class WaitingService(Service):
         finished = until_or_cancel(start, is_finite=True)
         if (error := await self.wait(request, call, finished)) is not None:
             raise error
-        # An `any_user` method filters by the permissions it started with, so they must still hold.
+        # An `any_user` method filters its results by the permissions that the user had at the
+        # start, so fail if any of those have been revoked.
         is_filtered = BY_REQUEST[type(request)].permission is any_user
         if is_filtered and not self.guard.readable(call).contain_all(readable):
             raise V3Error(*PERMISSION_REFUSED)
@@ -100,9 +102,9 @@ class WaitingService(Service):
         propose: Callable[[Done, int], object],
         queue: Callable[[Resume], object] = lambda resume: resume(),
     ) -> Result:
-        """Return the result of `propose(done, last_sweep)`; see `MemberServer.propose`.
+        """Call `propose(done, last_sweep)` and return its result, retrying if permissions change.
 
-        Each retry waits until `queue` resumes it.
+        See `MemberServer.propose` for the arguments. Each retry waits until `queue` resumes it.
         """
         last_sweep = 0
 

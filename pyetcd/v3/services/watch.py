@@ -94,13 +94,13 @@ class WatchStream:
         self._next_id = 0
         self._delivery = Delivery(service, service.responses, call)
         self._progress_timer: Timer | None = None
-        # The last revision up to which all watches have received all events; reset by a new watch.
-        # Cached so that repeated progress requests do not each scan all watches.
+        # The last revision up to which all watches have received all events, cached so that
+        # repeated progress requests do not each scan all watches. Creating a watch resets it.
         self._progress = 0
         # The last watch found to be behind, which is checked first next time
         self._behind: OneWatch | None = None
-        # A rejection has no watch ID, so clients match responses to requests by their order. Later
-        # requests must therefore wait while a permission is being confirmed.
+        # Whether a permission check is in progress. Later requests must wait for it, because a
+        # rejection has no watch ID and clients therefore match responses to requests by order.
         self._is_admitting = False
         self._waiting: deque[WatchRequest] | None = None
         call.patience_seconds = FOREVER
@@ -172,7 +172,7 @@ class WatchStream:
         self.call.fail(error)
 
     def crash(self, error: Exception) -> None:
-        """Close the stream after a bug in event delivery. Safe while the store applies a write."""
+        """Close the stream after a bug in event delivery. Safe to call during a write."""
         self.on_cancel()
         self.service.crash_later(self.call, error)
 
@@ -269,8 +269,8 @@ class WatchStream:
     def _report_progress(self) -> None:
         """Send the revision up to which all watches have received all events.
 
-        As in etcd, nothing is sent while any watch is behind, and the client asks again. Nothing is
-        sent to a client that has stopped reading either.
+        As in etcd, nothing is sent while any watch is behind, so the client has to ask again.
+        Nothing is sent to a stalled client either.
         """
         if self._progress != self.service.store.revision:
             if self._behind is None or not self._behind.is_behind:
@@ -291,7 +291,7 @@ class WatchStream:
             )
 
     def _notify_idle_watches(self) -> None:
-        """Send a progress notification to each watch that asked for them and has been idle."""
+        """Send a progress notification to each idle watch that has `progress_notify` set."""
         self._progress_timer = None
         self.service.scheduler.add(self._notify([*self._watches]), self.call)
 

@@ -1,10 +1,10 @@
 """Delivers watch events at the pace at which the client reads them.
 
 The store notifies a watch of each change as it is applied, so events are complete and in order. A
-watch that cannot accept them falls behind. It later reads the missed changes from the history, a
-few per time slice, and only once its client has read enough. A stalled client therefore costs
-little, and stays connected until its revision is compacted. Watches of past revisions start the
-same way.
+watch that cannot accept events falls behind. Once its client has read enough, the watch reads the
+missed changes from the history, a few per time slice. A stalled client therefore costs little, and
+stays connected until its revision is compacted. A watch that starts at a past revision catches up
+in the same way.
 """
 
 from collections import OrderedDict
@@ -63,7 +63,7 @@ class Delivery:
         # The watches that are catching up
         self._late: OrderedDict[OneWatch, None] = OrderedDict()
         self._is_catching_up = False
-        # Pins the changes that the late watches need, for `_kept_steps` more steps
+        # Pins the changes that the watches in `_late` need, for `_kept_steps` more steps
         self._history: RevisionPin | None = None
         self._kept_steps = 0
         self._sent_bytes = 0
@@ -72,7 +72,7 @@ class Delivery:
         # The first revision in that response
         self._sending_revision = 0
         self._has_stall_timer = False
-        # Memory reserved for the first late watch while it collects a large revision
+        # Memory reserved for the first watch in `_late` while it collects a large revision
         self._reservation: Reservation | None = None
 
     def close(self) -> None:
@@ -93,7 +93,8 @@ class Delivery:
         if not self.is_open:
             return True
         if self.call.is_backlogged or (self._is_sending and not self.call.has_room):
-            # A client can stall indefinitely, so it must not hold up compaction.
+            # Unpin the history, so that a client that stalls indefinitely cannot hold up
+            # compaction.
             self._history = None
             return False
         return not self._is_sending and (self._reservation is None or self._reservation.has_room)
@@ -111,7 +112,7 @@ class Delivery:
         response: Parts,
         done: Callable[[], None],
     ) -> None:
-        """Send one large response with these changes, or its fragments, and call `done`."""
+        """Send a large response that carries `changes`, and call `done` once it has been sent."""
         reservation, self._reservation = self._reservation, None
         size = _CHANGE_BYTES * min(len(changes), HISTORY_LIMIT) if reservation is None else 0
         if not self.call.hold(size):
@@ -119,7 +120,8 @@ class Delivery:
         elif self.is_open:
             self._is_sending, self._sending_revision = True, changes[0].kv.mod_revision
             response.is_reserved = reservation is not None
-            # Several revisions share a response only if it is small; see `History.read`.
+            # Pinning the first revision is enough, because only small batches span several
+            # revisions; see `History.read`.
             revision, store = self._sending_revision, self.service.store
             key, range_end = watcher.key, watcher.range_end
             if len(changes) <= HISTORY_LIMIT:
@@ -149,7 +151,7 @@ class Delivery:
             self.service.scheduler.add(self._catch_up(), self.call)
 
     def _catch_up(self) -> Work:
-        """Serve the late watches round-robin until none is left, as fast as the client reads."""
+        """Serve the lagging watches round-robin until all have caught up, at the client's pace."""
         while self._late:
             self._continue_some()
             self._kept_steps -= 1
@@ -165,7 +167,8 @@ class Delivery:
             count = self.service.store.count_changes(watch.next_revision)
             if count <= HISTORY_LIMIT:
                 return True
-            # Do not queue behind large range responses: the watch may match none of these changes.
+            # Mark the reservation as short, so that it does not queue behind large range responses.
+            # The watch may match none of these changes.
             size = _CHANGE_BYTES * count
             self._reservation = Reservation(self.call.account, size, self.call, is_short=True)
         return self._reservation.has_room
@@ -182,8 +185,9 @@ class Delivery:
             if not watch.is_within_revision or not has_more:
                 self._reservation = None
             if has_more:
-                # The watch has used up this step. A revision's changes stay in memory until it has
-                # collected them all, so only one watch at a time may be partway through one.
+                # Requeue the watch, at the front if it is partway through a revision. A revision's
+                # changes stay in memory until all are collected, so only one watch at a time may be
+                # in that state.
                 self._late[watch] = None
                 self._late.move_to_end(watch, last=not watch.is_within_revision)
                 if watch.is_within_revision:
@@ -198,7 +202,8 @@ class Delivery:
     def _check_stall(self) -> None:
         """Fail a stalled stream that still has to encode changes of a compacted revision.
 
-        It would keep them in memory, together with the values that they replaced.
+        Otherwise, the stream would keep those changes in memory, along with the values they
+        replaced.
         """
         self._has_stall_timer = False
         revisions = [self._sending_revision] if self._is_sending else []
@@ -261,7 +266,7 @@ class OneWatch:
 
     @property
     def is_within_revision(self) -> bool:
-        """Whether the next past event belongs to the same revision as the last one."""
+        """Whether the watch has examined some, but not all, of the changes in `next_revision`."""
         return self._watcher.examined > 0
 
     @property

@@ -16,7 +16,8 @@ from pyetcd.v3.services.service import Service
 from pyetcd.v3.store import KeyChange
 from pyetcd.v3.store.keys import PAGE_KEYS
 
-# As in etcd, `fragment` splits responses that exceed the maximum request size by this much.
+# As in etcd, a watch with `fragment` set splits any response that is this much larger than the
+# maximum request size.
 _FRAGMENT_OVERHEAD_BYTES: Final = 512 * 1024
 
 
@@ -31,9 +32,10 @@ class SharedResponses:
         self._responses: dict[int, Encoded] = {}
 
     def header_at(self, revision: int) -> ResponseHeader:
-        """Return the header for a watch that has all events up to `revision`.
+        """Return the header for a watch that has received all events up to `revision`.
 
-        Clients resume after the revision in a header, so it must not be ahead of the events.
+        Clients resume after the header's revision, so that revision must not be ahead of the
+        events.
         """
         header = self._service.header()
         header.revision = revision
@@ -45,7 +47,7 @@ class SharedResponses:
         """Return the encoded response for a watch's changes up to `revision`."""
         if changes is not self._changes or revision != self._revision:
             self._changes, self._revision, self._responses = changes, revision, {}
-        # An int is cheaper than a tuple, and thousands of watches may look up the same response.
+        # Use an int as the key, which is cheaper than a tuple when thousands of watches look it up.
         key = 2 * watch_id + with_prev_kv
         response = self._responses.get(key)
         if response is None:
@@ -71,7 +73,7 @@ class Events:
             self._fragment_bytes = max_request_bytes + _FRAGMENT_OVERHEAD_BYTES
 
     def select(self, changes: list[KeyChange]) -> list[KeyChange]:
-        """Return the changes that pass the filters. Other watches can share the list."""
+        """Return the changes that pass the filters, or the same list if all do, so it is shared."""
         kept = [it for it in changes if self._passes(it)]
         return kept if len(kept) < len(changes) else changes
 

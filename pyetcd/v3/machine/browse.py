@@ -34,7 +34,7 @@ MAX_LARGEST: Final = 20
 STEP_KEYS: Final[StepSize] = 2000
 # The number of key and value bytes that a one-word search examines per step
 STEP_BYTES: Final[StepSize] = 1_000_000
-# A step scans at least one whole value for every word, so the search text must be limited.
+# Limits on the search text, needed because each step scans at least one whole value for every word
 MAX_SEARCH_WORDS: Final = 16
 MAX_SEARCH_BYTES: Final = 4096
 
@@ -53,7 +53,7 @@ def children(keys: Keys, request: ChildrenRequest, readable: KeyRanges) -> Child
 def outline(
     keys: Keys, request: ChildrenRequest, readable: KeyRanges, response: OutlineResponse
 ) -> bytes:
-    """Add the first page of children to a response. Return the start of the next page, or b""."""
+    """Count one page of children in `response`. Return the start of the next page, or b""."""
     names = [name for name, _ in islice(_children(keys, request, readable), PAGE_CHILDREN + 1)]
     following = names.pop() if len(names) > PAGE_CHILDREN else b""
     response.starts += names[:1]
@@ -65,7 +65,7 @@ def _children(
     keys: Keys, request: ChildrenRequest, readable: KeyRanges
 ) -> Iterator[tuple[bytes, int]]:
     """Yield each child with its key count, which is 0 if the child is a key and not a folder."""
-    # Names are never empty, so a leading "/" in a key is part of the first name.
+    # Child names are never empty, so a "/" directly after the folder is part of the child's name.
     first_slash = len(request.folder) + 1
     at = max(request.start, request.folder)
     for start, end in readable.within(at, request.end or end_of_prefix(request.folder)):
@@ -87,10 +87,10 @@ class Usage:
     """Incrementally measures the size of a folder and its children."""
 
     def __init__(self, readable: KeyRanges, folder: bytes) -> None:
-        """Measure only the keys that are `readable`."""
+        """Prepare to measure the keys in `folder`, counting only those that are `readable`."""
         # A stack of the ranges that are left to measure
         self._ranges = readable.within(folder, end_of_prefix(folder))[::-1]
-        # Names are never empty; see `_children`.
+        # Child names are never empty; see `_children`.
         self._first_slash = len(folder) + 1
         self._child = Child()
         # The children that were completed in the current step
@@ -165,7 +165,8 @@ class Search:
         self._values = values
         self._has_lease = has_lease
         # The first matches in key order or, for deleted keys, the latest deletions, newest first.
-        # Keys whose lease is gone sort last and carry its ID, as expired locks leave many behind.
+        # Deleted keys whose lease is gone carry the lease's ID and sort last, because expired locks
+        # leave many of them behind.
         self.found: list[KeyValue] = []
 
     def step(self, keys: Keys, compact_revision: int) -> bool:
@@ -241,7 +242,7 @@ def history(keys: Keys, key: bytes, compact_revision: int) -> list[KeyValue]:
     version = keys.newest(key)
     while version is not None and len(found) < MAX_FOUND:
         if version.mod_revision <= compact_revision:
-            # Of the older versions, only the content at the compacted revision can be read.
+            # This is the version at the compacted revision. Anything older can no longer be read.
             return found if version.is_deletion else [*found, without_value(version)]
         found.append(without_value(version))
         version = version.previous

@@ -1,7 +1,7 @@
 """The commands of the v3 API: the writes that every member executes.
 
 Put, DeleteRange and Txn need no class here, because the request itself is the command. The table in
-`state.py` declares every command. Commands never contain passwords or tokens, only their hashes.
+`state.py` declares every command. Commands contain only hashes of passwords and tokens.
 """
 
 from typing import NamedTuple

@@ -5,7 +5,7 @@ from typing import Final
 
 from raft import Durations
 
-# Bucket bounds in seconds. As in etcd, they start at 0.5 ms, 1 ms and 100 ms respectively.
+# Histogram bucket bounds in seconds. As in etcd, they start at 0.5 ms, 1 ms and 100 ms.
 _INDEX_BOUNDS: Final = tuple(2**step / 2000 for step in range(14))
 _STEP_BOUNDS: Final = _INDEX_BOUNDS[1:]
 _TOTAL_BOUNDS: Final = tuple(2**step / 10 for step in range(14))
@@ -17,9 +17,10 @@ class CompactionTimes:
     def __init__(
         self, clock: Callable[[], float] = float, wall_clock: Callable[[], int] = int
     ) -> None:
-        """`clock` returns seconds, and `wall_clock` nanoseconds since the epoch.
+        """Create empty histograms.
 
-        The defaults always return 0, because the replicated state must not depend on a clock.
+        `clock` returns seconds, and `wall_clock` returns nanoseconds since the epoch. Both default
+        to a constant 0, because the replicated state must not depend on a clock.
         """
         self.clock = clock
         self._wall_clock = wall_clock

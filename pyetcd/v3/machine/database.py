@@ -70,7 +70,8 @@ class Extra(NamedTuple):
     format: str
     # The cluster time that key and lease expirations are relative to
     time: int
-    # The index of the last applied entry. It no longer matches once etcd has written to the file.
+    # The index of the last applied entry. If it differs from the index in `meta`, etcd has written
+    # to the file since.
     raft_index: int
     # Expiration times by lease ID
     expirations: dict[int, int]
@@ -91,7 +92,8 @@ class DatabaseFile:
     ) -> None:
         """Prepare to encode a frozen store, which the caller must release afterwards.
 
-        `v2` holds one v2 capture for each of the two passes. Without it, the file is plain etcd.
+        `v2` holds two captures of the v2 state, one for measuring the file and one for writing it.
+        Without `v2`, the result is a plain etcd database.
         """
         self._store = store
         # The key versions at the compacted revision, sorted by `mod_revision`
@@ -104,15 +106,16 @@ class DatabaseFile:
                 (b"authEnabled", bytes([auth.enabled])),
                 (b"authRevision", _NUMBER.pack(auth.revision)),
             ],
-            # etcd fills these at startup. It refuses to start if the cluster version is too new.
+            # Leave these empty for etcd to fill at startup. etcd would refuse to start if the
+            # stored cluster version were too new.
             b"alarm": [],
             b"cluster": [],
         }
         sources: dict[bytes, Callable[[], Iterable[Row]]] = {
             name: partial(sorted, rows) for name, rows in buckets.items()
         }
-        # Use functions, as bound methods would create a reference cycle. The v2 store retains
-        # deleted nodes for as long as anything references the captures.
+        # Use functions, because bound methods would form a reference cycle that keeps the captures
+        # alive, and the v2 store retains deleted nodes for as long as they exist.
         sources[b"authUsers"] = Table(auth.users, _user_row).frozen().rows
         sources[b"authRoles"] = Table(auth.roles, _role_row).frozen().rows
         sources[b"key"] = partial(_key_rows, store, self._contents)
@@ -229,7 +232,7 @@ def read_applied(database: Database) -> tuple[int, int]:
 def read_compact_revision(database: Database) -> int:
     """Return the compacted revision, or -1 if never compacted. Raises ValueError."""
     meta = dict(database.rows(b"meta"))
-    # A scheduled compaction counts too, because etcd would resume it at startup.
+    # Include a compaction that is only scheduled, because etcd would resume it at startup.
     compactions = [meta[name] for name in _COMPACTIONS if name in meta]
     return max((_read_revision(it)[0] for it in compactions), default=-1)
 
@@ -246,7 +249,7 @@ def read_storage_version(database: Database) -> str:
 
 
 def key_of_row(row: bytes, value: bytes) -> tuple[bytes, bool]:
-    """Return the key that a row changes, and whether it is a deletion. Raises ValueError."""
+    """Return the key that a row changes, and whether the row deletes it. Raises ValueError."""
     # Fast path: the key is the first field, and a length below 128 is encoded in one byte.
     if value[:1] == b"\n" and value[1] < 128:
         key = value[2 : 2 + value[1]]
@@ -314,10 +317,10 @@ def read_store(database: Database, now: int, expirations: Mapping[int, int] | No
 
 
 def read_store_with_history(database: Database, extra: Extra) -> Store:
-    """Return the exact store that `DatabaseFile` has saved. Raises ValueError.
+    """Return the exact store that `DatabaseFile` saved. Raises ValueError.
 
-    Log entries can be applied to it, including those that read old revisions. The size of its
-    history is not accounted for, so it must be captured before a member serves it.
+    Log entries can be applied to the store, including those that read old revisions. Its history
+    size is not computed, so it must go through a capture and restore before a member serves it.
     """
     compact_revision = read_compact_revision(database)
     newest: dict[bytes, Version] = {}
@@ -343,7 +346,7 @@ def _read_leases(database: Database, now: int, expirations: Mapping[int, int]) -
     leases = {}
     for _, value in database.rows(b"lease"):
         lease = StoredLease.decode(value)
-        # Old etcd releases did not limit the TTL.
+        # Clamp the TTL, which old etcd releases did not limit.
         ttl = min(max(lease.TTL, 1), MAX_TTL)
         expiration = expirations.get(lease.ID, now + ttl * NANOSECONDS)
         leases[lease.ID] = Lease(lease.ID, ttl, expiration)
@@ -372,6 +375,6 @@ def _read_version(kv: KeyValue, revision: int, leases: Container[int]) -> Versio
     created, modified = kv.create_revision, kv.mod_revision
     if modified != revision or not 0 < created <= modified or kv.version < 1:
         raise BadDatabase(f"key {kv.key!r:.60} contradicts its revision {revision}")
-    # In etcd, a key can still refer to a lease that no longer exists, which has no effect.
+    # Drop a reference to a lease that no longer exists. etcd allows one, but it has no effect.
     lease = kv.lease if kv.lease in leases else 0
     return Version(kv.key, created, modified, kv.version, kv.value, lease)

@@ -7,7 +7,7 @@ from zlib import crc32
 from pyetcd.step_size import StepSize
 from pyetcd.v3.store import FrozenStore
 
-# About a millisecond of work
+# The number of bytes hashed per step (about 1 ms of work)
 _STEP_BYTES: Final[StepSize] = 131_072
 
 

@@ -97,8 +97,9 @@ class Changes:
         self.more = False
 
     def steps(self) -> Iterator[None]:
-        """Find the changes."""
-        # Changes before the compacted revision are only known for keys that it did not modify.
+        """Find the changes, yielding between steps."""
+        # Stop at the compacted revision. An older change is known only if it was still the key's
+        # current version at that revision.
         oldest = self._store.compact_revision
         if not self._request.range_end:
             version = self._store.keys.newest(self._request.key)
@@ -119,7 +120,7 @@ class Changes:
             yield
 
     def _add(self, version: Version) -> bool:
-        """Add a change if its revision was requested, and return whether to continue."""
+        """Add a change if it is in the requested revisions, and return whether to continue."""
         if version.mod_revision > self._last:
             return True
         if version.mod_revision < self._first:
@@ -149,7 +150,7 @@ class Comparison:
     """The keys of a range that differ between two revisions."""
 
     def __init__(self, store: Store, times: RevisionTimes, request: CompareRequest) -> None:
-        """Raise V3Error if either revision is compacted or in the future."""
+        """Prepare the comparison. Raises V3Error if a revision is compacted or in the future."""
         self._store = store
         self._times = times
         self._request = request
@@ -163,7 +164,7 @@ class Comparison:
         self.count = 0
 
     def steps(self) -> Iterator[None]:
-        """Find the differences."""
+        """Find the differences, yielding between steps."""
         key, range_end = self._request.key, self._request.range_end
         first = min(self._from, self._to)
         return examine_changed(self._store, key, range_end, first, self._compare)
@@ -195,9 +196,10 @@ class Reversion:
     """The changes that a `Revert` or an `Undo` makes."""
 
     def __init__(self, store: Store, command: Revert | Undo, writable: KeyRanges) -> None:
-        """Prepare the changes. A key regains its lease only if all keys on it are `writable`.
+        """Prepare to compute the changes.
 
-        Raises V3Error if the revision is compacted or in the future.
+        A key is reattached to its lease only if all keys on that lease are `writable`. Raises
+        V3Error if the revision is compacted or in the future.
         """
         self._store = store
         self._command = command
@@ -235,7 +237,8 @@ class Reversion:
             self._left_out.append(Reverted(key, Outcome.CHANGED_SINCE))
             return
         if now is not None and now.lease and (old is None or now.lease != old.lease):
-            # An undo may detach a lease, because no program has written the key since.
+            # Leave the key on its current lease. An undo may detach it unless it is a lock key,
+            # because no program has written the key since the undone change.
             if not self._undone or key.endswith(b"/%x" % now.lease):
                 self._left_out.append(Reverted(key, Outcome.IN_USE))
                 return

@@ -87,7 +87,7 @@ ALL_KEYS: Final = KeyRanges([(b"", b"\0")])
 
 
 class Lease(Protocol):
-    """What the rules need to know about a lease."""
+    """The part of a lease that the permission rules use."""
 
     def is_within(self, keys: KeyRanges) -> bool:
         """Return whether all keys attached to the lease are in `keys`."""
@@ -102,7 +102,7 @@ class Leases(Protocol):
         """Return whether all keys attached to any lease are in `keys`."""
 
 
-# Returns whether a user without the root role may send a request
+# A function that returns whether a user without the root role may send a request
 Rule: TypeAlias = Callable[["Access", Any, Leases], bool]
 
 
@@ -130,7 +130,7 @@ def any_user(access: Access, request: Message, _: Leases) -> bool:
 
 
 def may_range(access: Access, request: Any, _: Leases) -> bool:
-    """Check any request that reads the range from `key` to `range_end`."""
+    """Return whether the user may read the request's range, from `key` to `range_end`."""
     # In a watch, an empty key stands for the smallest possible key.
     return access.readable.contain(request.key or b"\0", request.range_end)
 
@@ -139,7 +139,8 @@ def may_put(access: Access, request: PutRequest, leases: Leases) -> bool:
     return (
         access.writable.contain(request.key)
         and (not request.prev_kv or access.readable.contain(request.key))
-        # Attaching a key would otherwise let the user interfere with a lease they cannot revoke.
+        # Without this check, a user could attach a key to a lease that they cannot revoke, and
+        # thereby interfere with it.
         and (not request.lease or _owns_lease(access, request.lease, leases))
     )
 
@@ -152,7 +153,7 @@ def may_delete_range(access: Access, request: DeleteRangeRequest, _: Leases) -> 
 
 
 def may_txn(access: Access, request: TxnRequest, leases: Leases) -> bool:
-    """Check both branches, so that the outcome reveals nothing about the keys."""
+    """Return whether both branches are permitted, so that a refusal reveals nothing about keys."""
     return all(
         access.readable.contain(compare.key, compare.range_end) for compare in request.compare
     ) and all(

@@ -114,7 +114,7 @@ class TxnContent:
         self.reads = 0
         # Whether any read or comparison covers a range instead of a single key
         self.has_ranges = False
-        # The estimated cost of execution, in which most operations count as 1
+        # The estimated cost of execution. Most operations cost 1.
         self.cost = 0
 
 
@@ -126,12 +126,13 @@ def check_txn(request: TxnRequest, max_operations: int) -> TxnContent:
     Otherwise a single request could stall all others for seconds.
     """
     content = TxnContent()
-    # Chosen so that a transaction without nesting can still consist entirely of range reads
+    # The cost of a range read, low enough that a transaction without nesting can consist entirely
+    # of range reads
     range_cost = max_operations // 8 + 1
     _check_operations(request, max_operations, range_cost, content)
     if content.cost > _max_cost(max_operations):
         raise V3Error(*TOO_MANY_OPERATIONS)
-    # The usual case needs no further check, because one operation cannot change a key twice.
+    # Skip the duplicate-key check for a single operation, which is the usual case.
     if not _is_single(request.success):
         _check_changed_keys(request.success)
     if not _is_single(request.failure):
@@ -160,7 +161,7 @@ def _branch_bytes(operations: list[RequestOp]) -> int:
 
 
 def count_operations(request: TxnRequest) -> int:
-    """Return the length of a transaction's longest list, plus what its nested ones contain."""
+    """Return the length of a transaction's longest list, plus the counts of nested transactions."""
     nested = [it.request_txn for it in (*request.success, *request.failure)]
     longest = max(len(request.compare), len(request.success), len(request.failure))
     return longest + sum([count_operations(it) for it in nested if it is not None])
@@ -196,7 +197,7 @@ def _check_operations(
 ) -> None:
     """Validate both branches and add their operations to `content`. Raises V3Error."""
     operations = request.success + request.failure
-    # `max` with two arguments is much faster when compiled.
+    # Call `max` twice, because compiled code is much faster with exactly two arguments.
     longer_branch = max(len(request.success), len(request.failure))
     allowed = max_operations - max(len(request.compare), longer_branch)
     if allowed < 0:

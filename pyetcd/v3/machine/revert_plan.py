@@ -2,7 +2,8 @@
 
 The `Revert` and `Undo` commands treat each key independently, so they delete a renamed key's new
 name even if they cannot restore the old one. Their behavior cannot change, because members of
-earlier releases apply them too. Where this matters, the plan runs as an ordinary transaction.
+earlier releases apply them too. If a value would be lost that way, the plan is executed as an
+ordinary transaction instead.
 """
 
 from collections import defaultdict
@@ -35,7 +36,7 @@ class RevertPlan(Reversion):
     def __init__(
         self, store: Store, command: Revert | Undo, writable: KeyRanges, readable: KeyRanges
     ) -> None:
-        """Consider only old names that are `readable`, so that the result leaks no other values."""
+        """Prepare a plan. Old names must be `readable`, so that it leaks no other values."""
         super().__init__(store, command, writable)
         self._readable = readable
         # The existing keys that the plan changes, as they were when it examined them
@@ -109,7 +110,7 @@ class RevertPlan(Reversion):
         for content in originals.keys() & copies.keys():
             old, new = originals[content], copies[content]
             if len(old) == len(new):
-                # Renaming a folder preserves the order of its keys.
+                # Pair the keys by position, because renaming a folder preserves their order.
                 renames |= {key: [copy] for key, copy in zip(old, new, strict=True)}
             else:
                 renames |= dict.fromkeys(old, new)
@@ -138,7 +139,7 @@ class RevertPlan(Reversion):
                     self.kept[copy.key] = Reverted(copy.key, outcome, renamed_from=name)
                     past = restored.pop(copy.key, None)
                     self.growth -= (past.size if past else 0) - now.size
-                    # This key may be the old name in another rename, which now cannot be undone.
+                    # This key may itself be the old name of another rename, so examine it again.
                     pending.append(copy.key)
         if self.kept:
             self._puts = [it for it in self._puts if it[0].key not in self.kept]

@@ -14,11 +14,13 @@ import msgpack
 from pyetcd.v3.machine.clocks import SECOND, Clock, trusted
 from pyetcd.v3.machine.runs import Runs
 
-# How many timestamps of compacted revisions are kept, to date old keys and locks
+# How many timestamps of compacted revisions are kept, so that old keys and locks can show their age
 MAX_OLD_TIMES: Final = 10_000
-# Each leader adds a clock. Revisions older than the oldest retained clock have no timestamp.
+# How many clocks are kept. Each leader adds one, and revisions older than the oldest retained clock
+# have no timestamp.
 _MAX_CLOCKS: Final = 1000
-# Above this many users, those who wrote none of the retained revisions are dropped.
+# Once there are more users than this, compaction drops those who wrote none of the retained
+# revisions.
 _MAX_USERS: Final = 1000
 _LAST_SECOND: Final = 2**32 - 1
 
@@ -43,9 +45,9 @@ class RevisionTimes:
     """
 
     def __init__(self) -> None:
-        # Cluster time in seconds, aligned so that each wall-clock second starts a new run
+        # Each revision's cluster time in seconds, shifted to align with the wall clock's seconds
         self._seconds = Runs()
-        # Indexes into `_users`
+        # Each revision's author, as an index into `_users`
         self._writers = Runs()
         # User names, with the same special values as `Origin.user`
         self._users: list[str | None] = []
@@ -69,7 +71,7 @@ class RevisionTimes:
     # --------------------------------------------------------------------------------- changes
 
     def note_change(self, now: int, before: int, user: str | None = "") -> None:
-        """Record the time and author of the revisions that an entry wrote after `before`."""
+        """Record the time and author of an entry's revisions, which follow revision `before`."""
         second = self._second_of(now)
         if second > self._seconds.last:
             # The first record also covers the preceding revision, which is at least as old.
@@ -83,7 +85,7 @@ class RevisionTimes:
 
     def _second_of(self, now: int) -> int:
         offset = self._clocks[-1].offset if self._clocks else 0
-        # Raft accepts later cluster times, but `Runs` has 32 bits.
+        # Clamp the result, because Raft accepts cluster times beyond the 32 bits that `Runs` holds.
         return min((now + offset % SECOND) // SECOND, _LAST_SECOND)
 
     def set_clock(self, now: int, clock: int, since: int, newest: int) -> None:
@@ -102,7 +104,8 @@ class RevisionTimes:
         since = max(min(since, newest), first.revision)
         earliest = self.time_of(since)
         if since == first.revision:
-            # No earlier change has a timestamp. If the clock went back, it was wrong all along.
+            # No earlier change has a timestamp, so if the new clock is behind the first one, assume
+            # that the first was wrong all along.
             second = self._seconds.at(since) or 0
             earliest = min(first.earliest, second + offset // SECOND)
         kept = [it for it in clocks[1 - _MAX_CLOCKS :] if it.revision < since]
@@ -119,7 +122,8 @@ class RevisionTimes:
     def drop_sampled_times(self, compact_revision: int) -> None:
         """Drop old timestamps if they came from a release 1.1 snapshot, which stores only a sample.
 
-        Sampled timestamps look like exact ones, but a sample always exceeds `MAX_OLD_TIMES`.
+        Sampled timestamps look like exact ones, but a sample can be recognized by its size, which
+        always exceeds `MAX_OLD_TIMES`.
         """
         if self._seconds.count_before(compact_revision) > MAX_OLD_TIMES:
             self._seconds.drop_before(compact_revision, keep=0)

@@ -8,12 +8,12 @@ from typing import Final, TypeAlias
 
 from pyetcd.step_size import StepSize
 
-# The first revision and the number of each run, both delta-encoded against the previous run
+# Two lists with the first revision and the number of each run, as deltas from the previous run
 Page: TypeAlias = tuple[list[int], list[int]]
 
 # The number of runs encoded per step (about 1 ms of work)
 _PAGE_RUNS: Final[StepSize] = 10_000
-# Revisions are stored as 32-bit offsets, which limits how far apart runs can be.
+# The maximum distance between the first and the last run, as revisions are stored as 32-bit offsets
 MAX_DISTANCE: Final = 2**32 - 1
 
 

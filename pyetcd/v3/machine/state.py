@@ -37,9 +37,10 @@ from pyetcd.v3.store.leases import LEASE_BYTES, MAX_TTL
 
 log = logging.getLogger(__name__)
 
-# How many compacted versions are freed per step. A command frees this many more than it adds.
+# How many compacted versions are freed per step. A command frees this many more versions than it
+# adds, so that freeing outpaces writes.
 _DISCARDED_VERSIONS: Final[StepSize] = 200
-# How much of a replaced value the consistency check covers
+# How many bytes of a replaced value the consistency check covers
 _COMPARED_BYTES: Final = 1000
 
 
@@ -93,7 +94,8 @@ class V3State:
                 check_alarms(self.alarms, row, command)
             return row.apply(self, command, now, user)
         except V3Error as error:
-            # The traceback would create a reference cycle with the callers that hold the result.
+            # Drop the traceback, which would form a reference cycle with the callers that hold the
+            # result.
             return error.with_traceback(None)
         finally:
             if store.revision != before:
@@ -102,12 +104,12 @@ class V3State:
                 self.discard(store.change_count - changes)
 
     def discard(self, added: int = 0) -> None:
-        """Free a batch of compacted versions, larger than the number just `added`.
+        """Free a batch of compacted versions, plus as many as the last command `added`.
 
         Members may do this at different times, because no result depends on it.
         """
         if self.store.is_discarding and not self.store.can_discard:
-            return  # Snapshots and large reads still need them.
+            return  # Snapshots or large reads still need the compacted versions.
         began_at, is_compaction = self.compaction_times.clock(), self.store.is_discarding
         self.store.discard(_DISCARDED_VERSIONS + added)
         if is_compaction:
@@ -124,8 +126,8 @@ class V3State:
     def outcome(self, result: object) -> tuple[int, str]:
         """Return the values that the consistency check digests for this result.
 
-        They cover the revisions, the content that the last change replaced, and the error, and are
-        equal on members with equal state. Increment DIGEST_VERSION if you change them.
+        The values cover the revisions, the content that the last change replaced, and the error.
+        They are equal on members with equal state. Increment DIGEST_VERSION if you change them.
         """
         revisions = self.store.revision + self.auth.revision
         if isinstance(result, V3Error):
@@ -215,7 +217,7 @@ def _grant_lease(state: V3State, command: commands.GrantLease, now: int, user: s
 
 def _revoke_lease(state: V3State, command: commands.RevokeLease, now: int, user: str) -> None:
     if command.user:
-        # Keys may have been attached to the lease since the proposer checked permissions.
+        # Check again, because keys may have been attached since the proposer checked permissions.
         access = state.auth.access_of(command.user)
         access.check(may_change_lease, LeaseRevokeRequest(command.lease_id), state.store.leases)
     state.store.revoke_lease(command.lease_id)
@@ -280,7 +282,7 @@ _COMMANDS: Final = declare(
     # Number, class, command version, handler, check, space, blocking alarms
     CommandRow(40, PutRequest, 1, _put, check_put, put_bytes, ANY_ALARM),
     CommandRow(41, DeleteRangeRequest, 1, _delete, check_delete_range, None, CORRUPT),
-    # The member that proposes a transaction checks its own limit on operations.
+    # No limit on operations applies here, because the proposing member has checked its own limit.
     CommandRow(42, TxnRequest, 1, _txn,
         lambda it: check_txn(it, sys.maxsize), txn_bytes, ANY_ALARM),
     CommandRow(43, commands.Compact, 1, _compact, None, None, CORRUPT),
@@ -292,7 +294,8 @@ _COMMANDS: Final = declare(
     CommandRow(47, commands.SetAlarm, 1, _set_alarm,
         _valid(lambda it: it.kind in (AlarmType.NOSPACE, AlarmType.CORRUPT)), None, NO_ALARM),
     CommandRow(48, commands.SetClock, 2, _set_clock, None, None, NO_ALARM),
-    # The space these two need depends on the history, so `HistoryService.revert` measures it first.
+    # Revert and Undo declare a nominal size. The space that they need depends on the history, so
+    # `HistoryService.revert` measures it first.
     CommandRow(49, commands.Revert, 2, _revert, None, lambda it: 1, ANY_ALARM),
     CommandRow(63, commands.Undo, 3, _revert,
         _valid(lambda it: min(it.revisions, default=0) >= 2), lambda it: 1, ANY_ALARM),

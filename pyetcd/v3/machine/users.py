@@ -30,16 +30,18 @@ from pyetcd.v3.machine.permissions import ALL_KEYS, Access, KeyRanges
 from pyetcd.v3.messages.auth import Type
 from pyetcd.v3.store.leases import NANOSECONDS
 
-# The user that must exist to enable auth, and the role with all permissions.
+# The name of both the user that must exist to enable auth and the role with all permissions
 ROOT: Final = "root"
-# This many tokens take a few megabytes. The oldest is evicted first, and its client logs in again.
-# All members must evict the same tokens, so changing this limit requires a new command.
+# The maximum number of tokens, which take a few megabytes. Beyond it, the oldest token is evicted
+# and its client logs in again. All members must evict the same tokens, so changing this limit
+# requires a new command.
 MAX_TOKENS: Final = 10_000
-# The limit on the names of new users, because every token holds a copy of the name
+# The maximum size of a new user's name. It is limited because every token holds a copy of the name.
 MAX_NAME_BYTES: Final = 4096
 # The memory overhead of a user, role, role grant or permission, excluding its strings
 _ITEM_BYTES: Final = 300
-# The limit on the merged-permission cache, which copies a role into each combination containing it
+# The size limit of the merged-permission cache, which holds a copy of a role's permissions for each
+# combination of roles that includes it
 _MAX_MERGED_BYTES: Final = 64 << 20
 
 
@@ -92,7 +94,8 @@ class V3Auth:
         self.size = 0
         self.revision = 1
         self.revision_in_force = 0
-        # Signed tokens issued before these revisions are invalid: per user, with a default.
+        # The revision before which a user's signed tokens are invalid, and the default for users
+        # without an entry
         self._valid_from: dict[str, int] = {}
         self._all_valid_from = 0
         # Cached permissions by user, cleared on every change
@@ -111,8 +114,9 @@ class V3Auth:
     def accepts_token_of(self, user: str, revision: int) -> bool:
         """Return whether a user's account and password are unchanged since a login at `revision`.
 
-        A member cannot tell for revisions before its last snapshot, so it rejects those. Changes to
-        permissions are irrelevant, because every request is checked against the current ones.
+        A member cannot tell this for logins before the last snapshot that it restored, so it
+        rejects them. Changes to permissions are irrelevant, because every request is checked
+        against the current ones.
         """
         return revision >= self._valid_from.get(user, self._all_valid_from)
 
@@ -121,7 +125,8 @@ class V3Auth:
         access = self._accesses.get(user)
         if access is None:
             access = self._compile(user)
-            # Certificates and signed tokens can name any number of unknown users.
+            # Cache only known users, because certificates and signed tokens can name any number of
+            # unknown ones.
             if user in self.users:
                 self._accesses[user] = access
         return access
@@ -294,7 +299,8 @@ class V3Auth:
 
     def next_expiration(self) -> int | None:
         """Return the cluster time at which the oldest token expires, or None if there is none."""
-        # If members use different TTLs, a later token may expire first. It is just freed late.
+        # If members use different TTLs, a later token may expire first, but the only effect is that
+        # it is freed late.
         token = next(iter(self.tokens.values()), None)
         return None if token is None else token.expiration
 
@@ -336,7 +342,7 @@ class V3Auth:
                 raise BadAuth(f"not a state of auth: {type(value).__name__}")
 
     def install(self, other: "V3Auth") -> None:
-        """Copy another state into this object, because the services hold references to it."""
+        """Copy another state into this object, which the services keep references to."""
         self.enabled = other.enabled
         self.users = other.users
         self.roles = other.roles

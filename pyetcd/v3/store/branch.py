@@ -6,7 +6,7 @@ from pyetcd.v3.store.keys import Keys
 
 
 class Branch:
-    """The selected branch of a transaction, including those of its nested transactions."""
+    """The selected branch of a transaction, with the selected branches of nested transactions."""
 
     __slots__ = ("operations", "succeeded")
 

@@ -43,7 +43,7 @@ def holds(compare: Compare, keys: Keys) -> bool:
         return _hold([it.lease for it in kvs], result, compare.lease or 0)
     if target == _VALUE:
         return _hold([it.value for it in kvs], result, compare.value or b"")
-    return _hold([0], result, 0)  # unknown target: behave like etcd
+    return _hold([0], result, 0)  # As in etcd, an unknown target compares as equal.
 
 
 def _hold(values: list[Any], result: int, operand: Any) -> bool:
@@ -56,4 +56,4 @@ def _hold(values: list[Any], result: int, operand: Any) -> bool:
         return bool(min(values) > operand)
     if result == _LESS:
         return bool(max(values) < operand)
-    return True  # unknown operator: behave like etcd
+    return True  # As in etcd, an unknown operator always holds.

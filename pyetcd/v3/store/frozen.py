@@ -27,8 +27,8 @@ class FrozenStore:
         self.compact_revision = compact_revision
         # Expiration in cluster time, by lease ID
         self.expirations = leases.expirations()
-        # These objects are shared with the store. Their expirations may change, but their TTLs
-        # don't.
+        # The Lease objects are shared with the store, which may change their expirations but never
+        # their TTLs.
         self._leases = leases.by_id()
         self._keys = keys
         self._history = history
@@ -56,7 +56,7 @@ class FrozenStore:
         return self._history.between(self.compact_revision, self.revision)
 
     def on_interrupt(self, callback: Interrupt) -> None:
-        """See `RevisionPin.on_interrupt`. Nothing may be read after `release`."""
+        """Register a callback for memory pressure. Nothing may be read once it calls `release`."""
         self._reader.on_interrupt(callback)
 
     def release(self) -> None:

@@ -137,7 +137,7 @@ class History:
 
 
 def _count_sendable(versions: list[Version]) -> int:
-    """Return how many changes fit in one response: whole revisions only, and at least one."""
+    """Return how many changes fit in one response, counting whole revisions and at least one."""
     size = count = 0
     for at, version in enumerate(versions):
         if at and version.mod_revision != versions[at - 1].mod_revision:

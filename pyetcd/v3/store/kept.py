@@ -12,7 +12,7 @@ Replaced: TypeAlias = tuple[bytes, int, Version]
 
 
 class Kept:
-    """Pinned versions. They are not part of the replicated state and differ between members."""
+    """Discarded versions that pins still need. They are not part of the replicated state."""
 
     def __init__(self) -> None:
         self._sorted = SortedList()

@@ -16,7 +16,7 @@ from pyetcd.v3.store.kept import Kept
 from pyetcd.v3.store.sorted_keys import SortedKeys
 from pyetcd.v3.store.version import Version
 
-# About a tenth of a millisecond of work
+# The number of keys per page (about 0.1 ms of work)
 PAGE_KEYS: Final[StepSize] = 250
 # The number of newer versions that one page may skip: about a millisecond of work
 PAGE_VERSIONS: Final[StepSize] = 20_000
@@ -24,7 +24,8 @@ PAGE_VERSIONS: Final[StepSize] = 20_000
 _TAKEN_KEYS: Final[StepSize] = 2000
 # The approximate size of the buckets in which those keys are sorted
 _GROUP: Final[StepSize] = 500
-# To order more than one key in this many, scanning the index is faster than sorting.
+# When a set holds more than one in this many of all keys, filtering the index is faster than
+# sorting the set.
 _REBUILT: Final = 8
 
 
@@ -120,7 +121,7 @@ class Keys:
     def _contents_at(
         self, names: list[bytes], revision: int, kept: Kept | None
     ) -> Iterator[list[Version]]:
-        """Yield the versions of these keys at a revision, in several pages if that is slow."""
+        """Yield the versions of these keys at a revision, in several pages for long histories."""
         found: list[Version] = []
         passed = 0
         for name in names:
@@ -167,8 +168,8 @@ class Keys:
     def delete(self, keys: list[bytes], revision: int) -> list[Version]:
         """Delete existing keys and return their tombstones.
 
-        A single loop does most of the work, because fetching 100,000 versions from memory takes
-        longer than processing them.
+        Most of the work is done in a single loop, because fetching 100,000 versions from memory
+        takes longer than processing them.
         """
         newest = self._newest
         deletions: list[Version] = []
@@ -183,7 +184,7 @@ class Keys:
         return deletions
 
     def in_order(self, keys: set[bytes]) -> list[bytes]:
-        """Sort existing keys."""
+        """Return the given keys in sorted order. All of them must exist."""
         if _REBUILT * len(keys) > len(self._present):
             # Filtering the sorted index is faster than comparing this many keys.
             return [key for key in self._present if key in keys]

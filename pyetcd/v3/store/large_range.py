@@ -39,17 +39,18 @@ class LargeRange:
         history: History,
         pin: Pin,
     ) -> None:
-        """`pin` must cover the requested range at `revision`."""
+        """Prepare to read the requested range at `revision`, which `pin` must cover."""
         self._request = request
         self._keys = keys
         self._range_end = request.range_end or request.key + b"\0"
         self._revision = revision
         self._history = history
-        # The history positions of the later changes, which have yet to be subtracted from `_count`
+        # The history positions of the changes after `revision`, whose effect on the number of keys
+        # has yet to be subtracted from `_count`
         self._start, self._end = history.positions_since(revision + 1)
         self.pin = pin
-        # Whether the next pass is the last one, which unpins keys as it goes, and whether it has
-        # started
+        # Whether the next pass is the last one, and whether the last pass has started. The last
+        # pass unpins keys as it goes.
         self._is_last_pass = self._is_used_up = False
         # The number of keys, and how many of them pass the filters. Both are final after
         # `_examine`.
@@ -59,7 +60,7 @@ class LargeRange:
         self.collected_bytes = _COLLECTED_BYTES * count_collected(request, self._count)
 
     def expect_last_pass(self) -> None:
-        """Promise to call `responses` only once more."""
+        """Declare that the next call of `responses` is the last, so it can unpin sent keys."""
         self._is_last_pass = True
 
     def responses(self) -> Iterator[RangeResponse | None]:

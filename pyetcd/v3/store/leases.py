@@ -6,12 +6,12 @@ from typing import Final, Protocol
 from pyetcd.server.expiration_queue import ExpirationQueue
 
 NANOSECONDS: Final = 1_000_000_000
-# In seconds, as in etcd. Later expirations would not fit into the 64 bits of a snapshot.
+# The maximum TTL in seconds, as in etcd. Later expirations would overflow 64 bits in a snapshot.
 MAX_TTL: Final = 9_000_000_000
 # The memory used by a lease, excluding its keys
 LEASE_BYTES: Final = 600
 
-# The number of permission checks cached per lease. Leases are rarely shared by more users.
+# The number of permission checks cached per lease. Few leases are shared by more users than this.
 MAX_CHECKED: Final = 16
 
 
@@ -37,8 +37,8 @@ class Lease:
         # Cluster time in nanoseconds
         self.expiration = expiration
         self.keys: set[bytes] = set()
-        # Caches the sets that `is_within` has checked, each with one key of the lease that it
-        # lacks, if any. Without this, every put with the lease would have to examine all of its
+        # The sets that `is_within` has checked, each paired with a key of the lease that the set
+        # lacks, or None. Without this cache, every put with the lease would examine all of its
         # keys.
         self._checked: list[tuple[KeySet, bytes | None]] = []
 

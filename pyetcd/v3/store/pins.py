@@ -30,7 +30,7 @@ class _Claim:
         # The kept versions charged to this claim, as a heap ordered by key, and their total size
         self.versions: list[Replaced] = []
         self.size = 0
-        # Replaces the claim after `Pins.retire`
+        # The whole-history reader that takes over from this claim after `Pins.retire`
         self.reader: RevisionPin | None = None
 
     def add(self, replaced: Replaced) -> None:
@@ -96,15 +96,15 @@ class Pins:
             if claim.range_end != b"\0":
                 end = bisect_left(written, (claim.range_end,))
             if start < end:
-                # The rest were replaced before this claim's revision, so no later claim needs them
-                # either.
+                # The versions left out here were replaced at or before this claim's revision, so no
+                # later claim needs them either.
                 needed = [it for it in written[start:end] if it[1] > claim.revision]
                 del written[start:end]
                 charged += needed
                 for replaced in needed:
                     claim.add(replaced)
                 if claim not in self.active:
-                    self.end(claim)  # The garbage collector has just dropped its pin.
+                    self.end(claim)  # Its pin was garbage-collected during this loop.
         return charged
 
     def end(self, claim: _Claim) -> None:
@@ -124,8 +124,8 @@ class Pins:
         excess = sum([it.size for it in owners]) - allowed
         if not owners or excess <= 0:
             return
-        # Also interrupt pins that share the largest pin's versions, or they would just inherit
-        # them.
+        # Also interrupt the pins that share the largest pin's versions. Otherwise, they would
+        # inherit those versions, and no memory would be freed.
         versions = owners[0].versions
         sample = sorted(versions[:: 1 + len(versions) // PAGE_KEYS], key=itemgetter(1))
         asked = {claim: seconds for claim in claims if claim.needs(sample[len(sample) // 2])}
@@ -137,10 +137,10 @@ class Pins:
                 claim.interrupt(KEEPS_HISTORY, delay)
 
     def retire(self, readers: Readers) -> None:
-        """Convert the pins into readers of the whole history, because the keys were replaced.
+        """Convert the pins into readers of the whole history, after the keys have been replaced.
 
-        The old keys are no longer accounted for, so only this forces a slow client to release them
-        eventually.
+        The old keys no longer count towards any budget, so without this conversion nothing would
+        ever force a slow client to release them.
         """
         for claim in list(self.active):
             claim.reader = RevisionPin(readers, claim.revision)
@@ -178,7 +178,7 @@ class Pin:
         self._claim.range_end = last_key + b"\0"
 
     def on_interrupt(self, callback: Interrupt) -> None:
-        """Register a callback for memory pressure, which decides whether to `release`."""
+        """Register a callback for memory pressure. The callback decides whether to `release`."""
         self._claim.interrupt = callback
 
     def release(self) -> None:

@@ -30,7 +30,7 @@ Pages: TypeAlias = Iterator[list[Version] | None]
 
 # The number of items sorted per step
 _RUN: Final[StepSize] = 1_000
-# The size of the keys and values in one page: about a tenth of a millisecond of work
+# The maximum size of the keys and values in one page (about 0.1 ms of work)
 PAGE_BYTES: Final[StepSize] = 1 << 18
 
 
@@ -137,7 +137,7 @@ def _keeps_few(request: RangeRequest) -> bool:
 
 
 def count_collected(request: RangeRequest, count: int) -> int:
-    """Return how many of a range's `count` keys `find_in_steps` holds, or 0 if only a few."""
+    """Return how many of `count` keys `find_in_steps` keeps in memory, or 0 if only a few."""
     return 0 if is_plain(request) or request.count_only or _keeps_few(request) else count
 
 
@@ -207,7 +207,7 @@ class Recorded(Generic[T]):
 def in_pages(
     items: Iterable[T], size_of: Callable[[T], int], limit: int = PAGE_KEYS
 ) -> Iterator[list[T]]:
-    """Yield the items in lists, each for about a tenth of a millisecond of work."""
+    """Yield the items in pages, each of which takes about 0.1 ms to process."""
     page: list[T] = []
     size = 0
     for item in items:

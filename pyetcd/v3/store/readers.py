@@ -37,7 +37,7 @@ class Readers:
             interrupt(KEEPS_REPLACED_KEYS, math.inf)
 
     def add(self, revision: int, change: int) -> None:
-        """Change the number of readers whose oldest revision is this one."""
+        """Add `change` to the number of readers whose oldest needed revision is `revision`."""
         self.count += change
         if count := self._counts.pop(revision, 0) + change:
             self._counts[revision] = count
@@ -46,7 +46,7 @@ class Readers:
 class RevisionPin:
     """Retains old versions until it is released or garbage-collected.
 
-    It only retains revisions that were not yet compacted when it was created. Otherwise,
+    A pin retains only revisions that were not yet compacted when it was created. Otherwise,
     overlapping readers could prevent compaction from ever freeing memory.
     """
 
@@ -56,7 +56,7 @@ class RevisionPin:
         readers.add(oldest_revision, 1)
 
     def on_interrupt(self, callback: Interrupt) -> None:
-        """Register a callback for memory pressure, which decides whether to `release`."""
+        """Register a callback for memory pressure. The callback decides whether to `release`."""
         if self._readers is not None:
             self._readers.interruptible[id(self)] = self._revision, callback
 

@@ -25,7 +25,7 @@ class ReadableStore:
 
     def __init__(self) -> None:
         self.revision = 1
-        # Reads at earlier revisions are refused. -1 before the first compaction.
+        # The oldest readable revision, or -1 before the first compaction
         self.compact_revision = -1
         # The size of all versions that were replaced or are deletions
         self.history_size = 0
@@ -45,7 +45,7 @@ class ReadableStore:
         self.installs = 0
 
     def check_not_dropped(self) -> None:
-        """Raise V3Error between `drop_keys` and `install`, as all reads do."""
+        """Raise V3Error if the keys have been dropped and no snapshot has been installed yet."""
         if self.is_dropped:
             raise V3Error(*RESTORING)
 
@@ -97,7 +97,8 @@ class ReadableStore:
             revision = max(revision, kv.mod_revision)
         pins = [self.pin(first, last + b"\0", revision)]
         if since < revision == self.revision and first != last:
-            # A transaction can read some keys after it has written them, and others before.
+            # Pin the previous revision too, because a transaction may have read some keys before it
+            # wrote them.
             pins.append(self.pin(first, last + b"\0", revision - 1))
         return pins
 
@@ -162,8 +163,8 @@ class ReadableStore:
         """Raise V3Error if a transaction with these ranges would stall other requests.
 
         A transaction may read every key once, plus `_READ_AGAIN_BYTES`. With `at_once`, keys that
-        it examines but does not return count as well. Yields between the steps of a long check,
-        which most transactions don't need.
+        the transaction examines but does not return count as well. Yields between steps if the
+        check takes long, which is rare.
         """
         if len(requests) <= 1:
             return
@@ -182,7 +183,7 @@ class ReadableStore:
         overhead = 0 if at_once else OVERHEAD_BYTES
         for request in requests:
             if 0 < request.revision < self.compact_revision:
-                continue  # It was compacted during the earlier steps.
+                continue  # The revision was compacted during the earlier steps.
             steps = self._range_in_steps(request)
             for response in [self._range(request)] if steps is None else steps.responses():
                 if response is not None:

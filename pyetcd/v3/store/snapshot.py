@@ -23,7 +23,7 @@ from pyetcd.v3.store.leases import Lease
 from pyetcd.v3.store.ranges import sort_in_steps
 from pyetcd.v3.store.version import Version
 
-# The limits of a chunk, unless a single version is larger: about 1 ms of work
+# The size limits of a chunk (about 1 ms of work). A single large version can exceed them.
 _CHUNK_BYTES: Final[StepSize] = 1 << 20
 _CHUNK_VERSIONS: Final[StepSize] = 1024
 _LEASES_AT_ONCE: Final = 5000

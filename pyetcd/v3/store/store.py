@@ -48,7 +48,7 @@ from raft import Durations
 _ADDED_AT_ONCE: Final[StepSize] = 1000
 # The number of overdue watchers that are told to catch up per step
 _DISMISSED_AT_ONCE: Final[StepSize] = 200
-# From a second to three months, as in etcd's metric
+# Histogram buckets for lease TTLs, from a second to three months, as in etcd's metric
 _TTL_BOUNDS: Final = tuple(float(2**step) for step in range(24))
 
 
@@ -73,8 +73,7 @@ class Store(ReadableStore):
         self._awaiting_install: dict[RangeWatcher, None] = {}
         # Schedules long-running work in steps. By default, the work runs to completion immediately.
         self.run_later: Callable[[Steps[None]], object] = finish
-        # While overdue watchers are being dismissed, `_missed` retains the changes that they
-        # missed.
+        # Whether overdue watchers are being told to catch up, and a pin on the changes they missed
         self._is_dismissing = False
         self._missed: RevisionPin | None = None
         # The most recent notification, cached for reuse unless it was large
@@ -248,7 +247,7 @@ class Store(ReadableStore):
             if self._watchers.overdue and not self._is_dismissing:
                 dismissing = self._dismiss_overdue()
                 for _ in dismissing:
-                    # There are too many to dismiss in one step.
+                    # There are too many to dismiss in one step, so finish in the background.
                     self.run_later(dismissing)
                     return
 
@@ -264,14 +263,14 @@ class Store(ReadableStore):
         """Return a pin on the changes that a watcher needs after falling behind.
 
         Watchers may share the pin. Returns None while the store is discarding the changes of an
-        earlier compaction, which could otherwise be delayed forever.
+        earlier compaction, because new pins could otherwise delay that work forever.
         """
         if self._missed is not None or self.is_discarding:
             return self._missed
         return self.keep_history()
 
     def _changes_of(self, versions: list[Version]) -> list[KeyChange]:
-        """Build the notification for these versions. Watchers catching up together share it."""
+        """Build the notification for these versions, reusing the previous one if it is the same."""
         notified = self._notified
         if len(versions) == len(notified) and all(
             version is change.kv for version, change in zip(versions, notified, strict=True)
@@ -320,7 +319,7 @@ class Store(ReadableStore):
         return self._history.has_before(self._readers.oldest_needed(self.compact_revision))
 
     def discard(self, limit: int) -> None:
-        """Free up to `limit` compacted versions, and up to `limit` no longer pinned ones."""
+        """Free up to `limit` compacted versions, and up to `limit` versions of released pins."""
         has_pins = bool(self._pins.active or self._pins.ended)
         discarded: list[Replaced] = []
         needed = self._readers.oldest_needed(self.compact_revision)
@@ -412,12 +411,13 @@ class Store(ReadableStore):
     def watch(self, watcher: RangeWatcher, limit: int) -> bool:
         """Send past changes to a watcher, and register it once it has caught up.
 
-        Each call examines about `limit` changes, or fewer if they are large. A result of False
-        means that the watcher is not registered yet and the caller must call again. Raises V3Error
-        if the watcher needs a compacted revision. However, a watcher that has already started may
-        continue until a change that it needs is actually discarded, since it may only be late
-        because this member is sending it a large change. After `drop_keys`, a watcher that needs
-        past changes waits for `install`.
+        Each call examines about `limit` changes, or fewer if they are large. Returns False if the
+        watcher is not registered yet, in which case the caller must call again. After `drop_keys`,
+        a watcher that needs past changes waits for `install`.
+
+        Raises V3Error if the watcher needs a compacted revision. However, a watcher that has
+        already started may continue until a change that it needs is actually discarded, because it
+        may be behind only because this member is sending it a large change.
         """
         needed = watcher.next_revision
         if self.is_dropped and needed <= self.revision:
@@ -541,12 +541,12 @@ class Store(ReadableStore):
         """Free the keys and their history. Until the next `install`, reads raise V3Error."""
         size, self._dropped_count = self.size, self.key_count
         self._keys, self._history, self._notified = Keys(), History([]), []
-        # The quota must not admit writes as if the store were empty.
+        # Keep the old size, so that the quota does not admit writes as if the store were empty.
         self._keys.size = size
         self.history_size = self.deleted_size = 0
         self.is_dropped = True
         self._retire_pins()
-        # A stalled reader would keep all of the old keys in memory.
+        # Interrupt all readers, because a stalled one would keep all of the old keys in memory.
         self._readers.interrupt_all()
 
     def _retire_pins(self) -> None:

@@ -33,7 +33,7 @@ class Version(KeyValue):
         self.previous = previous
 
     def write(self, parts: list[bytes]) -> int:
-        """Encode exactly like `KeyValue`, but faster, because range responses depend on it."""
+        """Encode exactly like `KeyValue`, but faster, for the hot path of range responses."""
         key, value = self.key, self.value
         key_size, value_size = len(key), len(value)
         if not value or key_size + value_size >= SHORT_LIMIT:

@@ -26,8 +26,8 @@ class KeyChange:
 
     def __init__(self, kv: Version, prev_kv: Version | None) -> None:
         self.kv = kv
-        # The version before this change, or None if the key did not exist or that revision is
-        # compacted
+        # The version before this change, or None if the key did not exist or the previous revision
+        # is compacted
         self.prev_kv = prev_kv
         self._encoded = b""
         self._encoded_with_prev_kv = b""
@@ -96,19 +96,19 @@ class RangeWatcher:
         self.range_end = range_end
         # The watcher has received all changes before this revision.
         self.next_revision = start_revision
-        # Whether the store has examined changes for it
+        # Whether `Store.watch` has started to read changes for this watcher
         self.has_begun = False
         # How many changes of `next_revision` the store has examined, and the ones that matched.
         # They are delivered together once the revision is complete.
         self.examined = 0
         self.received: list[KeyChange] = []
-        # Called with a revision, and all matching changes since the previous call up to that
-        # revision. Other watchers share the list.
+        # Called with a revision and all undelivered matching changes up to that revision. The list
+        # of changes is shared with other watchers.
         self.on_changes = on_changes
         # Called when a snapshot has replaced the store, or when the watcher cannot be notified of a
-        # change at once. It is no longer registered and needs another `Store.watch`.
+        # change immediately. The watcher is then unregistered and needs another `Store.watch`.
         self.on_outdated = on_outdated
-        # Called before the watcher is notified of a new change
+        # Returns whether the watcher can accept a new change now
         self.is_ready = is_ready
         # Called with any exception that the other callbacks raise during a write, so that a bug in
         # event delivery cannot stop the member. The watcher has been unregistered by then.

@@ -21,10 +21,10 @@ AT_ONCE_BYTES: Final[StepSize] = 2 << 20
 # The cost charged to that budget per watcher, and per change delivered to it
 WATCHER_BYTES: Final = 1536
 CHANGE_BYTES: Final = 20
-# The cost per change of building a list. Watchers with the same changes share one list.
+# The cost per change of building a notification, which watchers with the same changes share
 LISTED_BYTES: Final = 200
 
-# A dict rather than a set, to preserve registration order
+# An ordered set of watchers, in registration order
 Group: TypeAlias = dict[RangeWatcher, None]
 # A watcher and the slice of a key list that it matches
 Match: TypeAlias = tuple[RangeWatcher, int, int]
@@ -79,7 +79,7 @@ class Watchers:
         groups[key][watcher] = None
 
     def remove(self, watcher: RangeWatcher, revision: int) -> None:
-        """Remove a watcher, if it is registered. It has received all changes up to `revision`."""
+        """Remove a watcher, if registered, that has received all changes up to `revision`."""
         groups, key = self._group_of(watcher)
         group = groups.get(key)
         if group is None or watcher not in group:
@@ -94,8 +94,8 @@ class Watchers:
             if groups is not self._of_key and not is_used:
                 self._prefixes.remove(key)
         elif size & (size - 1) == 0:
-            # Rebuild the dict at each power of two. A dict keeps the slots of removed items, and
-            # every change would have to iterate over them.
+            # Rebuild the dict whenever its size drops to a power of two. A dict keeps the slots of
+            # removed items, and every notification would have to iterate over them.
             groups[key] = dict(group)
         watcher.next_revision = max(watcher.next_revision, revision + 1)
 
@@ -156,7 +156,7 @@ class Watchers:
     def dismiss_overdue(self, limit: int) -> None:
         """Remove at most `limit` overdue watchers, and tell them to catch up."""
         for watcher in [*islice(self.overdue, limit)]:
-            # An earlier callback may have removed it.
+            # An earlier callback may have removed this watcher.
             if watcher in self.overdue:
                 self.remove(watcher, self.overdue.pop(watcher) - 1)
                 on_error = watcher.on_error

@@ -46,7 +46,7 @@ class Call(Protocol):
 
     @property
     def is_backlogged(self) -> bool:
-        """Whether the client should drain earlier messages before it is sent more."""
+        """Whether the client should read earlier messages before more are sent."""
 
     @property
     def has_room(self) -> bool:
@@ -57,12 +57,12 @@ class Call(Protocol):
         """Whether the client has stopped reading the response."""
 
     def give_up(self, reason: str) -> None:
-        """Fail a response that is being read too slowly, and log "the client `reason`"."""
+        """Fail a response that is read too slowly. `reason` completes the phrase "the client"."""
 
     def hold(self, size: int) -> bool:
         """Charge memory to the client until `release` is called or the call finishes.
 
-        Returns False if that exceeds its budget. Most methods use `charge` instead.
+        Returns False if that would exceed the client's budget. Most methods use `charge` instead.
         """
 
     def release(self, size: int) -> None:
@@ -133,7 +133,7 @@ def charge(call: Call, size: int) -> None:
 
 
 def charge_work(call: Call, size: int) -> None:
-    """Like `charge`, but for searches and similar work, which may not use up the budget."""
+    """Like `charge`, for searches and similar work, which must leave part of the budget free."""
     if not call.account.can_spare(size):
         raise V3Error(*TOO_MANY_REQUESTS)
     charge(call, size)

@@ -9,7 +9,8 @@ from raft import Durations
 
 # One in this many calls is timed, starting with the first.
 _TIMED: Final = 8
-# The limit on distinct client versions, because a client can send any string.
+# The maximum number of distinct client versions that are counted, since a client can send any
+# string
 _MAX_VERSIONS: Final = 100
 _NO_SAMPLER: Final = Sampler()
 _MAX_VERSION_BYTES: Final = 64
@@ -20,8 +21,7 @@ class CallCounts:
 
     def __init__(self) -> None:
         self.started = 0
-        # Started calls by the client's reported version. Versions beyond the limits count under
-        # b"".
+        # Started calls by the client's reported version. Excess or overlong versions count as b"".
         self.versions: dict[bytes, int] = {}
         # Finished calls by gRPC status code
         self.ended = {OK: 0}

@@ -62,8 +62,8 @@ class Gateway:
         self._scheduler = scheduler
         # Base64 turns 3 bytes into 4 characters.
         self.max_body_bytes = max_message_bytes * 4 // 3
-        # An operation has two fields and up to eight commas or opening brackets. Keys and values
-        # contain none of these characters.
+        # The limit on commas and opening brackets in a body. An operation has two fields and up to
+        # eight of these characters, and base64 keys and values contain none.
         self._max_signs = 4 * max_fields
         self._refusals = ThrottledLog(log, scheduler.clock)
         self._counts = counts
@@ -79,7 +79,7 @@ class Gateway:
         method = row.method
         counts = self._counts.setdefault(method.name, CallCounts())
         # Streams and searches run to completion even if the client half-closes the connection.
-        # Logins don't, because checking a password is expensive and needs no authentication.
+        # Logins do not, because anyone can request one and checking a password is expensive.
         is_completed = method.server_streams or isinstance(row.messages, Json)
         is_finite = is_completed and row.lifetime is Lifetime.FINITE
 
@@ -113,8 +113,8 @@ class Gateway:
             )
             self._refusals.warning("refused a request from %s: %s", request.remote_address, text)
             raise V3Error(RESOURCE_EXHAUSTED, text)
-        # Parsing 2 MB of empty objects would take seconds. `count` would need one pass per
-        # character.
+        # Limit the number of JSON values, because parsing 2 MB of empty objects would take seconds.
+        # `translate` counts all three characters in a single pass.
         if len(body) > self._max_signs:
             signs = len(body) - len(body.translate(None, b",{["))
             if signs > self._max_signs:
@@ -138,7 +138,7 @@ class Gateway:
 def _read_and_begin(
     method: UnaryMethod, messages: Iterator[Message], call: HttpCall, size: int
 ) -> Work:
-    """Decode a large request, which takes another `size` bytes, and then call its method."""
+    """Decode a large request, charge `size` bytes for the result, and call the method."""
     try:
         message = call.read(messages)
         charge(call, size)

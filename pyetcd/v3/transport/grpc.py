@@ -1,9 +1,9 @@
-"""Transports the messages of the v3 API as gRPC does, over HTTP/2.
+"""Serves the v3 API as gRPC over HTTP/2.
 
     server = GrpcServer({"KV.Put": put, "Watch.Watch": watch}, Scheduler(call_later, clock))
     listener = Listener(handler, clock=time.time, open_stream=server.open)
 
-Each message has a prefix of five bytes: whether it is compressed, and its size.
+Each message has a five-byte prefix: a compression flag, followed by the message size.
 """
 
 import zlib
@@ -37,13 +37,14 @@ from pyetcd.v3.transport.counts import CallCounts
 from pyetcd.v3.transport.deadline import timeout_seconds
 from pyetcd.v3.transport.pacing import send_paced, write_paced
 
-# The limit per connection. Most connections use a single token.
+# The maximum number of reminders per connection. Most connections use one token and need only one.
 _MAX_REMINDERS: Final = 16
-# The charge for each request covers a message of this size.
+# Messages up to this size are covered by the fixed charge for each request.
 _SMALL_BYTES: Final = 512
 # The overhead charged for each fragment of a request
 _PIECE_BYTES: Final = 50
-# The overhead charged per message: handling an empty one takes as long as this many bytes.
+# The work counted per message, in bytes: handling an empty message takes as long as reading this
+# many.
 _MESSAGE_BYTES: Final = 250
 # The charge per field of a large message
 _FIELD_BYTES: Final = 100
@@ -70,7 +71,7 @@ _UNQUOTED: Final = "".join(map(chr, range(0x20, 0x7F))).replace("%", "")
 
 
 class Route:
-    """A method with everything that its calls need."""
+    """A gRPC method with its handler, limits and counters."""
 
     def __init__(
         self,
@@ -99,7 +100,7 @@ class GrpcServer:
         max_message_bytes: int = 2 << 20,
         max_fields: int = 9_000,
     ) -> None:
-        """`max_message_bytes` and `max_fields` limit the size of request messages."""
+        """Create the routes. `max_message_bytes` and `max_fields` limit request messages."""
         self._scheduler = scheduler
         self.routes = {
             path: Route(method, methods[method.name], max_message_bytes, max_fields, scheduler)
@@ -196,7 +197,7 @@ class GrpcCall(Http2Stream):
         size, counts = len(data), self._counts
         counts.sent += 1
         counts.add_sent_bytes(self, self._request, size - PREFIX_BYTES)
-        # Count responses as work too, because one connection can request hundreds of ranges at
+        # Count the response as work too, because one connection can request hundreds of ranges at
         # once.
         self.streams.read_bytes += size
         self.write_data(data)
@@ -252,7 +253,7 @@ class GrpcCall(Http2Stream):
         self.finish(status if self._has_sent_headers else _HEADERS + status)
 
     def on_too_slow(self) -> None:
-        # The client can continue with a new call, for example a watch at the next revision.
+        # Use UNAVAILABLE, as the client can continue with a new call, such as a resumed watch.
         _stop(self, V3Error(UNAVAILABLE, "the client reads too slowly"))
 
     def on_refused(self) -> None:
@@ -306,11 +307,11 @@ class GrpcCall(Http2Stream):
             raise V3Error(UNIMPLEMENTED, text)
         if self.streams.read_bytes > limit:
             # Only a streaming call can get here, because other requests wait for the next
-            # iteration.
+            # event-loop iteration once this much has been read.
             raise V3Error(RESOURCE_EXHAUSTED, "grpc: too many compressed messages at once")
         unpacker = zlib.decompressobj(wbits=zlib.MAX_WBITS | 16)  # gzip
         try:
-            # A small message can decompress to gigabytes.
+            # Limit the output, because a small message can decompress to gigabytes.
             body = unpacker.decompress(data, limit + 1)
         except zlib.error as error:
             raise V3Error(INTERNAL, f"grpc: failed to decompress the message: {error}") from None
@@ -353,7 +354,7 @@ class UnaryCall(GrpcCall):
     ) -> None:
         GrpcCall.__init__(self, streams, stream_id, headers, route.counts, route.scheduler)
         self._route = route
-        # The message with its prefix. Most messages arrive in one piece.
+        # The fragments of the message, including its prefix. Most messages arrive in one piece.
         self._received: list[bytes] = []
         self._received_bytes = 0
         # The memory charged to the client for these pieces
@@ -387,7 +388,7 @@ class UnaryCall(GrpcCall):
         self.fail(error)
 
     def on_end(self) -> None:
-        """Call the method."""
+        """Decode the complete request, and call the method."""
         self._is_running = True
         if self._pieces_bytes:
             self.release(self._pieces_bytes)
@@ -444,8 +445,8 @@ class StreamCall(GrpcCall):
     ) -> None:
         super().__init__(streams, stream_id, headers, route.counts, route.scheduler)
         self._route = route
-        # The buffered start of an incomplete message, and how many bytes it or its prefix still
-        # needs
+        # The buffered start of an incomplete message, and the number of bytes still missing from
+        # the message or its prefix
         self._received = bytearray()
         self._missing_bytes = 0
         self._receiver: Receiver | None = None

@@ -48,7 +48,7 @@ _STATUSES: Final = {
     UNAVAILABLE: 503,
     UNAUTHENTICATED: 401,
 }
-# The messages of one request that are handled in one step
+# The number of a request's messages that are handled per step
 _MESSAGES_PER_STEP: Final[StepSize] = 20
 
 
@@ -121,7 +121,7 @@ class HttpCall:
         self._request.release(size)
 
     def metadata(self, name: str) -> str:
-        """Return the header `Grpc-Metadata-NAME`; only `Authorization` has no prefix."""
+        """Return the header `Grpc-Metadata-NAME`, or `Authorization`, which has no prefix."""
         header = name.lower().encode()
         if header != b"authorization":
             header = b"grpc-metadata-" + header
@@ -151,7 +151,7 @@ class HttpCall:
         self._notify_disconnect()
         receiving = self._receive_all(messages)
         for _ in receiving:
-            # There are too many messages for one step.
+            # There are too many messages for one step, so finish in the background.
             self._scheduler.add(receiving, self)
             return
 
@@ -237,7 +237,7 @@ class HttpCall:
         elif self._stream is None:
             respond_with_error(self._request, error)
         else:
-            # The status has been sent, and an error cannot follow half of a JSON object.
+            # Reset the stream: the status has been sent, and an error cannot follow partial JSON.
             self._stream.reset()
 
     def crash(self, error: Exception) -> None:
@@ -286,8 +286,8 @@ class HttpCall:
         return self._lines
 
     def _notify_disconnect(self) -> None:
-        # A streamed response already reports disconnects. Other calls opt in only when necessary,
-        # because a graceful shutdown waits for every request that has no such callback.
+        # A streamed response already reports disconnects. Other calls register a callback only when
+        # they need one, because a graceful shutdown waits only for requests without it.
         if not self._request.answered:
             self._request.on_disconnect = self._on_disconnect
 

@@ -72,7 +72,7 @@ class JsonLines:
     def send_large(self, response: Message, done: Callable[[], None]) -> None:
         """Send a large message at the client's pace, and then call `done`."""
 
-        # Earlier events of the same watch can be among the pending messages.
+        # Send the pending messages first, as they may include earlier events of the same watch.
         earlier, size = [*self._pending], self._pending_bytes
         self._pending.clear()
         self._pending_bytes = 0
@@ -123,7 +123,7 @@ class JsonLines:
         return messages
 
     def _write(self, messages: list[Message]) -> None:
-        """Send messages in a single write, because a write costs more than encoding one."""
+        """Send messages in a single write, because a write costs more than encoding a message."""
         if not self._stream.is_closed:
             lines = [b'{"result":%b}\n' % self._to_json(message) for message in messages]
             self._counts.sent += len(lines)
@@ -134,12 +134,12 @@ class JsonLines:
         if not isinstance(message, Encoded):
             return b"".join(message.json_pieces())
         if not message.json:
-            # Many watches share the message.
+            # Cache the JSON, because many watches share the message.
             message.json = b"".join(self._response.decode(message.encode()).json_pieces())
         return message.json
 
     def _write_large(self, messages: Iterable[Message | None]) -> Work:
-        """Encode each message twice, because the chunk size has to be sent first."""
+        """Write messages in steps, encoding each one twice because its size must be sent first."""
         stream = self._stream
         for message in messages:
             if message is None:

@@ -19,7 +19,7 @@ def send_paced(
     work: Work,
     done: Callable[[], object],
 ) -> Work:
-    """Run the work that sends a response as soon as memory is available for it.
+    """Run `work`, which sends `response`, as soon as memory is available for the response.
 
     Calls `done` afterwards, even if the stream is closed first.
     """

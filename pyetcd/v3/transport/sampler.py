@@ -1,8 +1,8 @@
 """Picks a bounded sample of the messages that a member exchanges with its clients.
 
 A quiet member samples every message. A busy one samples about `_SAMPLES_PER_SECOND`, each with a
-weight that makes up for the skipped ones, and a skipped message costs only a subtraction. Every
-kibibyte of a message is another chance of being picked, so rare large responses are not missed.
+weight that makes up for the skipped ones, and a skipped message costs only a subtraction. A
+message's chance of being picked grows with each kibibyte, so rare large responses are not missed.
 
 Counting every request by user, address and prefix instead would make reads much more expensive, and
 would need a table that clients can grow. A sample also lets the prefix depth be chosen afterwards.
@@ -14,7 +14,7 @@ from random import Random
 from typing import Any, Final, TypeAlias
 
 _SAMPLES_PER_SECOND: Final = 200
-# During a sudden burst, the sampling rate is reduced after every this many samples.
+# During a burst, the sampling rate is reduced each time this many samples have been taken.
 _BURST_SAMPLES: Final = 300
 _BURST_FACTOR: Final = 8
 _UNIT_BITS: Final = 10
@@ -25,12 +25,12 @@ Record: TypeAlias = Callable[[Any, Any, float, float, float], None]
 
 
 class Sampler:
-    """Samples nothing until the first call of `next_second`."""
+    """Picks messages at random, beginning with the first call of `next_second`."""
 
     def __init__(self, record: Record | None = None) -> None:
         self._record = record
         self._random = Random(0)
-        # Each unit is picked with a probability of 1 / `_interval`.
+        # Each unit (a kibibyte of a message) is picked with a probability of 1 / `_interval`.
         self._interval = 1
         self._units_left = _NEVER
         # Totals for the current second
@@ -44,7 +44,7 @@ class Sampler:
             self._sample(call, request, size, is_request)
 
     def next_second(self) -> None:
-        """Adapt to the traffic of the past second."""
+        """Adapt the sampling rate to the traffic of the past second."""
         self._interval = max(1, self._estimated_units // _SAMPLES_PER_SECOND)
         self._samples = self._estimated_units = 0
         self._draw()
@@ -64,7 +64,7 @@ class Sampler:
             self._record(call, request, 0.0, 0.0, weight * size)
 
     def _draw(self) -> None:
-        """Draw a geometric gap, because a fixed one could always hit the same client."""
+        """Choose a random gap to the next sample. A fixed gap could always hit the same client."""
         self._units_left = 1
         if self._interval > 1:
             gap = math.log(1 - self._random.random()) / math.log(1 - 1 / self._interval)

@@ -1,15 +1,16 @@
 """Compacts the history of the keys, so that it stays within its retention and its budget.
 
-Compactions go through the log, so that all members drop the same revisions. Each member then
-frees the memory at its own pace.
+Compactions go through the log, so that all members drop the same revisions. Each member then frees
+the memory at its own pace.
 
 With --auto-compaction-retention, the history may fill its whole allowance (see `Budget`). Without
-it, the history stays within the lower `history_limit`, except for keys that were deleted in the
-last hour: a deletion frees as much of the quota as its history needs, so it can be reverted.
+that flag, the history stays within the lower `history_limit`. Keys that were deleted in the last
+hour are exempt, so that the deletion can be reverted. This is affordable because a deletion frees
+as much of the quota as its history needs.
 
-Compacted versions stay in memory while they are needed: all of them for a snapshot, and for a large
-response only those that it has pinned. While writes wait for that memory, these readers are asked
-to give way; see `pyetcd/server/readers.py`.
+Compacted versions stay in memory while they are needed. A snapshot needs all of them, and a large
+response needs only those that it has pinned. While writes are waiting for that memory, these
+readers are asked to release it; see `pyetcd/server/readers.py`.
 """
 
 import logging
@@ -137,8 +138,8 @@ class AutoCompaction:
     def _free(self) -> None:
         """Free compacted versions, one step per event-loop iteration.
 
-        The scheduler would fill whole time slices with this, and a write waits for several of them.
-        A busy member still keeps up, because each write takes a step, too.
+        This bypasses the scheduler, which would fill whole time slices with freeing and thus delay
+        writes. A busy member still keeps up, because each write also frees a batch.
         """
         if self._store.can_discard:
             self._state.discard()
@@ -151,11 +152,12 @@ class AutoCompaction:
             self._budget.update()
 
     def _begin_compaction(self) -> None:
-        # The size decreases only when the previous compaction has freed its memory.
+        # Wait until the previous compaction has freed its memory, as the size only drops then.
         if self._is_compacting or self._store.is_discarding:
             return
         server, budget = self._server, self._budget
-        # The leader would have acted by now if it had as little memory as this member.
+        # A follower proposes a compaction only if it is well over budget or writes are waiting. The
+        # leader must then have more memory, or it would have acted already.
         excess = budget.history_size - budget.history_allowance
         is_urgent = excess > budget.slack // 2 or (excess > 0 and budget.waiting > 0)
         if server.is_leader or (is_urgent and server.is_ready):

@@ -42,7 +42,7 @@ TOO_MANY_OPERATIONS: Final = (
     "etcdserver: too many operations in txn request",
 )
 TOO_MANY_REQUESTS: Final = (RESOURCE_EXHAUSTED, "etcdserver: too many requests")
-# etcd has no such limit.
+# Specific to pyetcd, because etcd does not limit the total size of a transaction's ranges
 TOO_LARGE_RANGES: Final = (
     INVALID_ARGUMENT,
     "etcdserver: the ranges in the txn request are too large together; read them outside of it",

@@ -28,7 +28,8 @@ class LeaderClock:
         self._is_waiting = False
         state.on_members = self.check
         server.on_leading = self._begin
-        # Check before applying, so that a jump is ordered after all writes acknowledged before it.
+        # Check before applying entries, so that the `SetClock` for a jump follows every write that
+        # was acknowledged before the jump.
         server.applier.before_apply = self.check
 
     def start(self) -> None:
@@ -37,7 +38,7 @@ class LeaderClock:
         self.check()
 
     def _begin(self) -> None:
-        """Set the clock again, because cluster time stood still without a leader."""
+        """Set the clock for a new term, because cluster time stood still without a leader."""
         self._term = self._server.term
         self._since = self._state.store.revision
         self._is_set = False
@@ -46,7 +47,8 @@ class LeaderClock:
     def check(self) -> None:
         """Propose `SetClock` if it is needed and all members support it."""
         server = self._server
-        # Until `_begin` has run, a new leader would change the timestamps of earlier revisions.
+        # A new leader must wait for `_begin`, or it would change the timestamps of earlier
+        # revisions.
         if self._is_waiting or not server.is_leader or server.term != self._term:
             return
         if server.cluster.command_version < _COMMAND_VERSION:

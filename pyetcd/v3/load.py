@@ -32,7 +32,8 @@ class Load:
 
     def __init__(self) -> None:
         self.sampler = Sampler(self._record)
-        # Called while commands are being applied, so it must have no side effects.
+        # Returns the user of a call. It runs while commands are applied, so it must have no side
+        # effects.
         self.user_of: Callable[[Call], str] = lambda call: ""
         # For each second, newest last: the estimated requests, received bytes and sent bytes
         self.seconds: deque[dict[Source, tuple[float, float, float]]] = deque(maxlen=WINDOW_SECONDS)

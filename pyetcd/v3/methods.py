@@ -238,5 +238,6 @@ METHODS: Final = by_name(
 )
 # fmt: on
 
-# The permission for a watch is checked for each one that a stream creates.
+# Includes `WatchCreateRequest`, because permissions are checked for each watch that a stream
+# creates.
 BY_REQUEST: Final = by_request(METHODS.values()) | {rpc.WatchCreateRequest: METHODS["Watch.Watch"]}

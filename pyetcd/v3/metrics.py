@@ -169,7 +169,7 @@ def _server_metrics(server: MemberServer, config: Config) -> Iterator[Metric | H
 def _store_metrics(store: Store, counted: int) -> Iterator[Metric | Histogram]:
     size = store.size
     for name, text, value in (
-        # Excludes the history, because alerts compare this with the quota, which excludes it too.
+        # The total size excludes the history, as does the quota that alerts compare it with.
         (
             "etcd_mvcc_db_total_size_in_bytes",
             "Size of the data that counts towards the quota.",

@@ -12,7 +12,7 @@ _DEFINED = {method.name: method for method in SERVICES.values()}
 
 
 class Proto(Enum):
-    """The messages and paths are those that `pyetcd/v3/proto` defines under the method's name."""
+    """Marks a method whose messages and paths are defined under its name in `pyetcd/v3/proto`."""
 
     PROTO = 1
 
@@ -37,15 +37,15 @@ class Unchecked(Enum):
 
     # Anyone may call it, even without logging in.
     PUBLIC = 1
-    # It only calls other methods on the client's behalf, and their rules apply.
+    # The method only calls other methods on the client's behalf, and their rules apply.
     DELEGATED = 2
 
 
 class Touches(Enum):
     """What a method reads or changes.
 
-    Only a method that touches neither accepts a signed token from before a password change, as
-    etcd does, so that leases do not expire while their holder logs in again.
+    As in etcd, only NEITHER methods accept a signed token from before a password change, so that
+    leases do not expire while their holder logs in again.
     """
 
     # Key names or values
@@ -63,7 +63,7 @@ class Effect(Enum):
 
 
 class Served(Enum):
-    """Which members serve a method. Requests to a starting member wait until it has caught up."""
+    """Which members serve a method. By default, a starting member waits until it has caught up."""
 
     VOTERS = 1
     # Voters, even while they are still starting
@@ -92,7 +92,7 @@ class Row(NamedTuple):
     # The rule for users without the root role
     permission: Rule | Unchecked
     touches: Touches
-    # If this depends on the request, a function that returns whether the request only reads
+    # If the effect depends on the request, a function that returns whether the request only reads
     effect: Effect | Callable[[Any], bool]
     served: Served
     lifetime: Lifetime

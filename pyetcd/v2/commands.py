@@ -119,7 +119,7 @@ class CreateRole(NamedTuple):
 
     name: str
     permissions: Permissions
-    # Parts of the request that etcd stores and ignores.
+    # Fields of the request that etcd stores but otherwise ignores
     grant: Permissions | None
     revoke: Permissions | None
 

@@ -53,14 +53,15 @@ class V2State:
         try:
             return _COMMANDS[type(command)].apply(self, command, now, user)
         except (EtcdError, AuthError) as error:
-            # The traceback would create a reference cycle with the callers that hold the result.
+            # Drop the traceback, which would form a reference cycle with the callers that hold the
+            # result.
             return error.with_traceback(None)
 
     def outcome(self, result: object) -> tuple[int, str]:
         """Return the values that the consistency check digests for this result.
 
-        They cover the store's index and the replaced value or error code, and are equal on members
-        with equal state. Increment DIGEST_VERSION if you change them.
+        The values cover the store's index and the replaced value or error code. They are equal on
+        members with equal state. Increment DIGEST_VERSION if you change them.
         """
         index = self.store.index
         if type(result) is Event:

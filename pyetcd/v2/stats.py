@@ -49,7 +49,7 @@ class Standing(NamedTuple):
 
 
 def self_document(standing: Standing, traffic: Traffic, *, loop_now: float) -> bytes:
-    """Return the body of `/v2/stats/self`. Like etcd, it leaves out rates of 0."""
+    """Return the body of `/v2/stats/self`. As in etcd, rates of 0 are omitted."""
     leads = standing.leader == standing.member_id
     fields: dict[str, object] = {
         "name": standing.name,
@@ -78,7 +78,7 @@ def self_document(standing: Standing, traffic: Traffic, *, loop_now: float) -> b
 def leader_document(leader: int, followers: Mapping[int, PeerStats], traffic: Traffic) -> bytes:
     """Return the body of `/v2/stats/leader`."""
     documents: dict[str, object] = {}
-    # Go sorts keys as strings.
+    # Sort by the hexadecimal ID, because Go sorts map keys as strings.
     for name, follower, stats in sorted((f"{it:x}", it, stats) for it, stats in followers.items()):
         latency = traffic.latencies.get(follower, _NO_LATENCY)
         documents[name] = {

@@ -4,7 +4,7 @@ The history always covers the last 1000 indexes, however large their values are.
 early, the leader advances the index with a command that changes nothing else and that members of
 every release understand. Watchers that fall behind get the usual error for a cleared index.
 
-Old nodes that slow clients keep in memory may use the rest of that budget, on every member.
+On every member, the rest of the history budget limits the old nodes that slow clients retain.
 """
 
 import logging

@@ -22,7 +22,8 @@ ROOT: Final = "root"
 GUEST: Final = "guest"
 
 _EVERYTHING: Final[Permissions] = (("/*",), ("/*",))
-# etcd first creates three directories, and the key that stores whether auth is enabled.
+# The number of hidden keys that etcd creates first: three directories, and the key that stores
+# whether auth is enabled
 _KEYS_AT_FIRST: Final = 4
 # The memory overhead of a name or pattern, excluding its characters
 _STRING_BYTES: Final = 150
@@ -60,7 +61,7 @@ class Role(NamedTuple):
 
     name: str
     permissions: Permissions
-    # Parts of the request that created the role. They have no effect, but etcd shows them.
+    # Copied from the request that created the role. They have no effect, but etcd returns them.
     grant: Permissions | None = None
     revoke: Permissions | None = None
 
@@ -122,7 +123,7 @@ class V2Auth:
     """
 
     def __init__(self, on_key: Callable[[], object] = int) -> None:
-        """`on_key` is called for each hidden key that etcd would write."""
+        """Create an empty state. `on_key` is called for each hidden key that etcd would write."""
         self.enabled = False
         self.users: dict[str, User] = {}
         self.roles: dict[str, Role] = {}
@@ -263,7 +264,7 @@ class V2Auth:
         if ROOT not in self.users:
             raise AuthError(409, "No root user available, please create one")
         if GUEST not in self.roles:
-            # Everything stays permitted until root changes this role.
+            # As in etcd, guests keep full access until root changes this role.
             self._store(self.roles, Role(GUEST, _EVERYTHING))
             self._write_key()
         self.enabled = True
@@ -321,7 +322,7 @@ class V2Auth:
                 raise BadAuth(f"not a state of auth: {type(value).__name__}")
 
     def install(self, other: "V2Auth") -> None:
-        """Copy another state into this object, because the API holds references to it."""
+        """Copy another state into this object, which the API keeps references to."""
         self.enabled = other.enabled
         self.users = other.users
         self.roles = other.roles

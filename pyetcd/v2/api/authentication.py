@@ -1,10 +1,10 @@
 """Checks the permissions of requests.
 
-Some rules are etcd 2.3.8's:
+These rules follow etcd 2.3.8:
 
-- An Authorization header that is no Basic credential is refused. Its sender is no guest.
-- `recursive` makes no difference for guests.
-- A watch is checked when it begins, and continues after a revocation.
+- An Authorization header that is not a Basic credential is rejected, not treated as a guest's.
+- `recursive` is ignored when checking a guest's permissions.
+- A watch is checked only when it starts, so it continues after its permission is revoked.
 """
 
 import logging
@@ -22,12 +22,12 @@ _READING: Final = frozenset((b"GET", b"HEAD"))
 
 
 class Guard:
-    """Admits requests or refuses them."""
+    """Admits or rejects requests according to the sender's permissions."""
 
     def __init__(self, auth: V2Auth, passwords: Passwords, administrators: Users[Rights]) -> None:
-        """`administrators` are the users of the v3 API.
+        """Create a guard. `administrators` are the users of the v3 API.
 
-        While their permissions are checked, they decide about everything except keys.
+        While v3 auth is enabled, those users control access to everything except keys.
         """
         self.auth = auth
         self.passwords = passwords
@@ -52,8 +52,8 @@ class Guard:
     ) -> bool:
         """Return whether the sender may read or write a key. Authentication must be enabled.
 
-        If not, this function has called `refuse`, or will call `again` after the check of a
-        password. A slash at the end of the key matters.
+        False means that `refuse` has been called, or that either `refuse` or `again` will be called
+        once the password has been checked. A trailing slash in the key is significant.
         """
         header = request.header(b"authorization")
         access: Access | None
@@ -66,16 +66,16 @@ class Guard:
             recursive = False
         if access.allows(key, write=request.method not in _READING, recursive=recursive):
             return True
-        # Without the key, because everybody can set the log level, and keys can be secret.
+        # Omit the key, because keys can be secret and anyone can change the log level.
         log.debug("auth: access to a key refused")
         refuse(request)
         return False
 
     def admits_root(self, request: Request, again: Handler) -> bool:
-        """Return whether the sender has the role root, or authentication is disabled.
+        """Return whether the sender has the root role or authentication is disabled.
 
-        If not, this function has refused the request, or will call `again` after the check of a
-        password.
+        False means that the request has been rejected, or that its password is being checked. In
+        that case, `again` is called if the password is correct.
         """
         sessions: Sessions[Rights] = self.sessions
         if self.checks_v3:
@@ -94,7 +94,7 @@ class Guard:
         return access.is_root
 
     def root_only(self, handler: Handler) -> Handler:
-        """Return a handler that calls the given one for requests of root."""
+        """Wrap a handler so that it serves only senders with the root role."""
 
         def handle(request: Request) -> None:
             if self.admits_root(request, handle):
@@ -110,5 +110,5 @@ class Guard:
 
 
 def refuse_access(request: Request) -> None:
-    """Refuse a sender that does not have the role root."""
+    """Reject a request whose sender lacks the root role."""
     answer_message(request, 401, "Insufficient credentials")

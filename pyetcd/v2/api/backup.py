@@ -1,7 +1,7 @@
-"""`GET /v2/admin/snapshot`: streams a backup of the running cluster.
+"""Serves `GET /v2/admin/snapshot`, which streams a backup of the running cluster.
 
-It includes every write that was acknowledged before the request. The state is captured at one
-moment, and encoded while the client reads. The data has the format of a snapshot file, whose
+The backup includes every write that was acknowledged before the request. The state is captured at
+one point in time and encoded as the client reads. The format is that of a snapshot file, whose
 checksums show whether the backup is complete.
 """
 
@@ -16,7 +16,7 @@ from pyetcd.v2.api.long_answer import answer_in_pieces
 from pyetcd.v2.store import Store
 from raft import encode_snapshot
 
-# Limits the memory, because each backup keeps its captured state.
+# The maximum number of concurrent backups, each of which keeps its captured state in memory
 MAX_BACKUPS: Final = 2
 
 _HEAD: Final = (
@@ -35,11 +35,11 @@ class Backups:
         self._running = 0
 
     def snapshot(self, request: Request) -> None:
-        """Answer `/v2/admin/snapshot`."""
+        """Handle `/v2/admin/snapshot`."""
 
         def confirmed(refused: EtcdError | None) -> None:
             if refused is None:
-                # Later, because the applier may be in the middle of a batch.
+                # Defer the capture, because the applier may be in the middle of a batch.
                 self._server.call_later(0.0, lambda: self._begin(request))
             elif not request.answered:
                 answer_message(request, 503, refused.cause)
@@ -50,7 +50,8 @@ class Backups:
         server = self._server
         core, applier = server.node.core, server.applier
         raft_index = applier.raft_index
-        # During the installation of a snapshot, the log and the state differ.
+        # While a snapshot is being installed, the state does not match the log and cannot be
+        # captured.
         if self._running >= MAX_BACKUPS or core.restoring or core.applied_index != raft_index:
             answer_message(request, 503, "the member is busy with snapshots, try again later")
             return
@@ -63,7 +64,7 @@ class Backups:
         answer_in_pieces(server.scheduler, request, 200, head, pieces, sources)
 
     def _count(self, pieces: Iterator[bytes]) -> Iterator[bytes]:
-        """Yield the pieces. The backup counts until the iterator ends or is discarded."""
+        """Yield the pieces. The backup counts as running until they are exhausted or dropped."""
         self._running += 1
         try:
             yield from pieces

@@ -1,11 +1,11 @@
-"""`/v2/keys`: reads, writes and watches of keys.
+"""Serves `/v2/keys`, which reads, writes and watches keys.
 
-The path of a write: `put` reads the parameters and makes a command, `_write` checks the permission
-and proposes the command, and `_answer_write` receives the result when this member has applied it.
+For a write, `put` parses the parameters and builds a command, `_write` checks the permission and
+proposes the command, and `_answer_write` receives the result once this member has applied it.
+Malformed requests are rejected before anything is proposed.
 
-A malformed request is refused before anything is proposed. A read is answered from this member's
-store, with quorum=true after the leader has confirmed its leadership. There is no task or future
-per request, because most requests pass through here.
+A read is served from this member's store. With quorum=true, it first waits for the leader to
+confirm its leadership. This is the hot path, so there is no task or future per request.
 """
 
 from functools import partial
@@ -49,12 +49,13 @@ from pyetcd.v2.store import Event, Store
 PREFIX: Final = "/v2/keys"
 _PREFIX_BYTES: Final = len(PREFIX)
 _SLASH: Final = 0x2F
-# Requests with a larger body go through the scheduler. Each one needs some tenths of a millisecond.
+# Requests with a larger body go through the scheduler, as each takes several tenths of a
+# millisecond.
 _LARGE_BYTES: Final[StepSize] = 64 << 10
 
 
 class Server(Protocol):
-    """What the handlers need of `MemberServer`. Compiled, they would refuse those of tests."""
+    """The part of `MemberServer` that the handlers use. A protocol lets tests pass a fake."""
 
     @property
     def cluster_id(self) -> int: ...
@@ -75,7 +76,7 @@ class Server(Protocol):
 
 
 class Keys:
-    """The handlers of `/v2/keys`, one for each method."""
+    """The handlers of `/v2/keys`, one for each HTTP method."""
 
     def __init__(self, server: Server, store: Store, guard: Guard) -> None:
         self._server = server
@@ -89,7 +90,7 @@ class Keys:
         self._watches = Watches(self._store, self._format_head, self._refuse, self._scheduler)
 
     def get(self, request: Request) -> None:
-        """Answer GET and HEAD: a key, a directory, or a watch."""
+        """Handle GET and HEAD: read a key or a directory, or start a watch."""
         wanted = NONE
         if request.query:
             try:
@@ -100,7 +101,7 @@ class Keys:
         self._get(request, key_path(request), wanted)
 
     def put(self, request: Request) -> None:
-        """Answer PUT: set, create, update or compare-and-swap."""
+        """Handle PUT: set, create, update or compare-and-swap."""
         if is_long(request):
             self._scheduler.add(decode_first(request, self._put), request)
         elif len(request.body) > _LARGE_BYTES:
@@ -123,7 +124,7 @@ class Keys:
         self._write(request, _put_command(path, wanted, self._ttl(wanted)), wanted)
 
     def post(self, request: Request) -> None:
-        """Answer POST: create a key named by its index."""
+        """Handle POST: create a key that is named after its index."""
         if is_long(request):
             self._scheduler.add(decode_first(request, self._post), request)
         elif len(request.body) > _LARGE_BYTES:
@@ -142,7 +143,7 @@ class Keys:
         self._write(request, command, wanted)
 
     def delete(self, request: Request) -> None:
-        """Answer DELETE: delete or compare-and-delete."""
+        """Handle DELETE: delete or compare-and-delete."""
         try:
             wanted = read_parameters(request)
         except EtcdError as error:
@@ -157,7 +158,7 @@ class Keys:
         self._write(request, command, wanted)
 
     def _schedule(self, handler: Handler, request: Request) -> None:
-        """Call a handler now, or in a later time slice if others take long."""
+        """Call a handler now, or in a later time slice if the member is busy."""
         self._scheduler.call(handler, request, request)
 
     # --------------------------------------------------------------------------------- writing
@@ -170,7 +171,7 @@ class Keys:
     def _write(
         self, request: Request, command: Command, wanted: Parameters, last_sweep: int = 0
     ) -> None:
-        """Propose a command if it is permitted. `last_sweep` is the deadline of a retry."""
+        """Propose a command if it is permitted. A retry passes its deadline as `last_sweep`."""
         if self._auth.enabled:
             again = partial(self._write, command=command, wanted=wanted, last_sweep=last_sweep)
             if not self._is_permitted(request, wanted, again):
@@ -193,7 +194,7 @@ class Keys:
         elif isinstance(result, EtcdError):
             self._refuse(request, result)
         elif isinstance(result, PermissionsChanged):
-            # The command was not applied.
+            # The command was not applied, so it is safe to propose it again.
             self._write(request, command, wanted, result.last_sweep)
         else:
             raise AssertionError(f"{request.method!r} {request.target!r} led to {result!r}")
@@ -207,7 +208,7 @@ class Keys:
             if not self._is_permitted(request, wanted, again):
                 return
         if wanted.quorum and request.method == b"GET":
-            # etcd ignores `wait` in this case.
+            # As in etcd, a quorum read ignores `wait`.
             self.requests.quorum_gets += 1
             revision = self._auth.revision_in_force
             done = partial(self._read_confirmed, request, path, wanted, revision)
@@ -274,7 +275,7 @@ class Keys:
     # ------------------------------------------------------------------------------ permission
 
     def _is_permitted(self, request: Request, wanted: Parameters, again: Handler) -> bool:
-        """Return False if the request was refused, or `again` will be called for it later."""
+        """Return whether the request may proceed now; see `Guard.admits`."""
         return self._guard.admits(
             request,
             request.path[len(PREFIX) :],
@@ -286,7 +287,7 @@ class Keys:
     def _refuse_access(self, request: Request) -> None:
         self._refuse(request, Unauthorized("Insufficient credentials"))
 
-    # --------------------------------------------------------------------------------- answers
+    # ------------------------------------------------------------------------------- responses
 
     def _format_head(self, etcd_index: int) -> bytes:
         return b"%bX-Etcd-Index: %d\r\nX-Raft-Index: %d\r\nX-Raft-Term: %d\r\n" % (
@@ -302,7 +303,7 @@ class Keys:
         elif isinstance(answer, Event):
             source = partial(self._store.add_event_reader, answer)
             answer_in_pieces(self._scheduler, request, status, head, answer.chunks(), [source])
-        elif request.hold(text_size(answer.cause)):  # It has a copy of the value.
+        elif request.hold(text_size(answer.cause)):  # The error holds a copy of the value.
             answer_in_pieces(self._scheduler, request, status, head, answer.chunks())
         else:
             respond_with_error(request, 429, TOO_MANY_REQUESTS)
@@ -314,7 +315,7 @@ class Keys:
 
 
 def key_path(request: Request) -> str:
-    """Return the key of a request, without a slash at its end."""
+    """Return the key of a request, without a trailing slash."""
     path = request.path[_PREFIX_BYTES:]
     if not path or path[-1] == _SLASH:
         path = path.rstrip(b"/") or b"/"
@@ -323,7 +324,7 @@ def key_path(request: Request) -> str:
 
 def _put_command(path: str, wanted: Parameters, ttl: Ttl | None) -> Command:
     if wanted.prev_exist is False:
-        # etcd ignores prevValue and prevIndex in this case.
+        # As in etcd, prevExist=false ignores prevValue and prevIndex.
         return Create(path, wanted.value, wanted.directory, ttl)
     if wanted.prev_index or wanted.prev_value:
         return CompareAndSwap(

@@ -1,4 +1,4 @@
-"""Sends long answers in pieces, as fast as the clients read."""
+"""Sends large responses in pieces, at the pace at which the client reads them."""
 
 from collections.abc import Generator, Iterator, Sequence
 from itertools import chain
@@ -17,7 +17,7 @@ def answer_in_pieces(
     pieces: Iterator[bytes],
     sources: Sequence[AddReader] = (),
 ) -> None:
-    """Send two pieces now, and the others as `send_pieces` does."""
+    """Send a single piece as an ordinary response, or stream several with `send_pieces`."""
     first, second = next(pieces, b""), next(pieces, None)
     if second is None:
         request.respond(status, head, first)
@@ -34,20 +34,21 @@ def send_pieces(
     pieces: Iterator[bytes],
     sources: Sequence[AddReader] = (),
 ) -> None:
-    """Send pieces in later time slices, and then end the answer.
+    """Send the pieces in later time slices, and then finish the response.
 
-    `sources` register it with the stores whose data it keeps in memory, which can break it off.
+    Each of `sources` registers the response as a reader of a store whose data it keeps in memory.
+    Under memory pressure, that store can abort the response.
     """
     readers: list[PastReader] = []
     rest = _then_release(pieces, readers)
-    # Weak, because the stores must not keep an abandoned answer alive.
+    # Use a weak reference, so that the stores do not keep an abandoned response alive.
     find_rest = ref(rest)
 
     def interrupt(reason: str, seconds: float) -> None:
         if not must_give_way(seconds, is_stalled=stream.is_stalled):
             return
         stream.give_up(reason)
-        # At once, because many new answers can begin before this one has its next time slice.
+        # Free the data now, because many new responses can begin before this one's next time slice.
         if (it := find_rest()) is not None:
             it.close()
 

@@ -1,8 +1,8 @@
-"""`/v2/members`: lists, adds, changes and removes members.
+"""Serves `/v2/members`, which lists, adds, updates and removes members.
 
-`routes.py` admits only root to changes. A malformed request is refused here. Other refusals come
-from the application of the change, which is the same on every member. The client is answered when
-this member has applied the change.
+`routes.py` allows only root to make changes. Malformed requests are rejected here. All other errors
+arise when the change is applied, and are therefore the same on every member. The response is sent
+once this member has applied the change.
 """
 
 import logging
@@ -26,7 +26,7 @@ from pyetcd.server.waiters import Result
 
 log = logging.getLogger(__name__)
 
-# The type of the body in etcd's errors.
+# The Go type of the request body, as it appears in etcd's error messages
 _GO_TYPE: Final = r'struct { PeerURLs []string "json:\"peerURLs\"" }'
 PREFIX: Final = b"/v2/members"
 
@@ -34,7 +34,7 @@ _HEX: Final = rb"0*([0-9A-Fa-f]{1,16})"
 
 
 class Members:
-    """The handlers of `/v2/members`, one for each method."""
+    """The handlers of `/v2/members`, one for each HTTP method."""
 
     def __init__(self, server: MemberServer) -> None:
         self._server = server
@@ -42,13 +42,13 @@ class Members:
         self._json_head = JSON_HEAD + self._cluster_head
 
     def get(self, request: Request) -> None:
-        """Answer GET: all members, or the leader. etcd has no answer for a single id."""
+        """Handle GET: return all members or the leader. As in etcd, there is no lookup by ID."""
         cluster = self._server.cluster
         match _rest_of(request):
             case b"":
                 request.respond(200, self._json_head, cluster.members_json())
             case b"leader":
-                # A joining member may know the id of its leader before the members.
+                # A joining member may learn its leader's ID before it has the member list.
                 leader = cluster.members.get(self._server.leader)
                 if leader is None:
                     self._answer_message(request, 503, "During election")
@@ -58,7 +58,7 @@ class Members:
                 self._answer_message(request, 404, "Not found")
 
     def post(self, request: Request) -> None:
-        """Answer POST: add a member."""
+        """Handle POST: add a member."""
         peer_urls = self._read_peer_urls(request)
         if peer_urls is None:
             return
@@ -74,7 +74,7 @@ class Members:
         member = self._server.add_member(peer_urls, done, request)
 
     def put(self, request: Request) -> None:
-        """Answer PUT: change the peer URLs of a member."""
+        """Handle PUT: change the peer URLs of a member."""
         member = self._read_id(request)
         if member is None:
             return
@@ -84,7 +84,7 @@ class Members:
             self._server.update_member(member, peer_urls, done, request)
 
     def delete(self, request: Request) -> None:
-        """Answer DELETE: remove a member permanently."""
+        """Handle DELETE: remove a member permanently."""
         member = self._read_id(request)
         if member is not None:
             done = partial(self._removed, request, member)
@@ -100,7 +100,7 @@ class Members:
         elif isinstance(result, IdNotFound):
             self._answer_message(request, 404, f"No such member: {member:x}")
         else:
-            # etcd has no answer of its own for removed members.
+            # This includes updating a removed member, for which etcd has no specific response.
             self._fail(request, f"updating member {member:x}", result)
 
     def _removed(self, request: Request, member: int, result: Result) -> None:
@@ -116,14 +116,14 @@ class Members:
             self._fail(request, f"removing member {member:x}", result)
 
     def _fail(self, request: Request, what: str, result: Result) -> None:
-        """Answer an unexpected refusal, such as a timeout, whose reason only the log has."""
+        """Log an unexpected error, such as a timeout, and respond with a generic status 500."""
         log.error("error %s (%s)", what, result)
         self._answer_message(request, 500, "Internal Server Error")
 
     # -------------------------------------------------------------------------- reading requests
 
     def _read_id(self, request: Request) -> int | None:
-        """Return the id in the path; refuse the request and return None if there is none."""
+        """Return the member ID in the path, or reject the request and return None."""
         text = _rest_of(request)
         if not text:
             error(request, 405, b"Method Not Allowed", self._cluster_head)
@@ -131,14 +131,14 @@ class Members:
         match = re.fullmatch(_HEX, text)
         member = int(match[1], 16) if match is not None else 0
         if member == 0:
-            # No member has the id 0.
+            # The ID is malformed or 0, which no member has.
             shown = text.decode("utf-8", "surrogateescape") if match is None else "0"
             self._answer_message(request, 404, f"No such member: {shown}")
             return None
         return member
 
     def _read_peer_urls(self, request: Request) -> Urls | None:
-        """Return the URLs in the body; refuse the request and return None if they are invalid."""
+        """Return the URLs in the body. If they are invalid, reject the request and return None."""
         content_type = request.header(b"content-type") or b""
         if content_type != b"application/json":
             shown = content_type.decode("utf-8", "surrogateescape")

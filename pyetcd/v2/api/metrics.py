@@ -1,4 +1,4 @@
-"""The metrics of the v2 API: its store, and the requests on keys."""
+"""The metrics of the v2 store and of key requests."""
 
 from collections.abc import Iterator
 from typing import Final
@@ -7,9 +7,9 @@ from pyetcd.monitoring.metric import Metric, counter, counters, gauge
 from pyetcd.v2.stats import KeyRequests
 from pyetcd.v2.store import Store
 
-# In etcd 2.3 and in etcd 3.
+# The prefixes of the store's metrics in etcd 2.3 and etcd 3, respectively
 _PREFIXES: Final = ("etcd_store_", "etcd_debugging_store_")
-# The name of each action in the metrics, and in the names of the store's counters.
+# Maps each `action` label to the stem of the corresponding counter names in the store
 _READS: Final = {"get": "gets"}
 _WRITES: Final = {
     "set": "sets",

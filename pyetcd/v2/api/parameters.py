@@ -1,7 +1,7 @@
-"""The parameters of a request on keys.
+"""Parses the parameters of key requests.
 
-They are read in the order of etcd 2.3.8, because the order decides which of several errors is
-reported. Booleans are those of Go's ParseBool.
+They are parsed in the same order as in etcd 2.3.8, because the order determines which of several
+errors is reported. Booleans accept the same spellings as Go's ParseBool.
 """
 
 from collections.abc import Mapping
@@ -25,7 +25,7 @@ _BOOLEANS: Final[Mapping[bytes, bool]] = {
     **dict.fromkeys((b"0", b"f", b"F", b"FALSE", b"false", b"False"), False),
 }
 _UINT64_MAX: Final = (1 << 64) - 1
-# Numbers, because `in` is ten times slower with a string of one byte.
+# These are ints, because `in` is ten times slower with a one-byte string.
 _PERCENT: Final = 0x25
 _AMPERSAND: Final = 0x26
 _PLUS: Final = 0x2B
@@ -39,7 +39,7 @@ class Parameters:
     value: str
     prev_value: str
     prev_index: int
-    # None if missing.
+    # None if the parameter is missing
     prev_exist: bool | None
     ttl_seconds: int | None
     wait_index: int
@@ -50,10 +50,10 @@ class Parameters:
     quorum: bool
     stream: bool
     refresh: bool
-    # From etcd 3.4.
+    # `noValueOnSuccess`, as in etcd 3.4
     no_value: bool
 
-    # mypyc does not compile the method that `dataclass` generates.
+    # Written by hand, because mypyc does not compile the `__init__` that `dataclass` generates.
     def __init__(self) -> None:
         self.value = ""
         self.prev_value = ""
@@ -71,14 +71,14 @@ class Parameters:
         self.no_value = False
 
 
-# Shared by all requests without parameters, so it must not change.
+# Shared by all requests without parameters, so it must not be modified.
 NONE: Final = Parameters()
 
 
 def read_plain_value(request: Request) -> str | None:
-    """Return the value of a PUT that has no other parameter; None for any other request.
+    """Return the value of a PUT that has no other parameters, or None for any other request.
 
-    Most writes are such requests, and this is faster than `read_parameters`.
+    This is a fast path that lets most writes skip `read_parameters`.
     """
     body = request.body
     if request.query or not body.startswith(b"value=") or _AMPERSAND in body or _SEMICOLON in body:
@@ -86,12 +86,12 @@ def read_plain_value(request: Request) -> str | None:
     if request.form is not None or request.header(b"content-type") != FORM_TYPE:
         return None
     if _PERCENT in body:
-        return None  # malformed escapes need an error
+        return None  # Let `read_parameters` report malformed escapes.
     return to_text(unquote_field(body[6:]) if _PLUS in body else body[6:])
 
 
 def read_parameters(request: Request) -> Parameters:
-    """Read the form of a request. Raises EtcdError."""
+    """Parse and validate the form of a request. Raises EtcdError."""
     try:
         fields = read_form(request)
     except FormError as error:
@@ -141,9 +141,9 @@ def _read_lifetime(fields: Fields, found: Parameters) -> None:
 
 
 def to_text(data: bytes) -> str:
-    """Decode UTF-8, and keep other bytes as surrogates."""
+    """Decode UTF-8, preserving invalid bytes as surrogates."""
     try:
-        return data.decode()  # twice as fast as with an error handler
+        return data.decode()  # Twice as fast as decoding with an error handler
     except UnicodeDecodeError:
         return data.decode("utf-8", "surrogateescape")
 
@@ -174,8 +174,8 @@ def _index(fields: Fields, name: bytes) -> int:
 
 
 def _number(text: bytes) -> int | None:
-    """Return an unsigned decimal number of 64 bits; None for any other text."""
-    # Limits the length, because `int` is slow for long texts. Leading zeros are valid in Go.
+    """Parse an unsigned 64-bit decimal number, or return None if the input is invalid."""
+    # Limit the length, because `int` is slow on long input. Go allows leading zeros.
     digits = text.lstrip(b"0")
     if not text.isdigit() or len(digits) > 20:
         return None

@@ -1,4 +1,4 @@
-"""The table of the v2 API: which handler answers which request, as in etcd 2.3.8."""
+"""The routing table of the v2 API, which matches that of etcd 2.3.8."""
 
 import asyncio
 from collections.abc import Iterator
@@ -38,13 +38,13 @@ class V2Api:
         passwords: Passwords,
         administrators: Users[Rights],
     ) -> None:
-        """To be created in the event loop. See `Guard` for `administrators`."""
+        """Create the routes. Requires a running event loop. See `Guard` for `administrators`."""
         guard = Guard(state.auth, passwords, administrators)
         self._auth = state.auth
         self._store = state.store
         self._keys = Keys(server, state.store, guard)
         EventTrimming(server, state.store).start()
-        # `pyetcdctl` needs these for `cluster-health` and `snapshot save`.
+        # The routes that `pyetcdctl` needs for `cluster-health` and `snapshot save`
         self.administration = _after_start(
             server,
             *_members_routes(Members(server), guard),
@@ -63,24 +63,24 @@ class V2Api:
         ]
 
     def open_access(self) -> str:
-        """Return why clients without a user can access all keys, and the remedy, or ""."""
+        """Return a warning if unauthenticated clients can access all keys, or "" otherwise."""
         if not self._auth.enabled:
             return V2_IS_OPEN
         return GUESTS_ARE_ADMITTED if self._auth.admits_guests else ""
 
     def activity(self) -> Activity:
-        """Return how much this API is used."""
+        """Return the usage counters of this API."""
         requests = self._keys.requests
         reads = requests.gets + requests.quorum_gets
         return Activity(self._store.index, reads, self._store.watcher_count)
 
     def metrics(self) -> Iterator[Metric]:
-        """Yield the metrics of the store and of the requests on keys."""
+        """Yield the metrics of the store and of key requests."""
         return v2_metrics(self._store, self._keys.requests)
 
 
 def _after_start(server: MemberServer, *routes: Route) -> list[Route]:
-    """Return the routes with handlers that wait until the member has caught up."""
+    """Wrap the handlers of these routes so that they wait until the member has caught up."""
 
     def wait(handler: Handler) -> Handler:
         def handle(request: Request) -> None:
@@ -98,9 +98,9 @@ def _after_start(server: MemberServer, *routes: Route) -> list[Route]:
 
 
 def _go_on(handler: Handler, request: Request, refused: EtcdError | None) -> None:
-    """Answer a request that has waited for the member."""
+    """Resume a request once the member has caught up, or fail it if the wait was unsuccessful."""
     if refused is None and request.has_left:
-        # A watch would not notice any more that its client has left.
+        # Fail the request, because a watch would never learn that its client has disconnected.
         refused = RaftInternal("etcdserver: the client has left before the member was ready")
     if refused is not None:
         request.respond(refused.status, JSON_HEAD, refused.body())

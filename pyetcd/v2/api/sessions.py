@@ -1,8 +1,8 @@
-"""Remembers the senders of requests whose passwords were right.
+"""Caches successful password checks as sessions.
 
-A password is checked once with bcrypt, which takes 50 ms in a thread. After that, the keyed digest
-of the Authorization header finds the session. A session ends when the user's password changes, and
-it always has the current permissions. Wrong passwords are checked every time.
+A password is verified once with bcrypt, which takes 50 ms in a thread. After that, the session is
+looked up by a keyed digest of the Authorization header. A session always reflects the user's
+current permissions, and is dropped when the password changes. Wrong passwords are never cached.
 """
 
 import base64
@@ -19,7 +19,8 @@ from pyetcd.http import Handler, Request
 
 log = logging.getLogger(__name__)
 
-# A few megabytes. The oldest session is discarded first, which costs its client another 50 ms.
+# The maximum number of sessions, which take a few megabytes. Beyond it, the oldest session is
+# evicted, and its client has to wait for bcrypt again.
 MAX_SESSIONS: Final = 10_000
 
 _SCHEME: Final = b"basic "
@@ -31,14 +32,14 @@ class Rights(Protocol):
 
     @property
     def is_root(self) -> bool:
-        """Whether everything is permitted."""
+        """Whether the user has the root role, which permits everything."""
 
 
 A_co = TypeVar("A_co", bound=Rights, covariant=True)
 
 
 class Users(Protocol[A_co]):
-    """The users of one version of etcd's API."""
+    """The users of either the v2 or the v3 API."""
 
     @property
     def enabled(self) -> bool:
@@ -46,19 +47,20 @@ class Users(Protocol[A_co]):
 
     @property
     def revision(self) -> int:
-        """Increases with every change."""
+        """A counter that increases with every change to users or roles."""
 
     def password_hash(self, user: str) -> str | None:
-        """Return the hash of a user's password; None for unknown users and without a password."""
+        """Return a user's password hash, or None if the user is unknown or has no password."""
 
     def access_of(self, user: str) -> A_co:
         """Return the permissions of a user."""
 
 
 class Sessions(Generic[A_co]):
-    """The authenticated users.
+    """The sessions of authenticated users, and the password checks in progress.
 
     Invariants:
+
       1. Each session belongs to a password that bcrypt has accepted.
       2. At least one request waits for each check.
     """
@@ -67,18 +69,18 @@ class Sessions(Generic[A_co]):
         self.users = users
         self._passwords = passwords
         self._mac = blake2b(key=secrets.token_bytes(32), digest_size=32)
-        # By the digest of the Authorization header, the oldest first.
+        # Keyed by the digest of the Authorization header, oldest first
         self._sessions: dict[bytes, _Session[A_co]] = {}
-        # By the same digest, and the hash to compare the password with.
+        # Keyed by that digest and the stored hash that the password is checked against
         self._checks: dict[tuple[bytes, str], _Check] = {}
 
     def access(
         self, request: Request, header: bytes, again: Handler, refuse: Handler
     ) -> A_co | None:
-        """Return the permissions of the sender.
+        """Return the permissions of the sender, or None if the sender has no session.
 
-        If the result is None, this function has called `refuse`, or will call `refuse` or `again`
-        after the check of a password.
+        None means that `refuse` has been called, or that either `refuse` or `again` will be called
+        once the password has been checked.
         """
         users = self.users
         mac = self._mac.copy()
@@ -126,7 +128,7 @@ class Sessions(Generic[A_co]):
     def _checked(self, key: tuple[bytes, str], name: str, is_right: bool) -> None:
         check = self._checks.pop(key, None)
         if check is None:
-            return  # all clients have disconnected
+            return  # All waiting clients have disconnected.
         if is_right:
             if len(self._sessions) >= MAX_SESSIONS:
                 del self._sessions[next(iter(self._sessions))]
@@ -134,7 +136,7 @@ class Sessions(Generic[A_co]):
         elif self.users.password_hash(name) is not None:
             log.warning("auth: incorrect password for user %r", name)
         else:
-            # Without the name, because it may be a password in the wrong place.
+            # Omit the name, which may be a password that was typed in the wrong field.
             log.debug("auth: no such user")
         for request, (again, refuse) in check.waiting.items():
             request.on_disconnect = None
@@ -149,7 +151,7 @@ class _Session(Generic[A_co]):
     def __init__(self, name: str, password_hash: str) -> None:
         self.name = name
         self.password_hash = password_hash
-        # Enabled authentication has another revision, so the first use calls `renew`.
+        # The revision is never 0 while auth is enabled, so the first use calls `renew`.
         self.revision = 0
         self.access: A_co
 
@@ -165,15 +167,15 @@ class _Check:
 
     def __init__(self) -> None:
         self.waiting: dict[Request, tuple[Handler, Handler]] = {}
-        # Set before the check can end.
+        # Cancels the check. `Sessions._verify` sets it as soon as the check has started.
         self.cancel: Callable[[], object]
 
 
 def read_credential(header: bytes) -> tuple[str, bytes] | None:
-    """Return the user and the password of a Basic credential; None if it is malformed."""
+    """Return the user and password of a Basic credential, or None if it is malformed."""
     if header[: len(_SCHEME)].lower() != _SCHEME:
         return None
-    # Go's decoder ignores line ends, and is stricter about padding than Python's.
+    # Match Go's decoder, which ignores line breaks and is stricter about padding than Python's.
     encoded = header[len(_SCHEME) :].translate(None, b"\r\n")
     if _BASE64.fullmatch(encoded) is None:
         return None

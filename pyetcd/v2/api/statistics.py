@@ -1,4 +1,4 @@
-"""`/v2/stats` and `/v2/machines`."""
+"""Serves `/v2/stats` and `/v2/machines`."""
 
 from collections.abc import Callable
 
@@ -10,21 +10,21 @@ from pyetcd.v2.store import Store
 
 
 class Statistics:
-    """The handlers, one for each page."""
+    """The handlers of the statistics endpoints, one for each path."""
 
     def __init__(self, server: MemberServer, store: Store, loop_time: Callable[[], float]) -> None:
-        """`loop_time` is the event loop's clock."""
+        """Create the handlers. `loop_time` is the event loop's clock."""
         self._server = server
         self._store = store
         self._loop_time = loop_time
 
     def machines(self, request: Request) -> None:
-        """Answer `/v2/machines`: all client URLs, for clients of etcd 0.4."""
+        """Handle `/v2/machines`, which lists all client URLs for clients of etcd 0.4."""
         urls = ", ".join(self._server.cluster.client_urls())
         request.respond(200, TEXT_PLAIN, urls.encode("utf-8", "replace"))
 
     def of_member(self, request: Request) -> None:
-        """Answer `/v2/stats/self`."""
+        """Handle `/v2/stats/self`."""
         server = self._server
         now, loop_now = server.wall_clock(), self._loop_time()
         leader_since = server.started_at
@@ -42,7 +42,7 @@ class Statistics:
         request.respond(200, JSON_HEAD, document)
 
     def of_leader(self, request: Request) -> None:
-        """Answer `/v2/stats/leader`; followers refuse it, because only the leader has the data."""
+        """Handle `/v2/stats/leader`. Followers reject it, because only the leader has the data."""
         server = self._server
         if not server.is_leader:
             answer_message(request, 403, "not current leader")
@@ -57,5 +57,5 @@ class Statistics:
         request.respond(200, JSON_HEAD, document)
 
     def of_store(self, request: Request) -> None:
-        """Answer `/v2/stats/store`."""
+        """Handle `/v2/stats/store`."""
         request.respond(200, JSON_HEAD, self._store.stats_body())

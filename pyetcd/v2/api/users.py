@@ -1,8 +1,8 @@
-"""`/v2/auth`: users, roles, and whether authentication is enabled.
+"""Serves `/v2/auth`: users, roles, and whether authentication is enabled.
 
-A malformed request is refused here. Other refusals come from the application of the command, which
-is the same on every member. Passwords leave this module as hashes only, and appear in no log line
-or error.
+Malformed requests are rejected here. All other errors arise when the command is applied, and are
+therefore the same on every member. Passwords leave this module only as hashes, and never appear in
+log lines or errors.
 """
 
 import logging
@@ -66,7 +66,7 @@ _NOTICES: Final[Mapping[type[tuple[Any, ...]], str]] = {
 
 
 class Accounts:
-    """The handlers, one for each page. They receive all methods."""
+    """The handlers of `/v2/auth`. Each one serves all HTTP methods of its path."""
 
     def __init__(self, server: MemberServer, guard: Guard) -> None:
         self._changes = PermissionChanges(server)
@@ -77,7 +77,7 @@ class Accounts:
         self._head = JSON_HEAD + self._cluster_head
 
     def enable(self, request: Request) -> None:
-        """Answer `/v2/auth/enable`, which everybody may read and root may change."""
+        """Handle `/v2/auth/enable`, which anyone may read but only root may change."""
         if not _is_allowed(request, _ALLOW):
             return
         if request.method == b"GET":
@@ -86,7 +86,7 @@ class Accounts:
             self._propose(request, EnableAuth() if request.method == b"PUT" else DisableAuth())
 
     def users(self, request: Request) -> None:
-        """Answer `/v2/auth/users` and the paths below it."""
+        """Handle `/v2/auth/users` and the paths below it."""
         name = _name_in(request, USERS)
         if name is None or not self._admits(request, name, self.users):
             return
@@ -100,7 +100,7 @@ class Accounts:
             self._propose(request, DeleteUser(name))
 
     def roles(self, request: Request) -> None:
-        """Answer `/v2/auth/roles` and the paths below it."""
+        """Handle `/v2/auth/roles` and the paths below it."""
         name = _name_in(request, ROLES)
         if name is None or not self._admits(request, name, self.roles):
             return
@@ -137,7 +137,7 @@ class Accounts:
         self._answer(request, 200, self._user_document(user))
 
     def _user_document(self, user: User) -> dict[str, object]:
-        """Return a user with the permissions of each existing role."""
+        """Return the JSON object of a user, including the permissions of each existing role."""
         roles = [role.document() for role in self._auth.roles_of(user)]
         return {"user": user.name, "roles": roles} if roles else {"user": user.name}
 
@@ -167,7 +167,7 @@ class Accounts:
             command = CreateUser(
                 wanted.name, password_hash, wanted.roles, may_exist=not wanted.roles
             )
-        # As in etcd.
+        # etcd responds with 200 instead of 201 when a user is created with roles.
         created_status = 200 if wanted.roles else 201
         self._propose(request, command, created_status)
 
@@ -205,7 +205,7 @@ class Accounts:
             )
             self._propose(request, command)
 
-    # --------------------------------------------------------------------------------- answers
+    # ------------------------------------------------------------------------------- responses
 
     def _propose(
         self,
@@ -214,7 +214,7 @@ class Accounts:
         created_status: int = 201,
         last_sweep: int = 0,
     ) -> None:
-        """Propose a command if root has sent it. `last_sweep` is the deadline of a retry."""
+        """Propose a command if the sender is root. A retry passes its deadline as `last_sweep`."""
         again = partial(
             self._propose, command=command, created_status=created_status, last_sweep=last_sweep
         )
@@ -226,7 +226,7 @@ class Accounts:
         self, request: Request, command: tuple[Any, ...], created_status: int, result: Result
     ) -> None:
         if isinstance(result, PermissionsChanged):
-            # The command was not applied.
+            # The command was not applied, so it is safe to propose it again.
             again = partial(self._propose, request, command, created_status, result.last_sweep)
             self._changes.retry(again)
         elif isinstance(result, AuthError):
@@ -253,7 +253,7 @@ class Accounts:
             log.warning("auth: %s", V3_IS_OPEN)
 
     def _has_form(self, request: Request) -> bool:
-        """Refuse a malformed form, as etcd does, although no field is needed."""
+        """Return whether the form is valid, and reject it if not. As in etcd, no field is used."""
         try:
             read_form(request)
         except FormError:
@@ -279,7 +279,7 @@ class Accounts:
 
 
 def _list_in_pieces(name: str, documents: Iterator[dict[str, object]]) -> Iterator[bytes]:
-    """Yield an object with a list, or null for an empty one, in pieces of about PIECE_BYTES."""
+    """Yield `{name: [documents]}` in pieces of about PIECE_BYTES. An empty list becomes null."""
     text = f'{{"{name}":['
     separator = ""
     for document in documents:
@@ -303,7 +303,7 @@ class _UserBody:
 
 
 def _read_user(body: bytes) -> _UserBody:
-    """Raises BadBody."""
+    """Parse the body of a user request. Raises BadBody."""
     fields = fields_of(
         read_value(body, whole=False), "user", "password", "roles", "grant", "revoke"
     )
@@ -318,7 +318,7 @@ def _read_user(body: bytes) -> _UserBody:
 
 
 def _read_role(body: bytes) -> CreateRole:
-    """Raises BadBody."""
+    """Parse the body of a role request. Raises BadBody."""
     fields = fields_of(read_value(body, whole=False), "role", "permissions", "grant", "revoke")
     name, permissions, grant, revoke = fields
     return CreateRole(
@@ -330,7 +330,7 @@ def _read_role(body: bytes) -> CreateRole:
 
 
 def _to_permissions(value: object) -> Permissions:
-    """Raises BadBody."""
+    """Convert a JSON value to permissions. Raises BadBody."""
     (keys,) = fields_of(value, "kv")
     read, write = fields_of(keys, "read", "write")
     return (
@@ -340,7 +340,10 @@ def _to_permissions(value: object) -> Permissions:
 
 
 def _name_in(request: Request, prefix: bytes) -> str | None:
-    """Return the name below a path, or "" for the list. Refuse a longer path and return None."""
+    """Return the name after `prefix`, or "" if there is none.
+
+    Rejects the request and returns None if the path has further components.
+    """
     name = request.path[len(prefix) :].strip(b"/")
     if b"/" in name:
         answer_message(request, 400, "Invalid path")
@@ -349,7 +352,7 @@ def _name_in(request: Request, prefix: bytes) -> str | None:
 
 
 def _is_allowed(request: Request, methods: tuple[bytes, ...]) -> bool:
-    """Return whether the method is one of these; refuse others."""
+    """Return whether the request uses one of `methods`, and reject it if not."""
     if request.method in methods:
         return True
     method_not_allowed(request, b",".join(methods))

@@ -1,12 +1,12 @@
-"""Watches: answers that wait for events.
+"""Serves watches, whose responses wait for events.
 
-A poll (`wait=true`) ends with its first event, and a stream (`stream=true`) continues. The head of
-the answer is sent soon, because Go's clients have a timeout for it. An event that arrives before is
-sent together with the head.
+A poll (`wait=true`) finishes with its first event, whereas a stream (`stream=true`) stays open. The
+response headers are sent after a short delay even without an event, because Go's clients time out
+waiting for them. An event that arrives sooner is sent together with the headers.
 
-Thousands of watchers can wait for one event, so its chunk is formatted once for all of them. In
-each time slice, only some of the watchers are written to, so that other requests need
-not wait for thousands of writes. Several events for one stream are then sent in one write.
+Thousands of watchers can wait for the same event, so its chunk is formatted once for all of them.
+Each time slice writes to only some of the watchers, so that other requests need not wait for
+thousands of writes. Events that accumulate for a stream meanwhile are sent in a single write.
 """
 
 from collections import deque
@@ -25,20 +25,20 @@ from pyetcd.v2.api.long_answer import send_pieces
 from pyetcd.v2.store import Event, PathWatcher, Store
 from pyetcd.v2.store.history import CAPACITY
 
-# The head of a poll waits so long for an event.
+# How long a poll waits for an event before it sends the response headers alone
 HEAD_SECONDS: Final = 0.01
-# The watchers that are written to in one step: half a millisecond of work
+# The maximum number of watchers that are written to per step (about 0.5 ms of work)
 WATCHERS_PER_STEP: Final[StepSize] = 64
-# Fewer, if their events have more bytes than this: a few milliseconds of work
+# A step finishes early once it has written this many bytes (a few milliseconds of work).
 BYTES_PER_STEP: Final[StepSize] = 1 << 20
-# A stream with more waiting events is written to at once.
+# A stream is flushed immediately once its queued events exceed this size.
 WAITING_BYTES: Final = 1 << 20
-# What a watch counts towards its client's budget, in addition to its path
+# The bytes charged to the client's budget per watch, in addition to its path
 WATCH_BYTES: Final = 1000
 
 
 class Watches:
-    """Begins watches on a store."""
+    """Starts watches on a store, and caches the encoded events that they share."""
 
     def __init__(
         self,
@@ -47,7 +47,7 @@ class Watches:
         refuse: Callable[[Request, EtcdError], None],
         scheduler: Scheduler,
     ) -> None:
-        """`format_head` returns the header lines for an etcd_index."""
+        """Create the handler. `format_head` returns the response headers for a store index."""
         self.scheduler = scheduler
         self._store = store
         self._format_head = format_head
@@ -56,15 +56,15 @@ class Watches:
         # The last event and its chunk. The next watcher is likely to receive the same event.
         self._framed_event: Event | None = None
         self._framed = b""
-        # The same for an event with long values, which is rendered in pieces. Only for one
-        # event-loop iteration, because they can take a hundred megabytes.
+        # The last event with large values, and its pieces. They are cached for only one event-loop
+        # iteration, because they can take a hundred megabytes.
         self._long_event: Event | None = None
         self._pieces: Iterator[bytes] = iter(())
 
     def begin(
         self, request: Request, path: str, *, recursive: bool, stream: bool, since_index: int
     ) -> None:
-        """Answer with the first event from since_index on, or with all; 0 is the next index."""
+        """Start a poll or a stream at `since_index`, where 0 means the next index."""
         if not request.hold(WATCH_BYTES + len(path)):
             error(request, 429, TOO_MANY_REQUESTS)
             return
@@ -88,13 +88,13 @@ class Watches:
             return
         watch.begin(head, watcher)
         if event is not None:
-            # The stream has no further events, as in etcd, which does not register this watcher.
+            # As in etcd, a stream that finds an event in the history receives no further events.
             watch.on_event(event)
 
     def answer(
         self, request: Request, stream: StreamedResponse | None, head: bytes, event: Event
     ) -> None:
-        """Answer a poll with its event. `stream` is None if the head is not sent."""
+        """Send a poll's event. `stream` is None if the headers have not been sent yet."""
         if not event.is_small:
             stream = stream or request.start_stream(200, head)
             source = partial(self._store.add_event_reader, event)
@@ -126,14 +126,15 @@ class Watches:
 
 
 class _Poll:
-    """A watch that ends with its first event.
+    """A watch that finishes with its first event.
 
     Invariants:
-      1. `_request` is None after the answer, or after the client has disconnected.
-      2. `_stream` is None until the head is sent.
-      3. `_watcher` is None after the end of the watch. Otherwise each watch would leave a reference
-         cycle for the garbage collector, which rarely runs.
-      4. `_event` is the event that waits until this poll is next in the queue.
+
+      1. `_request` is None once the response is sent or the client has disconnected.
+      2. `_stream` is None until the headers are sent.
+      3. `_watcher` is None once the watch has finished. Otherwise, each watch would leave a
+         reference cycle for the garbage collector, which rarely runs.
+      4. `_event` holds the event while this poll waits in the `WatcherQueue`.
     """
 
     def __init__(self, watches: Watches, request: Request) -> None:
@@ -146,7 +147,7 @@ class _Poll:
         self.is_due = False
 
     def begin(self, head: bytes, watcher: PathWatcher) -> None:
-        """Respond with these header lines when there is an event."""
+        """Wait for an event, and send the headers alone if none arrives soon."""
         assert self._request is not None, "a poll began after its end"
         self._watcher = watcher
         self._head = head
@@ -155,24 +156,24 @@ class _Poll:
         watches.scheduler.call_later(HEAD_SECONDS, partial(watches.queue.add, self))
 
     def on_event(self, event: Event) -> None:
-        """Respond when this poll is next in the queue."""
+        """Queue the response that carries the event."""
         assert self._request is not None, "a poll received a second event"
-        # The answer does not depend on further events, so a server that stops waits for it.
+        # The response no longer depends on further events, so let a graceful shutdown wait for it.
         self._request.on_disconnect = None
         self._watcher = None
         self._event = event
         if event.is_small:
             self._watches.queue.add(self)
         else:
-            self.send()  # only the first piece
+            self.send()  # This writes at most the headers now, and schedules the rest.
 
     @property
     def waiting_bytes(self) -> int:
-        """About the size of what `send` writes."""
+        """The approximate number of bytes that `send` will write."""
         return 0 if self._event is None else self._event.size
 
     def send(self) -> None:
-        """Send the event and the end of the answer, or the head if there is no event."""
+        """Send the event and finish the response, or send only the headers if there is no event."""
         request, event = self._request, self._event
         if request is None:
             return
@@ -184,11 +185,12 @@ class _Poll:
             elif self._stream is None:
                 self._stream = request.start_stream(200, self._head, self.leave)
         except Exception as bug:
-            # The store may be applying a write, where an exception would stop the member.
+            # Fail only this request. An exception during a write to the store would stop the
+            # member.
             request.crash(bug)
 
     def leave(self) -> None:
-        """Remove the watcher, because the client has disconnected or the server stops."""
+        """Remove the watcher, because the client disconnected or the server is shutting down."""
         if self._event is not None:
             self.send()
         self._request = None
@@ -197,7 +199,7 @@ class _Poll:
             self._watcher = None
 
     def on_events_lost(self) -> None:
-        """End the answer, because events were lost. etcd does the same."""
+        """Finish the response without an event, as etcd does when events were lost."""
         self.send()
         self._request = None
         self._watcher = None
@@ -206,13 +208,14 @@ class _Poll:
 
 
 class _Stream:
-    """A watch that continues.
+    """A watch that stays open and sends every event.
 
     Invariants:
-      1. While events wait, the stream is in the `WatcherQueue`.
-      2. At most WAITING_BYTES of events wait in `_waiting`.
-      3. `_watcher` is None after the end of the watch, as in `_Poll`.
-      4. While `_long` is not empty, `_send_long` works on it.
+
+      1. While `_waiting` is not empty, the stream is in the `WatcherQueue`.
+      2. `_waiting` holds at most WAITING_BYTES of events.
+      3. `_watcher` is None once the watch has finished, as in `_Poll`.
+      4. While `_long` is not empty, `_send_long` is draining it.
     """
 
     # Set by `begin`.
@@ -225,10 +228,11 @@ class _Stream:
         self.is_due = False
         self._waiting: list[bytes] = []
         self.waiting_bytes = 0
-        # A long event and those after it: their sizes and pieces. They follow those in `_waiting`.
+        # The size and pieces of a large event and of all later events. They are sent after
+        # `_waiting`.
         self._long: deque[tuple[int, Iterator[bytes]]] = deque()
         self._long_size = 0
-        # The part of it that the client is charged for
+        # The part of `_long_size` that has been charged to the client
         self._held_size = 0
 
     def begin(self, head: bytes, watcher: PathWatcher) -> None:
@@ -237,14 +241,14 @@ class _Stream:
         self._stream.patience_seconds = FOREVER
 
     def on_event(self, event: Event) -> None:
-        """Send an event when this stream is next in the queue."""
+        """Queue an event for sending."""
         try:
             self._add(event)
         except Exception as bug:
             self._crash(bug)
 
     def _crash(self, bug: Exception) -> None:
-        """End only this stream. The store may be applying a write, which must not fail."""
+        """Abort only this stream. The store may be applying a write, which must not fail."""
         self._stream.reset()
         self._request.crash(bug)
 
@@ -269,9 +273,9 @@ class _Stream:
             self._stream.give_up("has fallen too far behind")
 
     def _charge(self) -> bool:
-        """Charge for the long events; return False if that exceeds the client's budget.
+        """Charge the client for the events in `_long`. Return False if that exceeds its budget.
 
-        Only a stalled client is charged, because all others share the same few events.
+        Only a stalled client is charged, because all other clients share the same few events.
         """
         if self._stream.is_backlogged:
             if not self._stream.hold(self._long_size - self._held_size):
@@ -280,7 +284,7 @@ class _Stream:
         return True
 
     def _send_long(self) -> Work:
-        """Send long events in pieces, and all that come meanwhile."""
+        """Send the events in `_long` piece by piece, including any that are added meanwhile."""
         self.send()
         while self._long and not self._stream.is_closed:
             size, pieces = self._long[0]
@@ -297,7 +301,7 @@ class _Stream:
         self._long_size = 0
 
     def _send_all(self) -> None:
-        """Send everything at once, because the stream ends."""
+        """Flush all queued events immediately, because the stream is closing."""
         self.send()
         while self._long:
             _, pieces = self._long.popleft()
@@ -306,7 +310,7 @@ class _Stream:
         self._long_size = 0
 
     def send(self) -> None:
-        """Send the waiting events, except long ones and those after them."""
+        """Send the events in `_waiting`, but not those in `_long`."""
         waiting = self._waiting
         if waiting:
             self._waiting = []
@@ -332,8 +336,9 @@ class WatcherQueue:
     """Writes to a limited number of watchers in each time slice.
 
     Invariants:
-      1. While watchers wait, `_send_all` works on them.
-      2. `is_due` is true for those that wait.
+
+      1. While the queue is not empty, `_send_all` is draining it.
+      2. `is_due` is true for exactly the watches in the queue.
     """
 
     def __init__(self, scheduler: Scheduler) -> None:
@@ -342,7 +347,7 @@ class WatcherQueue:
         self._is_sending = False
 
     def add(self, watch: _Poll | _Stream) -> None:
-        """Call `send` of a watch in one of the next time slices."""
+        """Arrange for `watch.send` to be called in a later time slice."""
         if watch.is_due:
             return
         watch.is_due = True

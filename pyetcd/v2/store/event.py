@@ -1,7 +1,7 @@
-"""The result of an operation on one key, and its JSON.
+"""The result of an operation on one key, and its JSON encoding.
 
 All watchers share an event, so its body is rendered only once, when it is first needed. Its nodes
-are immutable, so the body always shows the moment of the change.
+are immutable, so the body always shows the state at the time of the change.
 """
 
 from collections.abc import Iterator
@@ -21,38 +21,39 @@ COMPARE_AND_SWAP = "compareAndSwap"
 COMPARE_AND_DELETE = "compareAndDelete"
 EXPIRE = "expire"
 
-# They remove the node.
+# The actions that remove a node
 REMOVALS = (DELETE, COMPARE_AND_DELETE, EXPIRE)
-# The actions in history.
+# The actions that are recorded in the history
 WRITES = (SET, CREATE, UPDATE, COMPARE_AND_SWAP, *REMOVALS)
 
 
 @mypyc_attr(acyclic=True)
 @dataclass(slots=True, eq=False, init=False)
 class Event:
-    """A change of one key, or the key that was read.
+    """A change to one key, or the result of reading one.
 
     Invariants:
+
       1. `node` or `prev_node` is not None.
       2. `node.modified_index == etcd_index`, unless the action is a get.
       3. A directory never becomes a file.
     """
 
     action: str
-    # The index of the change; for a get, the index of the store.
+    # The index of the change or, for a get, the current index of the store
     etcd_index: int
     key: str
-    # The node after the change; None if the change removed it.
+    # The node after the change, or None if the change removed it
     node: KeyNode | None
-    # The node before the change; None if there was none.
+    # The node before the change, or None if there was none
     prev_node: KeyNode | None
-    # The cluster time of the change, which determines the ttl that clients see.
+    # The cluster time of the change, which determines the TTL that clients see
     now: int
-    # Watchers do not see a refresh, but history has it.
+    # Whether the change only refreshed the TTL. It is then recorded but not sent to watchers.
     refresh: bool
     _body: bytes | None
 
-    # Written out, because mypyc does not compile the one of `dataclass`.
+    # Written by hand, because mypyc does not compile the `__init__` that `dataclass` generates.
     def __init__(
         self,
         action: str,
@@ -79,17 +80,17 @@ class Event:
 
     @property
     def removes_directory(self) -> bool:
-        """Whether the change removed a directory with its content."""
+        """Whether the change removed a directory and its contents."""
         return self.node is None and self.prev_node is not None and self.prev_node.value is None
 
     @property
     def is_small(self) -> bool:
-        """Whether it can be rendered at once, in some milliseconds."""
+        """Whether the event can be rendered in one piece within a few milliseconds."""
         return self.size <= SMALL_CHARACTERS
 
     @property
     def size(self) -> int:
-        """The number of characters in its values."""
+        """The number of characters in the new and the previous value."""
         size = 0
         if self.node is not None and self.node.value is not None:
             size = len(self.node.value)
@@ -113,7 +114,7 @@ class Event:
         yield "}\n"
 
     def body(self) -> bytes:
-        """Return the JSON with a newline."""
+        """Return the JSON, with a trailing newline."""
         if self._body is None:
             self._body = self._render().encode()
         return self._body
@@ -129,7 +130,7 @@ class Event:
         """Return the JSON of the removed node."""
         prev_node = self.prev_node
         assert prev_node is not None, f"{self.action} of {self.key} removed nothing"
-        # In etcd 2.3, a deleted directory has `dir`, but an expired one has not.
+        # In etcd 2.3, a deleted directory has the `dir` field, but an expired one does not.
         kind = ',"dir":true' if prev_node.value is None and self.action == DELETE else ""
         return (
             f'{{"key":"{escape(self.key)}"{kind},'

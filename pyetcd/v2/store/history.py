@@ -1,7 +1,7 @@
-"""The last 1000 events, for watchers that continue from an earlier index.
+"""The last 1000 events, for watchers that resume from an earlier index.
 
-Every index of the store has an entry, even if users cannot see the change. So the position of an
-index can be computed, and the oldest index is the same on every member.
+Every index of the store has an entry, even if the change is invisible to users. The position of an
+index can therefore be computed, and the oldest index is the same on every member.
 """
 
 from collections.abc import Iterator
@@ -10,16 +10,17 @@ from typing import Final
 from pyetcd.errors import EventIndexCleared
 from pyetcd.v2.store.event import Event
 
-# As in etcd. Clients rely on this number.
+# The number of events that are kept. Clients rely on it being the same as in etcd.
 CAPACITY: Final = 1000
 
 
 class EventHistory:
-    """A ring of the last events.
+    """A ring buffer of the most recent events.
 
     Invariants:
+
       1. There is an entry for each index from `first_index` to `last_index`, at most CAPACITY.
-      2. Both are 0 if there is no entry.
+      2. Both indexes are 0 if there are no entries.
       3. `size` is the size of the nodes in all events.
     """
 
@@ -32,7 +33,7 @@ class EventHistory:
         self.size = 0
 
     def append(self, event: Event | None) -> None:
-        """Add the event of the next index; None for an invisible change."""
+        """Add the event for the next index, or None for an invisible change."""
         index = self.last_index + 1
         self.size += _size_of(event) - _size_of(self._ring[index % CAPACITY])
         self._ring[index % CAPACITY] = event
@@ -43,13 +44,13 @@ class EventHistory:
             self.first_index = 1
 
     def events(self, since: int) -> Iterator[Event | None]:
-        """Yield the entries from this index on, which must be at least `first_index`."""
+        """Yield the entries from index `since` on, which must be at least `first_index`."""
         assert since >= self.first_index, f"{since} lies before {self.first_index}"
         for index in range(since, self.last_index + 1):
             yield self._ring[index % CAPACITY]
 
     def changes_to_free(self, size: int) -> int:
-        """Return how many further changes push events of at least this size out of the ring."""
+        """Return how many more changes it takes to evict at least `size` bytes of events."""
         count = 0
         while size > 0 and count < CAPACITY:
             count += 1
@@ -59,8 +60,8 @@ class EventHistory:
     def scan(self, path: str, since: int, *, recursive: bool) -> Event | None:
         """Return the first event from `since` on that matches a watch of this path, or None.
 
-        Like in etcd, the rules differ from those of a live watch: recursive watches see hidden
-        keys, and the removal of /foo matches a watch of /foobar. Raises EventIndexCleared.
+        As in etcd, the rules differ from those of a live watch: recursive watches see hidden keys,
+        and the removal of /foo matches a watch of /foobar. Raises EventIndexCleared.
         """
         if since < self.first_index:
             cause = f"the requested history has been cleared [{self.first_index}/{since}]"
@@ -79,7 +80,7 @@ class EventHistory:
 
     @classmethod
     def restore(cls, first_index: int, events: list[Event | None]) -> "EventHistory":
-        """Return a history of these events, which begin with `first_index`."""
+        """Build a history from consecutive events that start at `first_index`."""
         history = cls()
         if events:
             history.first_index = first_index

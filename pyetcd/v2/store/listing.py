@@ -1,7 +1,8 @@
-"""The content of a directory, and its JSON in chunks.
+"""Renders the contents of a directory as JSON, in chunks.
 
-Rendering 200,000 nodes takes a third of a second, so the event loop does other work between the
-chunks. Meanwhile, the tree lends its directories, and nodes are immutable.
+Rendering 200,000 nodes takes a third of a second, so the event loop does other work between chunks.
+The listing stays consistent because nodes are immutable and `Tree.lend` provides a copy-on-write
+view of the directories.
 """
 
 from collections.abc import Iterator
@@ -15,34 +16,34 @@ from pyetcd.v2.store.event import GET
 from pyetcd.v2.store.node import KeyNode
 from pyetcd.v2.store.tree import Tree
 
-# About 0.1 ms of work.
+# The size of a chunk (about 0.1 ms of work)
 PIECE_BYTES: StepSize = 65536
-# The number of nodes that are sorted without a pause: 2 ms of work.
+# The number of nodes sorted per step (about 2 ms of work)
 _SORT_RUN: StepSize = 4096
 _SORT_RUN_BYTES = 8 * _SORT_RUN
 
 
 @dataclass(slots=True, eq=False, repr=False)
 class Listing:
-    """The result of reading a directory. It shows the moment at which the first chunk is made."""
+    """The result of reading a directory, as of the time when the first chunk is rendered."""
 
-    # The index of the store.
+    # The index of the store at the time of the read
     etcd_index: int
     directory: KeyNode
     tree: Tree
     recursive: bool
     sort: bool
-    # The cluster time, which determines the ttl that clients see.
+    # The cluster time, which determines the TTL that clients see
     now: int
-    # Directory -> path -> node, as the tree has them or has lent them.
+    # Directory -> path -> node: either the tree's own mapping or a view from `Tree.lend`
     _children: dict[str, dict[str, KeyNode]] = field(init=False)
 
     def body(self) -> bytes:
-        """Return the whole JSON, with a newline."""
+        """Return the complete JSON, with a trailing newline."""
         return b"".join(self.chunks())
 
     def chunks(self) -> Iterator[bytes]:
-        """Yield the JSON in chunks of about PIECE_BYTES. A shorter one is a pause in sorting."""
+        """Yield the JSON in chunks of about PIECE_BYTES, or shorter ones between sorting steps."""
         self._children = self.tree.children
         is_lent = False
         texts: list[str] = []
@@ -64,7 +65,7 @@ class Listing:
                 self.tree.end_loan()
 
     def _texts(self) -> Iterator[str]:
-        """Yield the JSON node by node. Uses a stack, because paths can have hundreds of parts."""
+        """Yield the JSON node by node, without recursion because paths can be hundreds deep."""
         now = self.now
         yield f'{{"action":"{GET}","node":{self.directory.opening_text(now)}'
         stack = [_Level(self.directory)]
@@ -108,7 +109,7 @@ class Listing:
 
 
 def lent_nodes(tree: Tree) -> Iterator[KeyNode]:
-    """Yield the nodes as they are when the first one is taken, which is the root."""
+    """Yield the root and then all other nodes, as of the time when iteration starts."""
     children = tree.lend()
     try:
         yield tree.root
@@ -124,10 +125,10 @@ class _Level:
 
     directory: KeyNode
     children: Iterator[KeyNode] | None = None
-    # The text before the next child. A directory without children has no `nodes`.
+    # The text before the next child. It opens `nodes`, which an empty directory omits.
     separator: str = ',"nodes":['
 
 
 def _byte_order(node: KeyNode) -> bytes:
-    # Go compares bytes. The order of characters differs for bytes that are not UTF-8.
+    # Sort by bytes, as Go does. Sorting by characters would differ for invalid UTF-8.
     return node.path.encode("utf-8", "surrogateescape")

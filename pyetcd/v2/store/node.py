@@ -1,7 +1,7 @@
-"""A key or directory of the store, and its JSON.
+"""A key or directory of the store, and its JSON encoding.
 
-Nodes are immutable: an update replaces the node. So snapshots, listings and events keep references
-to nodes and render them later.
+Nodes are immutable, and an update replaces the node. Snapshots, listings and events can therefore
+keep references to nodes and render them later.
 """
 
 from collections.abc import Iterator
@@ -22,17 +22,18 @@ class Expiration(NamedTuple):
     """The time at which a key expires."""
 
     time: int  # cluster time in nanoseconds
-    # For clients to read: the wall clock of the member that received the request, plus the ttl, in
-    # nanoseconds since the epoch. No decision depends on it.
+    # The expiration shown to clients, in nanoseconds since the epoch: the wall clock of the member
+    # that received the request, plus the TTL. It does not affect when the key expires.
     shown: int
 
 
 @mypyc_attr(acyclic=True)
 @dataclass(slots=True, init=False)
 class KeyNode:
-    """A node of the tree. It does not know its children; see `Tree`.
+    """A node of the tree. Its children are stored in `Tree`, not in the node.
 
     Invariants:
+
       1. `created_index <= modified_index`; both are 0 for the root only.
     """
 
@@ -43,11 +44,11 @@ class KeyNode:
     modified_index: int
     # None for a node that does not expire.
     expiration: Expiration | None
-    # Whether a previous call has found nothing to escape.
+    # Whether the path and the value are known to need no escaping
     _has_plain_path: bool = field(compare=False, repr=False)
     _has_plain_value: bool = field(compare=False, repr=False)
 
-    # Written out, because mypyc does not compile the one of `dataclass`.
+    # Written by hand, because mypyc does not compile the `__init__` that `dataclass` generates.
     def __init__(
         self,
         path: str,
@@ -79,7 +80,7 @@ class KeyNode:
         return escaped
 
     def escaped_value(self) -> str:
-        """Return the value, escaped for JSON. Not for directories."""
+        """Return the value, escaped for JSON. The node must not be a directory."""
         value = self.value
         assert value is not None, f"{self.path} is a directory"
         if self._has_plain_value:
@@ -99,7 +100,7 @@ class KeyNode:
         return self.opening_text(now) + self.closing_text()
 
     def texts(self, now: int) -> Iterator[str]:
-        """Yield the same in pieces."""
+        """Like `text`, but yield the JSON in pieces."""
         value = self.value
         if value is None or len(value) <= SMALL_CHARACTERS:
             yield self.text(now)
@@ -109,21 +110,21 @@ class KeyNode:
         yield f'"{lifetime_text(self.expiration, now)}{self.closing_text()}'
 
     def opening_text(self, now: int) -> str:
-        """Return the JSON object up to the `nodes` of a directory."""
+        """Return the part of the JSON object that precedes a directory's `nodes` field."""
         kind = '"dir":true' if self.value is None else f'"value":"{self.escaped_value()}"'
         # In etcd, the root has no key and no indexes.
         key = "" if self.path == "/" else f'"key":"{self.escaped_path()}",'
         return f"{{{key}{kind}{lifetime_text(self.expiration, now)}"
 
     def closing_text(self) -> str:
-        """Return the JSON object after the `nodes` of a directory."""
+        """Return the part of the JSON object that follows a directory's `nodes` field."""
         if self.path == "/":
             return "}"
         return f',"modifiedIndex":{self.modified_index},"createdIndex":{self.created_index}}}'
 
 
 def lifetime_text(expiration: Expiration | None, now: int) -> str:
-    """Return the fields `expiration` and `ttl`. Like etcd, leave out a ttl of 0."""
+    """Return the `expiration` and `ttl` fields. As in etcd, a TTL of 0 is omitted."""
     if expiration is None:
         return ""
     text = f',"expiration":"{time_text(expiration.shown)}"'

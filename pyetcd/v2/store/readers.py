@@ -1,8 +1,8 @@
-"""Limits the memory that clients keep in use while they read a past state of the store.
+"""Limits the memory that clients retain while they read a past state of the store.
 
-A large response refers to the nodes of the moment at which it began, for as long as its client
-takes. The store does not know which of the nodes that it has replaced or removed since are among
-them, so it assumes that all are, up to the size of the nodes that the response can show.
+Until its client has read it, a large response refers to the nodes that existed when it began. The
+store does not know which of the nodes that it has replaced or removed since then belong to the
+response. It therefore assumes that all of them do, up to the total size of the response's nodes.
 """
 
 import math
@@ -23,16 +23,16 @@ class Readers:
     """The clients that read a past state of one store."""
 
     def __init__(self) -> None:
-        # How much memory they may keep in use together
+        # The maximum memory that all readers together may retain
         self.limit = sys.maxsize
-        # The size of everything that was replaced, removed, or copied for a loan; it only grows.
+        # The cumulative size of everything that was replaced, removed, or copied for `Tree.lend`
         self.displaced_size = 0
-        # By the ID of the reader, the oldest first
+        # Keyed by `id(reader)`, oldest first
         self._entries: dict[int, _Entry] = {}
         self._size = 0
 
     def add(self, size: int, interrupt: Interrupt) -> "ListingPin":
-        """Count a client that begins to read nodes of this size."""
+        """Register a client that starts to read `size` bytes of nodes."""
         self.enforce_limit()
         reader = ListingPin(self)
         self._entries[id(reader)] = _Entry(self.displaced_size, size, interrupt)
@@ -40,12 +40,12 @@ class Readers:
         return reader
 
     def remove(self, reader_id: int) -> None:
-        """Stop counting a reader, if it still counts."""
+        """Unregister a reader, if it is still registered."""
         if (entry := self._entries.pop(reader_id, None)) is not None:
             self._size -= entry.size
 
     def enforce_limit(self) -> None:
-        """Interrupt the oldest readers until the others are within the limit."""
+        """Interrupt the oldest readers until the remaining ones are within the limit."""
         while self._size > self.limit:
             reader_id, oldest = next(iter(self._entries.items()))
             if self.displaced_size - oldest.displaced_size <= self.limit:
@@ -55,13 +55,13 @@ class Readers:
 
 
 class ListingPin:
-    """Counts until `release`, or until nobody refers to this object."""
+    """Keeps a reader registered until this object is released or garbage-collected."""
 
     def __init__(self, readers: Readers) -> None:
         self._readers = readers
 
     def release(self) -> None:
-        """Stop counting. A second call does nothing."""
+        """Unregister the reader. A second call does nothing."""
         self._readers.remove(id(self))
 
     def __del__(self) -> None:

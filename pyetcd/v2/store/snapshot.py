@@ -1,18 +1,18 @@
 """Captures, encodes and restores a store.
 
-A capture has the immutable nodes of one moment. It is encoded in chunks, while the store changes.
-All members encode the same state as the same bytes, because the order of nodes is the same (see
-`tree.py`).
+A capture holds the immutable nodes of one point in time, and is encoded in chunks while the store
+keeps changing. All members encode the same state as the same bytes, because their nodes are in the
+same order (see `tree.py`).
 
-The format is a stream of msgpack arrays, which chunks can cut anywhere. It begins with ["store",
-index, counters of writes]. Then follow, in this order, any number of
+The format is a stream of msgpack arrays, which may be split into chunks at any byte. It begins with
+["store", index, write counters], followed by any number of these records, in this order:
 
     ["nodes", paths, values, created_indexes, modified - created, expirations]     (columns)
     ["events", [[action, refresh, now, node, prev_node] | nil, ...]]    (node: five fields | nil)
 
-and finally ["end", number of nodes]. The last event has the index of the header. The event of an
-invisible change, the value of a directory and a missing expiration are nil. An expiration is [time,
-shown]. The root is not encoded. Strings keep bytes that are not UTF-8.
+The last record is ["end", number of nodes]. The last event has the index given in the first record.
+The event of an invisible change, the value of a directory and a missing expiration are nil. An
+expiration is [time, shown]. The root is not encoded. Strings preserve invalid UTF-8.
 """
 
 from collections.abc import Iterator
@@ -28,7 +28,7 @@ from pyetcd.v2.store.node import Expiration, KeyNode
 from pyetcd.v2.store.stats import WRITE_COUNTERS, StoreStats
 from pyetcd.v2.store.tree import Tree
 
-# The limits of a chunk, unless a single node is larger: about 1 ms of work.
+# The size limits of a chunk (about 1 ms of work). A single large node can exceed them.
 _CHUNK_BYTES: StepSize = 131_072
 _CHUNK_NODES: StepSize = 1024
 # The approximate size of a record without its strings.
@@ -46,13 +46,13 @@ class CorruptSnapshot(ValueError):
 
 @dataclass(slots=True, eq=False, repr=False)
 class Capture:
-    """The state of a store at one moment."""
+    """The state of a store at one point in time."""
 
     index: int
-    # Without the root.
+    # All nodes except the root
     nodes: Iterator[KeyNode]
     events: list[Event | None]
-    # Of writes.
+    # The write counters of `StoreStats`
     counters: tuple[int, ...]
 
     def encode(self) -> Iterator[bytes]:
@@ -109,7 +109,7 @@ class Restorer:
             raise CorruptSnapshot(f"not msgpack: {error}") from error
 
     def finish(self) -> None:
-        """Finish after the last chunk. Raises CorruptSnapshot."""
+        """Validate the snapshot after its last chunk. Raises CorruptSnapshot."""
         _require(self.is_complete, "it ends too early")
         events = self._events
         expected = min(self.index, CAPACITY)
@@ -149,7 +149,7 @@ class Restorer:
         _require(set(map(type, created + deltas)) <= {int}, "not a number")
         _require(min(created, default=1) >= 1, "a node without an index")
         _require(min(deltas, default=0) >= 0, "a node changed before it was created")
-        # Most nodes were never changed. Then both indexes share one object, which saves memory.
+        # For a node that was never modified, share one int object to save memory.
         modified = [
             index if delta == 0 else index + delta
             for index, delta in zip(created, deltas, strict=True)
@@ -215,7 +215,7 @@ def _node_fields(node: KeyNode | None) -> _NodeFields | None:
 
 
 def _event_of(record: object) -> Event | None:
-    """Return the event of a record. `finish` sets its index."""
+    """Decode an event, except for its index, which `Restorer.finish` sets."""
     match record:
         case None:
             return None

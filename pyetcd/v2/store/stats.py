@@ -1,7 +1,7 @@
 """The counters of `/v2/stats/store`.
 
-They equal those of etcd 2.3.8, including its mistakes (see `store.py`). Only the counters of writes
-are the same on every member, and part of snapshots. Each member counts its own reads.
+They match those of etcd 2.3.8, including its mistakes (see `store.py`). Only the write counters are
+replicated and included in snapshots. Each member counts its own reads.
 """
 
 import json
@@ -34,23 +34,22 @@ class StoreStats:
         return {**counters, "watchers": watchers}
 
     def body(self, *, watchers: int) -> bytes:
-        """Return the JSON, without a newline."""
+        """Return the JSON, without a trailing newline."""
         return json.dumps(self.as_dict(watchers=watchers), separators=(",", ":")).encode()
 
     def writes(self) -> tuple[int, ...]:
-        """Return the counters of writes."""
+        """Return the write counters."""
         counters: tuple[int, ...] = astuple(self)
         return counters[_READS:]
 
     @classmethod
     def from_writes(cls, counters: tuple[int, ...]) -> "StoreStats":
-        """Return the counters of a snapshot, without reads."""
+        """Restore the write counters from a snapshot. The read counters start at 0."""
         return cls(*(0,) * _READS, *counters)
 
 
-# The number of counters of reads, which come first.
+# The number of read counters, which precede the write counters
 _READS = 2
-# The number of counters of writes.
 WRITE_COUNTERS = 13
 
 

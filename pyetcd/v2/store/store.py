@@ -1,13 +1,13 @@
 """The operations of etcd 2's key store.
 
-The same operations in the same order give the same state on every member. `now` is cluster time in
-nanoseconds, a signed 64-bit number.
+Applying the same operations in the same order yields the same state on every member. `now` is
+cluster time in nanoseconds, a signed 64-bit number.
 
-Paths are normalized: "/" or "/part/part". Strings may contain bytes that are not UTF-8 (see
-`go_json.py`). A refused operation raises an EtcdError and changes only the statistics. They count
-like etcd 2.3.8, which counts some refusals as successes: `update`, `compare_and_swap` and `delete`
-of the root, an `update` that gives a value to a directory, and every refused `compare_and_delete`
-of an existing key.
+Paths are normalized: "/" or "/part/part". Strings may contain bytes that are not valid UTF-8 (see
+`go_json.py`). A rejected operation raises an EtcdError and changes only the statistics. The
+statistics match those of etcd 2.3.8, which counts some rejections as successes: `update`,
+`compare_and_swap` and `delete` of the root, an `update` that gives a value to a directory, and
+every rejected `compare_and_delete` of an existing key.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -43,9 +43,10 @@ from pyetcd.v2.store.stats import StoreStats
 from pyetcd.v2.store.tree import Tree
 from pyetcd.v2.store.watch import PathWatcher, WatcherHub
 
-# The year 2000. In etcd, `set` and `create` ignore an earlier expiration, which an overflow causes.
+# The year 2000. As in etcd, `set` and `create` ignore an earlier expiration, which can result from
+# an overflowing TTL.
 _EARLIEST_EXPIRATION = 946_684_800 * 1_000_000_000
-# It takes some tenths of a millisecond to encode a longer value.
+# Values longer than this take several tenths of a millisecond to encode.
 _LONG_CHARACTERS: StepSize = 32 << 10
 
 
@@ -57,7 +58,8 @@ class Store:
     """The keys, their history and their watchers.
 
     Invariants:
-      1. Each index from 1 to `index` belongs to one change, and history has an entry for it.
+
+      1. Each index from 1 to `index` belongs to one change, which was added to the history.
       2. No node has an index above `index`.
     """
 
@@ -73,7 +75,7 @@ class Store:
     # -- reading
 
     def is_long(self, path: str) -> bool:
-        """Tell whether the answer to a read can be long: for a directory, or for a large value."""
+        """Return whether a path is a directory or a large value, whose response can be large."""
         node = self._tree.find(path)
         return node is not None and (node.value is None or len(node.value) > _LONG_CHARACTERS)
 
@@ -82,7 +84,7 @@ class Store:
     ) -> Event | Listing:
         """Return a key with its value, or the listing of a directory. Raises EtcdError.
 
-        Begin to render a listing before the store changes.
+        The caller must start rendering a listing before the store next changes.
         """
         node = self._tree.find(path)
         if node is None:
@@ -103,7 +105,7 @@ class Store:
         return self._tree.readers.add(size, interrupt)
 
     def limit_readers(self, size: int) -> None:
-        """Interrupt the oldest readers whenever all of them keep more than this in memory."""
+        """Interrupt the oldest readers whenever all readers together retain over `size` bytes."""
         readers = self._tree.readers
         readers.limit = size
         readers.enforce_limit()
@@ -118,10 +120,10 @@ class Store:
         since_index: int = 0,
         on_lost: Callable[[], None] = _ignore,
     ) -> PathWatcher:
-        """Return a watcher of the events from `since_index` on; 0 means from now on.
+        """Return a watcher for the events from `since_index` on, where 0 means the next index.
 
-        If history already has such an event, it is the watcher's `history_event`, and the watcher
-        is not registered. Raises EventIndexCleared.
+        If the history already has a matching event, that event becomes the watcher's
+        `history_event`, and the watcher is not registered. Raises EventIndexCleared.
         """
         since = since_index or self.index + 1
         watcher = PathWatcher(
@@ -152,15 +154,15 @@ class Store:
 
     @property
     def events(self) -> EventHistory:
-        """The recent events, for readers. A snapshot can replace the object."""
+        """The event history, for reading only. Installing a snapshot replaces this object."""
         return self._hub.history
 
     def stats_body(self) -> bytes:
-        """Return the statistics as JSON, without a newline."""
+        """Return the statistics as JSON, without a trailing newline."""
         return self.stats.body(watchers=self._hub.count)
 
     def nodes(self) -> Iterator[KeyNode]:
-        """Yield all nodes, the root first, in an order that is equal on all members."""
+        """Yield all nodes, the root first, in an order that is the same on all members."""
         return self._tree.nodes()
 
     def history(self, since_index: int) -> Iterator[Event | None]:
@@ -180,7 +182,7 @@ class Store:
         expiration: Expiration | None = None,
         refresh: bool = False,
     ) -> Event:
-        """Create or replace a key. A refresh keeps the value, and requires that the key exists."""
+        """Create or replace a key. A refresh keeps the value and requires the key to exist."""
         prev_node = self._tree.find(path)
         if prev_node is None:
             self._prepare_set(path, refresh=refresh)
@@ -209,7 +211,7 @@ class Store:
         directory: bool = False,
         expiration: Expiration | None = None,
     ) -> Event:
-        """Create a key that must not exist, and its missing parent directories."""
+        """Create a new key and any missing parent directories. Fails if the key exists."""
         if path == "/":
             self.stats.create_fail += 1
             raise self._root_read_only()
@@ -222,7 +224,7 @@ class Store:
             self._tree.make_directories(path[: path.rindex("/")] or "/", index)
         except EtcdError:
             self.stats.create_fail += 1
-            self.stats.sets_fail += 1  # etcd counts a file in place of a directory twice
+            self.stats.sets_fail += 1  # etcd counts this failure as both a create and a set.
             raise
         if expiration is not None and expiration.time < _EARLIEST_EXPIRATION:
             expiration = None
@@ -240,7 +242,7 @@ class Store:
         directory: bool = False,
         expiration: Expiration | None = None,
     ) -> Event:
-        """Create a key below this directory, whose name is the index with 20 digits."""
+        """Create a key in a directory, named after the new index padded to 20 digits."""
         parent = "" if path == "/" else path
         name = f"{parent}/{self.index + 1:020d}"
         return self.create(name, value, now, directory=directory, expiration=expiration)
@@ -254,9 +256,10 @@ class Store:
         expiration: Expiration | None = None,
         refresh: bool = False,
     ) -> Event:
-        """Change the value and the expiration of an existing key, or the expiration of a directory.
+        """Change the value and expiration of an existing key, or the expiration of a directory.
 
-        Like in etcd, the event shows a new modified_index for a directory, which is not stored.
+        As in etcd, the event for a directory shows a new `modified_index`, but the stored node
+        keeps the old one.
         """
         if path == "/":
             self.stats.update_success += 1
@@ -290,7 +293,7 @@ class Store:
         expiration: Expiration | None = None,
         refresh: bool = False,
     ) -> Event:
-        """Change a key if its value and modified_index match; "" and 0 match any."""
+        """Update a key if its value and `modified_index` match. "" and 0 match anything."""
         if path == "/":
             self.stats.compare_and_swap_success += 1
             raise self._root_read_only()
@@ -331,7 +334,7 @@ class Store:
     def compare_and_delete(
         self, path: str, now: int, *, prev_value: str = "", prev_index: int = 0
     ) -> Event:
-        """Remove a key if its value and modified_index match; "" and 0 match any."""
+        """Remove a key if its value and `modified_index` match. "" and 0 match anything."""
         try:
             prev_node = self._compared(path, prev_value, prev_index)
         except EtcdError:
@@ -363,7 +366,7 @@ class Store:
         return None if first is None else first[0]
 
     def advance_index(self) -> int:
-        """Count a change of a hidden key, and return its index.
+        """Advance the index for a change to a hidden key, and return the new index.
 
         etcd 2 stores the members, the cluster's version and the users in hidden keys.
         """
@@ -378,17 +381,17 @@ class Store:
         history = self._hub.history
         events = list(history.events(max(1, history.first_index)))
         nodes = lent_nodes(self._tree)
-        next(nodes)  # the root, which is not encoded; and from here on, the tree may change
+        next(nodes)  # Fix the point in time, and skip the root, which is not encoded.
         return Capture(self.index, nodes, events, self.stats.writes())
 
     @classmethod
     def restore(cls, chunks: Iterable[bytes]) -> "Store":
-        """Return the store of a snapshot. Reads no chunk after its end. Raises CorruptSnapshot."""
+        """Decode a snapshot, consuming no chunks beyond its end. Raises CorruptSnapshot."""
         return finish(cls.restore_in_steps(chunks))
 
     @classmethod
     def restore_in_steps(cls, chunks: Iterable[bytes]) -> "Steps[Store]":
-        """Do the same in short steps."""
+        """Like `restore`, but in short steps."""
         restorer = Restorer()
         for chunk in chunks:
             restorer.feed(chunk)
@@ -404,9 +407,9 @@ class Store:
         return store
 
     def install(self, newer: "Store") -> None:
-        """Take over the content of a newer store, which must not be used afterwards.
+        """Replace the state with that of a newer store, which must not be used afterwards.
 
-        Watchers receive the events that they have missed. Counters of reads are added.
+        Watchers receive the events that they have missed. The read counters are preserved.
         """
         assert newer.index >= self.index, f"from index {self.index} back to {newer.index}"
         newer.stats.gets_success += self.stats.gets_success
@@ -419,10 +422,9 @@ class Store:
         self._hub.install(newer._hub.history)
 
     def skip_to(self, index: int) -> None:
-        """Continue from a higher index, without a history.
+        """Jump to a higher index and clear the history.
 
-        A restored cluster does this, because clients may have seen later indexes than those of the
-        backup.
+        A restored cluster does this because clients may have seen indexes newer than the backup.
         """
         self.index = index
         first_index = max(index - CAPACITY, 0) + 1
@@ -438,7 +440,7 @@ class Store:
         self._tree.check()
         self._hub.check()
 
-    # -- inside
+    # -- internals
 
     def _commit(self, event: Event) -> Event:
         self._tree.free_removed()

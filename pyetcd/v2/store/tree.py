@@ -1,9 +1,9 @@
-"""The nodes of a store, by directory.
+"""The nodes of a store, grouped by directory.
 
-There is no dictionary of all nodes, because Python copies a dictionary when it grows, and that
-would block the event loop for a large store. Directories are in the order in which they got their
-first child, and children in the order of their creation. Both orders are the same on every member,
-also after a snapshot, so iteration needs no sorting.
+There is no dictionary of all nodes, because Python copies a dictionary when it grows, which would
+block the event loop in a large store. Directories are ordered by when they got their first child,
+and children by when they were created. Both orders are the same on every member, even after a
+snapshot, so iteration needs no sorting.
 """
 
 from collections.abc import Iterable, Iterator
@@ -16,28 +16,33 @@ from pyetcd.step_size import StepSize
 from pyetcd.v2.store.node import KeyNode, parent_path
 from pyetcd.v2.store.readers import Readers
 
-# Each directory stores its whole path, so memory grows with the square of the depth.
+# The maximum depth of a key. Each directory stores its whole path, so memory grows with the square
+# of the depth.
 MAX_DEPTH: Final = 256
-# In a directory with more files, those with children are searched for in another way.
+# If a removed directory has this many times more children than the tree has directories, its
+# subdirectories are found by set intersection.
 _FILES_PER_DIRECTORY: Final = 8
-# A call of `free_removed` frees so many nodes, which is more than one command adds. All those of a
-# large directory at once would block the event loop.
+# The number of nodes that `free_removed` frees per call, which is more than one command can add.
+# Freeing a large directory all at once would block the event loop.
 _FREED_NODES: Final[StepSize] = 1000
-# What each item adds to the copy of a dictionary
+# The memory per item in a copied dictionary
 _ITEM_BYTES: Final = 40
 
 
 class Tree:
     """The nodes of a store.
 
+    A loan is a copy-on-write view of the tree; see `lend`.
+
     Invariants:
-      1. `children` has every node except the root, below its parent directory. It has no entry for
-         a directory without children.
+
+      1. `children` holds every node except the root, under its parent directory. It has no entry
+         for a directory without children.
       2. In `nodes`, children come after their directory.
-      3. `expirations` has exactly the nodes that expire.
-      4. While there are loans, `_copied` has the directories whose children no loan has.
-      5. `size` is the size of all nodes except the root, and `_sizes` that of each entry of
-         `children`.
+      3. `expirations` holds exactly the nodes that expire.
+      4. While there are loans, `_copied` lists the directories that share no dict with any loan.
+      5. `size` is the size of all nodes except the root, and `_sizes` holds the size of each entry
+         of `children`.
     """
 
     __slots__ = (
@@ -59,15 +64,16 @@ class Tree:
         self.expirations: ExpirationQueue[str] = ExpirationQueue()
         self.size = 0
         self._sizes: dict[str, int] = {}
-        # The number of listings that are being rendered.
+        # The number of outstanding views from `lend`
         self._loans = 0
         self._copied: set[str] = set()
         self.readers = Readers()
-        # Nodes that are not freed yet. No loan has a dictionary with more than `_FREED_NODES`.
+        # Removed nodes that have yet to be freed. Dicts with more than `_FREED_NODES` entries are
+        # emptied gradually, so they are never shared with a loan.
         self._removed: list[dict[str, KeyNode]] = []
 
     def __len__(self) -> int:
-        """Return the number of nodes without the root. Visits each directory."""
+        """Return the number of nodes, excluding the root. This visits every directory."""
         return sum(map(len, self.children.values()))
 
     def nodes(self) -> Iterator[KeyNode]:
@@ -85,14 +91,11 @@ class Tree:
         return self.root if path == "/" else None
 
     def is_empty(self, directory: str) -> bool:
-        """Tell whether this directory has no children."""
+        """Return whether a directory has no children."""
         return directory not in self.children
 
     def obstacle(self, path: str, index: int) -> EtcdError | None:
-        """Return the error for a missing parent directory, or None if all parents exist.
-
-        A part of the path does not exist, or is not a directory.
-        """
+        """Return the error for the first ancestor that is missing or is a file, or else None."""
         end = path.find("/", 1)
         while end != -1:
             part = path[:end]
@@ -105,12 +108,12 @@ class Tree:
         return None
 
     def add(self, node: KeyNode) -> None:
-        """Add a node. Its path must be free, and its parent must be a directory."""
+        """Add a node. Its path must be unused, and its parent must be a directory."""
         path = node.path
         parent = parent_path(path)
         siblings = self._changeable(parent)
         if siblings is None:
-            # With the string that the directory has, because paths can be long.
+            # Reuse the directory's own path string to save memory, because paths can be long.
             directory = self.find(parent)
             assert directory is not None, f"{path} has no parent"
             parent = directory.path
@@ -140,7 +143,7 @@ class Tree:
         self._sizes[directory] = self._sizes.get(directory, 0) + change
 
     def make_directories(self, path: str, index: int) -> None:
-        """Create this directory and its parents if missing. Raises NotDirectory or InvalidField."""
+        """Create a directory and any missing parents. Raises NotDirectory or InvalidField."""
         if path.count("/") >= MAX_DEPTH:
             raise InvalidField(f"a key has at most {MAX_DEPTH} parts", index - 1)
         missing = []
@@ -153,10 +156,10 @@ class Tree:
             self.add(KeyNode(directory, None, index, index, None))
 
     def remove(self, path: str) -> list[dict[str, KeyNode]]:
-        """Remove a node and all below it; return them by directory, children before their parents.
+        """Remove a subtree, and return its nodes grouped by directory, children before parents.
 
-        A directory can have a hundred thousand files, so there is no loop over these. Call
-        `free_removed` later.
+        A directory can have a hundred thousand files, so this avoids a Python loop over them. The
+        caller frees the nodes later with `free_removed`.
         """
         size = self.size
         lost = self._remove(path)
@@ -182,8 +185,9 @@ class Tree:
         while level:
             paths: Iterable[str] = chain.from_iterable(level)
             if len(level) == 1 and _FILES_PER_DIRECTORY * len(children) < len(level[0]):
-                # Most of them are files, which an intersection skips. It would also walk over
-                # removed directories, so there is only one.
+                # Most children are files, which an intersection skips. Do this only for a level
+                # with a single directory, because each intersection also scans the slots of removed
+                # directories.
                 paths = sorted(children.keys() & level[0].keys())
             directories = list(filter(children.__contains__, paths))
             self.size -= sum(map(self._sizes.pop, directories))
@@ -212,10 +216,10 @@ class Tree:
                 return
 
     def lend(self) -> dict[str, dict[str, KeyNode]]:
-        """Return the children of all directories as they are at this moment.
+        """Return a point-in-time view of the children of all directories.
 
-        Only the outer dictionary is copied. Until `end_loan` is called for each loan, changes copy
-        the children of a directory first.
+        Only the outer dictionary is copied. Until `end_loan` has been called for every view, a
+        write copies a directory's children before it changes them.
         """
         self._loans += 1
         self._copied.clear()
@@ -223,13 +227,13 @@ class Tree:
         return self.children.copy()
 
     def end_loan(self) -> None:
-        """Take back what `lend` returned."""
+        """Release a view that `lend` returned."""
         self._loans -= 1
         if not self._loans:
             self._copied.clear()
 
     def _changeable(self, directory: str) -> dict[str, KeyNode] | None:
-        """Return the children of a directory for a change; None if it has none."""
+        """Return a directory's children, copied if a loan shares them, or None if it has none."""
         nodes = self.children.get(directory)
         if self._loans and nodes is not None and directory not in self._copied:
             nodes = self.children[directory] = nodes.copy()

@@ -1,10 +1,10 @@
 """Watchers, and the hub that notifies them of events.
 
-The store calls a watcher's callback during the write. So no event can be lost between the search in
-history and the registration. A callback must not write to the store. It may remove any watcher,
+The store calls watchers synchronously during a write, so no event can slip in between searching the
+history and registering. A callback must not write to the store, but it may remove any watcher,
 which takes constant time.
 
-The rules of etcd 2.3.8:
+The rules follow etcd 2.3.8:
 
 - A watcher receives the events of its own path.
 - A recursive watcher also receives events below its path, unless a name in between begins with "_".
@@ -21,31 +21,31 @@ from itertools import chain
 from pyetcd.v2.store.event import Event
 from pyetcd.v2.store.history import EventHistory
 
-# Later than any index, so that one comparison also stops a watcher that has been removed.
+# The `since_index` of a removed watcher. It exceeds every index, so no separate check is needed.
 _NEVER = 1 << 64
 
 
 @dataclass(slots=True, eq=False, init=False)
 class PathWatcher:
-    """One watch of a client."""
+    """A client's watch on one path."""
 
     path: str
     recursive: bool
     # A stream receives all events. Other watchers are removed after their first event.
     stream: bool
-    # The watcher ignores earlier events.
+    # The index of the first event that the watcher receives
     since_index: int
-    # The index of the store when the watch began, for the header of the response.
+    # The index of the store when the watch started, for the response headers
     start_index: int
     on_event: Callable[[Event], None]
-    # Called instead of `on_event` if a snapshot has skipped events that history does not have.
+    # Called if installing a snapshot has skipped events that are no longer in the history
     on_lost: Callable[[], None]
     hub: "WatcherHub"
-    # The event that was found in history. The watcher is not registered then. This holds for
-    # streams, too, because etcd sends them one event and then nothing.
+    # A matching event from the history, if any, in which case the watcher is not registered. This
+    # also applies to streams, because etcd sends them that one event and nothing more.
     history_event: Event | None
 
-    # Written out, because mypyc does not compile the one of `dataclass`.
+    # Written by hand, because mypyc does not compile the `__init__` that `dataclass` generates.
     def __init__(
         self,
         path: str,
@@ -68,7 +68,7 @@ class PathWatcher:
         self.history_event = None
 
     def remove(self) -> None:
-        """Stop notifications. Can be called at any time, and twice."""
+        """Stop notifications. Safe to call at any time, and more than once."""
         self.hub.remove(self)
 
 
@@ -85,7 +85,7 @@ class WatcherHub:
     def __init__(self) -> None:
         self.history = EventHistory()
         self.count = 0
-        # Dictionaries instead of sets, because they keep the order of registration.
+        # Each group is a dict rather than a set, to preserve registration order.
         self._exact: dict[str, dict[PathWatcher, None]] = {}
         self._recursive: dict[str, dict[PathWatcher, None]] = {}
 
@@ -94,7 +94,7 @@ class WatcherHub:
         return chain.from_iterable(groups)
 
     def watch(self, watcher: PathWatcher) -> None:
-        """Set the watcher's `history_event`, or register it. Raises EventIndexCleared."""
+        """Register a watcher unless the history has an event for it. Raises EventIndexCleared."""
         watcher.history_event = self.history.scan(
             watcher.path, watcher.since_index, recursive=watcher.recursive
         )
@@ -116,13 +116,13 @@ class WatcherHub:
         self.count -= 1
 
     def notify(self, event: Event) -> None:
-        """Add the event to history; notify the watchers of its key and of directories above."""
+        """Record an event, and notify the watchers of its key and of the key's ancestors."""
         self.history.append(event)
         if self.count:
             self._notify_upward(event)
 
     def notify_removed(self, removed: Sequence[Iterable[str]], event: Event) -> None:
-        """Notify the watchers of nodes that the event has removed. Takes paths by directory."""
+        """Notify the watchers of the `removed` paths, which are grouped by directory."""
         for groups in (self._exact, self._recursive):
             if groups:
                 for path in list(filter(groups.__contains__, chain.from_iterable(removed))):
@@ -130,7 +130,7 @@ class WatcherHub:
                     _tell(groups.get(path, {}), event)
 
     def _notify_upward(self, event: Event) -> None:
-        """Notify the watchers of the event's key and of directories above."""
+        """Notify the watchers of the event's key and of the key's ancestors."""
         path = event.key
         group = self._exact.get(path)
         if group is not None:
@@ -145,11 +145,11 @@ class WatcherHub:
                 return
             cut = path.rindex("/")
             if path.startswith("_", cut + 1):
-                return  # hidden from watchers above
+                return  # Hidden nodes are invisible to watchers of their ancestors.
             path = path[:cut] or "/"
 
     def install(self, history: EventHistory) -> None:
-        """Continue with the history of a snapshot, and notify watchers of the events in between.
+        """Switch to the history of a snapshot, and send watchers the events that they missed.
 
         A watcher that needs older events is removed, and its `on_lost` is called.
         """
@@ -166,8 +166,8 @@ class WatcherHub:
             if event is None or event.refresh:
                 continue
             if event.removes_directory:
-                # It is unknown which of the watched nodes existed. An extra notification is
-                # harmless.
+                # Notify every watcher below the directory, since it is unknown which of their nodes
+                # existed. An extra notification is harmless.
                 start = bisect_left(watched, event.key + "/")
                 end = bisect_left(watched, event.key + "0", start)  # "0" follows "/"
                 self.notify_removed([watched[start:end]], event)
@@ -182,7 +182,7 @@ class WatcherHub:
 
 
 def _tell(group: dict[PathWatcher, None], event: Event) -> None:
-    # A copy, because callbacks may remove watchers.
+    # Iterate over a copy, because callbacks may remove watchers.
     index = event.etcd_index
     for watcher in list(group):
         if watcher.since_index <= index:

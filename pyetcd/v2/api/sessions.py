@@ -60,7 +60,6 @@ class Sessions(Generic[A_co]):
     """The sessions of authenticated users, and the password checks in progress.
 
     Invariants:
-
       1. Each session belongs to a password that bcrypt has accepted.
       2. At least one request waits for each check.
     """

@@ -129,7 +129,6 @@ class _Poll:
     """A watch that finishes with its first event.
 
     Invariants:
-
       1. `_request` is None once the response is sent or the client has disconnected.
       2. `_stream` is None until the headers are sent.
       3. `_watcher` is None once the watch has finished. Otherwise, each watch would leave a
@@ -211,7 +210,6 @@ class _Stream:
     """A watch that stays open and sends every event.
 
     Invariants:
-
       1. While `_waiting` is not empty, the stream is in the `WatcherQueue`.
       2. `_waiting` holds at most WAITING_BYTES of events.
       3. `_watcher` is None once the watch has finished, as in `_Poll`.
@@ -336,7 +334,6 @@ class WatcherQueue:
     """Writes to a limited number of watchers in each time slice.
 
     Invariants:
-
       1. While the queue is not empty, `_send_all` is draining it.
       2. `is_due` is true for exactly the watches in the queue.
     """

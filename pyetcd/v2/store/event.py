@@ -33,7 +33,6 @@ class Event:
     """A change to one key, or the result of reading one.
 
     Invariants:
-
       1. `node` or `prev_node` is not None.
       2. `node.modified_index == etcd_index`, unless the action is a get.
       3. A directory never becomes a file.

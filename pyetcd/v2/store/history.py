@@ -18,7 +18,6 @@ class EventHistory:
     """A ring buffer of the most recent events.
 
     Invariants:
-
       1. There is an entry for each index from `first_index` to `last_index`, at most CAPACITY.
       2. Both indexes are 0 if there are no entries.
       3. `size` is the size of the nodes in all events.

@@ -33,7 +33,6 @@ class KeyNode:
     """A node of the tree. Its children are stored in `Tree`, not in the node.
 
     Invariants:
-
       1. `created_index <= modified_index`; both are 0 for the root only.
     """
 

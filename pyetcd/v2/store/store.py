@@ -58,7 +58,6 @@ class Store:
     """The keys, their history and their watchers.
 
     Invariants:
-
       1. Each index from 1 to `index` belongs to one change, which was added to the history.
       2. No node has an index above `index`.
     """

@@ -35,7 +35,6 @@ class Tree:
     A loan is a copy-on-write view of the tree; see `lend`.
 
     Invariants:
-
       1. `children` holds every node except the root, under its parent directory. It has no entry
          for a directory without children.
       2. In `nodes`, children come after their directory.

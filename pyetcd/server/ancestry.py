@@ -27,7 +27,7 @@ class Ancestry(NamedTuple):
     raft_index: int
     # The term of the entry at `raft_index`, or of the next entry after `--force-new-cluster`
     term: int
-    # The last common revision, or 0 after `--force-new-cluster`, which does not change it
+    # The last common revision, or 0 after `--force-new-cluster`, which keeps all revisions
     revision: int
 
     @staticmethod
@@ -43,7 +43,6 @@ class Ancestry(NamedTuple):
 
 
 def capture_ancestry(ancestry: Ancestry | None) -> list[bytes]:
-    """Return the snapshot chunks that store the record."""
     return [] if ancestry is None else [_PREFIX + msgpack.packb(ancestry)]
 
 

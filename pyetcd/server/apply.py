@@ -68,9 +68,9 @@ log = logging.getLogger(__name__)
 # snapshots during an upgrade and after a rollback, so a newer format is written only once the
 # feature that needs it is in use.
 SNAPSHOT_FORMAT = "pyetcd/6"
-# Adds the times and users of revisions, which an earlier release would mistake for corruption.
+# Adds the time and user of each revision. Earlier releases would mistake those for corruption.
 DATED_FORMAT = "pyetcd/7"
-# Adds a `UsedFeature` to the header, whose version determines which releases can read the rest.
+# Adds a `UsedFeature` to the header. Its version determines which releases can read the snapshot.
 FEATURE_FORMAT = "pyetcd/8"
 # The Unicode error handler, needed because names and URLs may contain invalid UTF-8
 _UNICODE = "surrogateescape"
@@ -185,9 +185,7 @@ class Applier:
         # Commands that block the event loop for longer than this are reported.
         self.slow_seconds = 0.1
         self.on_slow_apply: Callable[[Command, Proposal | None, float], None] = lambda *_: None
-        # Called before each batch of entries
         self.before_apply: Callable[[], object] = lambda: None
-        # Called before a snapshot is decoded
         self.before_restore: Callable[[], object] = lambda: None
         # How long the last removal of expired keys took
         self.expiry_seconds = 0.0
@@ -197,7 +195,6 @@ class Applier:
         self._observer = observer
 
     def auth_revision(self, command: Command) -> int:
-        """Return the auth revision of the API that a command belongs to."""
         state = self._state_of.get(type(command))
         return 0 if state is None else state.auth_revision
 
@@ -313,17 +310,15 @@ class Applier:
         return result is None
 
     def _record_use(self, command: Command) -> None:
-        """Record a command version's first use, even by a rejected command: it stays in the log."""
+        """Record a command version's first use. Rejected commands count: they stay in the log."""
         version = version_of(command)
         if version > self.cluster.used_version:
             self.cluster.record_use(UsedFeature(version, type(command).__name__, self.raft_index))
 
     def configured(self, configuration: Configuration) -> None:
-        """Forward a new Raft configuration to the observer."""
         self._observer.on_configured(configuration)
 
     def reject(self, rejected: Rejected) -> None:
-        """Forward a rejected proposal to the observer."""
         self._observer.on_proposal_rejected(rejected)
 
     def check_proposal(self, kind: int, data: bytes) -> None:
@@ -492,9 +487,9 @@ def encode_head(cluster: Membership) -> bytes:
 
 
 def decode_head(head: bytes, name: str) -> Membership:
-    """Decode the membership from the first chunk of a snapshot.
+    """Decode the membership from the first chunk of the snapshot called `name`.
 
-    Raises CorruptRecord, or UnknownFormat if another release is needed. Both mention `name`.
+    Raises CorruptRecord if the chunk is malformed, and UnknownFormat if it needs another release.
     """
     try:
         found, content = msgpack.unpackb(head, unicode_errors=_UNICODE)

@@ -87,14 +87,12 @@ class StateBudget:
         self.on_full: Callable[[], object] = lambda: None
         # Error responses deferred until a pending NOSPACE alarm is applied; None if none is pending
         self.after_alarm: list[Callable[[], object]] | None = None
-        # Whether the NOSPACE alarm is active
         self.has_alarm = False
         # The container's memory limit
         self.memory_limit = UNLIMITED
         self.size = 0
         self.history_size = 0
-        # The size of this member's writes in flight, and the size above which new writes may have
-        # to wait
+        # The size of this member's writes in flight. Above the limit, new writes may have to wait.
         self.in_flight = 0
         self.in_flight_limit = 0
         # This member's share of the free space, which can exceed `in_flight_limit`
@@ -111,8 +109,7 @@ class StateBudget:
         # The combined limit on state and history
         self._total = 0
         self._configured_history = 0
-        # The most history that fits beside the current state, and the history limit that applies if
-        # no retention is configured
+        # The most history that fits beside the state, and the amount kept if no retention is set
         self.history_allowance = 0
         self.history_limit = 0
         self.slack = 0
@@ -225,7 +222,7 @@ class StateBudget:
         return NO_SPACE
 
     def refuse(self, size: int, client: Client, done: Callable[[OverBudget], object]) -> None:
-        """Reject a write that does not fit, waiting until any proposed NOSPACE alarm is applied."""
+        """Reject a write that does not fit, once any proposed NOSPACE alarm has been applied."""
         respond = partial(done, OverBudget(self.refusal(size, client)))
         if self.after_alarm is None:
             respond()

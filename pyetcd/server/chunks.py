@@ -17,7 +17,6 @@ _PART_BYTES: Final = 1 << 20
 
 
 def split(chunks: Iterable[bytes], limit: int = MAX_CHUNK_BYTES) -> Iterator[bytes]:
-    """Yield the chunks, splitting those that are larger than `limit`."""
     for chunk in chunks:
         if len(chunk) <= limit:
             yield chunk

@@ -105,7 +105,7 @@ def check_command(command: Command) -> None:
 class Sync(NamedTuple):
     """Remove everything that has expired by this entry's cluster time, earliest first."""
 
-    # The most keys to remove per API version, since removing keys blocks all other requests
+    # The most keys to remove per API version, since removal blocks all other requests
     limit: int
 
 
@@ -210,7 +210,6 @@ class ProposedCommand(NamedTuple):
 
 
 def version_of(command: Command, user: str = "") -> int:
-    """Return the command version that a member needs to apply a command."""
     version = DECLARED[type(command)].version
     return max(version, USERS_VERSION) if user else version
 
@@ -263,7 +262,7 @@ def config_change(request_id: int, command: MemberChange) -> ConfigChange:
 
 
 def _unpack(data: bytes) -> tuple[Any, ...]:
-    """Unpack the array of a command of any version. Raises BadCommand."""
+    """Unpack an encoded command into its fields, whatever its version. Raises BadCommand."""
     try:
         # Lists are decoded as tuples, because the fields of commands are tuples.
         fields = msgpack.unpackb(data, use_list=False, unicode_errors="surrogateescape")

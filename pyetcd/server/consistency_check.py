@@ -26,8 +26,8 @@ DIGEST_VERSION: Final = 2
 BLOCK_ENTRIES: Final = 1_000
 # How many blocks are remembered, since reports arrive late if thousands of entries are in flight
 BLOCKS_KEPT: Final = 16
-# For speed, a digest covers only the two ends of long data. It also covers only the start of a
-# replaced value, because that value was hashed when it was written.
+# For speed, a digest covers only the two ends of a long entry, and only the start of an outcome's
+# string. A long string is a replaced value, which was already hashed when it was written.
 _END_BYTES: Final = 2_048
 _LONG_BYTES: Final = 2 * _END_BYTES
 _TEXT_CHARACTERS: Final = 64

@@ -30,7 +30,6 @@ class ExpirationQueue(Generic[T]):
         self._heap: list[tuple[int, T]] = []
 
     def __len__(self) -> int:
-        """Return the number of items that have an expiration."""
         return len(self._expirations)
 
     def __iter__(self) -> Iterator[T]:
@@ -39,7 +38,6 @@ class ExpirationQueue(Generic[T]):
         return (item for _, item in pairs)
 
     def expirations(self) -> dict[T, int]:
-        """Return the expiration of each item."""
         return self._expirations.copy()
 
     def put(self, item: T, expiration: int | None) -> None:
@@ -81,7 +79,6 @@ class ExpirationQueue(Generic[T]):
         return heap[0] if heap else None
 
     def check(self) -> None:
-        """Assert the invariants."""
         missing = {(moment, item) for item, moment in self._expirations.items()} - set(self._heap)
         assert not missing, f"no heap entry for {sorted(missing)}"
         entries, items = len(self._heap), len(self._expirations)

@@ -48,11 +48,9 @@ class Expiry:
         self._timer: asyncio.TimerHandle | None = None
 
     def start(self) -> None:
-        """Start checking for expired keys."""
         self._timer = self._loop.call_later(CHECK_SECONDS, self._check)
 
     def stop(self) -> None:
-        """Stop checking for expired keys."""
         if self._timer is not None:
             self._timer.cancel()
 
@@ -65,7 +63,6 @@ class Expiry:
         return self._applier.time + round(min(self._idle_seconds(), IDLE_SECONDS) * 1e9)
 
     def on_applied(self) -> None:
-        """Record that entries have just been applied."""
         self._applied_at = self._loop.time()
 
     def _idle_seconds(self) -> float:

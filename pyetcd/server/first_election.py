@@ -29,7 +29,6 @@ class FirstElection:
         self._timer: asyncio.TimerHandle | None = None
 
     def stop(self) -> None:
-        """Stop campaigning."""
         self._stopped = True
         if self._timer is not None:
             self._timer.cancel()
@@ -47,8 +46,7 @@ class FirstElection:
         if 2 * len(connected) > len(voters) and leadership.role != "candidate":
             if self._checks >= connected.index(self._member_id) * CHECKS_APART:
                 self._node.campaign()
-                # Each member backs off for a different time. Otherwise, two members whose campaigns
-                # have collided would keep splitting the vote.
+                # Back off for a different time on each member, so that split votes do not repeat.
                 rank = sorted(voters).index(self._member_id)
                 self._checks -= (len(voters) + rank) * CHECKS_APART
             self._checks += 1

@@ -71,7 +71,6 @@ class HeldWrites:
                 self._keep(held)
 
     def take_all(self) -> list[Proposal]:
-        """Remove and return all writes."""
         return [held.proposal for held in self._take_all()]
 
     def _take_all(self) -> deque[_Held]:
@@ -93,8 +92,8 @@ class HeldWrites:
         if held.client.has_left:
             cause = TOO_MANY_REQUESTS
         elif budget.room <= 0 or budget.has_alarm:
-            # Earlier writes have filled the quota. Only a full quota is checked for, because a
-            # write's encoded size includes data that is never stored, such as comparisons.
+            # Earlier writes have filled the quota. Don't compare `held.size` with the free space,
+            # because that size includes data that is never stored, such as comparisons.
             cause = budget.refusal(held.size, held.client)
         self._end(held, cause)
 

@@ -24,8 +24,6 @@ class LeaderChange(NamedTuple):
 
 
 class LeaderChanges:
-    """The recent history of a cluster's leaders."""
-
     def __init__(
         self,
         is_reachable: Callable[[int], bool],

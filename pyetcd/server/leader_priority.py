@@ -18,9 +18,8 @@ log = logging.getLogger(__name__)
 
 # A member must be healthy for this many election timeouts before it is made the leader.
 WAIT_ELECTION_TIMEOUTS: Final = 5
-# A member's waiting period doubles whenever it fails to take over or leads for less than this time,
-# which also caps the period. Otherwise, a member in a crash loop would interrupt writes twice with
-# each crash.
+# A member's waiting period doubles, up to this limit, whenever the member fails to take over or
+# leads for less than this. Otherwise, each crash in a crash loop would interrupt writes twice.
 STABLE_SECONDS: Final = 600.0
 # How long priorities are suspended after an operator overrides them with `move-leader`.
 SUSPENSION_SECONDS: Final = 600.0
@@ -77,7 +76,6 @@ class LeaderPriority:
         self._is_moving = False
 
     def stop(self) -> None:
-        """Stop initiating leadership transfers."""
         self._is_stopped = True
         self._cancel_check()
 
@@ -86,7 +84,6 @@ class LeaderPriority:
         return self._priority_of(follower) if follower in self._healthy else 0
 
     def on_leadership(self) -> None:
-        """Handle a change of leader, term or role."""
         leadership, now = self._node.leadership, self._loop.time()
         if leadership.leader not in (0, self._leader):
             if now - self._leader_since >= STABLE_SECONDS:
@@ -152,8 +149,7 @@ class LeaderPriority:
     def _is_suspended(self, now: float) -> bool:
         """Return whether this member leads because of a recent `move-leader`.
 
-        A leader that is shutting down hands over in the same way. It then disconnects, which is how
-        the two cases are told apart.
+        A leader that is shutting down also hands over, but then disconnects.
         """
         connected_at, began = self._suspension
         return (

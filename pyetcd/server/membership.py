@@ -47,14 +47,10 @@ class IdRemoved(MembershipError):
 
 
 class IdExists(MembershipError):
-    """A member with this ID already exists."""
-
     message = "etcdserver: ID exists"
 
 
 class IdNotFound(MembershipError):
-    """No member has this ID."""
-
     message = "etcdserver: ID not found"
 
 
@@ -95,8 +91,6 @@ class LearnerNotReady(MembershipError):
 
 
 class TooManyRemoved(MembershipError):
-    """The cluster has reached the limit of `MAX_REMOVED` removed members."""
-
     message = (
         "etcdserver: too many members were removed from this cluster: to add another one, restore "
         "a snapshot into a new cluster"
@@ -210,11 +204,9 @@ class Membership:
     command_version: int = 1
     # None until a command above `UNRECORDED_VERSION` is applied
     used_feature: UsedFeature | None = None
-    # The names of members removed since this process started. They are only for display, so
-    # snapshots omit them.
+    # For display only, so not in snapshots: the names of the members removed since startup.
     former_names: dict[int, str] = field(default_factory=dict, compare=False)
-    # Maps the ID of each member that has replaced a lost member since this process started to the
-    # lost member's ID. Also only for display.
+    # Also for display only: the replacements since startup, from the new ID to the lost ID.
     replaced: dict[int, int] = field(default_factory=dict, compare=False)
 
     @staticmethod
@@ -237,7 +229,6 @@ class Membership:
         return UNRECORDED_VERSION if self.used_feature is None else self.used_feature.version
 
     def in_order(self) -> list[Member]:
-        """Return the members sorted by ID."""
         return [self.members[member] for member in sorted(self.members)]
 
     def by_name(self, name: str) -> Member | None:
@@ -245,7 +236,6 @@ class Membership:
         return next((member for member in self.in_order() if member.name == name), None)
 
     def client_urls(self) -> list[str]:
-        """Return the client URLs of all members, sorted."""
         return sorted(url for member in self.members.values() for url in member.client_urls)
 
     def members_json(self) -> bytes:
@@ -325,7 +315,7 @@ class Membership:
         log.log(NOTICE, "update member %x %s in cluster %x", member, _go(changed), self.id)
 
     def publish(self, member: int, name: str, client_urls: Urls, command_version: int) -> bool:
-        """Store a member's published attributes. Return False if it has since been removed."""
+        """Store a member's published attributes. Return False if the member has been removed."""
         known = self.members.get(member)
         if known is None:
             log.warning("skipped updating attributes of removed member %x", member)
@@ -397,7 +387,6 @@ class Membership:
                 raise BadMembers(f"not a cluster: {value!r:.100}")
 
     def check(self) -> None:
-        """Assert the class invariants."""
         both = self.members.keys() & self.removed
         assert not both, f"members {sorted(both)} are removed"
         assert 0 not in self.members, "0 is a member"
@@ -434,9 +423,8 @@ def member_id(peer_urls: Iterable[str], token: str, *, added_at_seconds: int | N
     """Compute a member's ID.
 
     For a member added to a running cluster, the hash includes the Unix time, so a machine that is
-    removed and added again becomes a new member. A single member computes that ID, so it is safe to
-    truncate it to `MAX_EXACT_ID`. The IDs of initial members are not truncated, because all members
-    and releases must agree on them.
+    removed and added again becomes a new member. Only the proposer computes such an ID, so it can
+    be truncated to `MAX_EXACT_ID`. Initial IDs stay whole, since all releases must agree on them.
     """
     text = "".join(sorted(peer_urls)) + token
     if added_at_seconds is not None:

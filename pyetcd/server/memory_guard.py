@@ -25,7 +25,7 @@ from pyetcd.system.memory import anonymous_memory, release_free_memory
 log = logging.getLogger(__name__)
 
 CHECK_SECONDS: Final = 2.0
-# The minimum headroom, capped at half of the limit. Requests are no smaller in a small container.
+# The minimum headroom, capped at half of the limit. Small containers get large requests too.
 MIN_HEADROOM_BYTES: Final = 64 << 20
 # The memory set aside for the process itself. Slightly less than an empty member needs, so that the
 # plan never refuses data that would fit.
@@ -48,14 +48,13 @@ class Plan(NamedTuple):
 
 
 def plan_for(limit: int) -> Plan:
-    """Divide a memory limit among the budgets."""
     headroom = min(max(limit // 4, MIN_HEADROOM_BYTES), limit // 2)
     ceiling, margin = limit - headroom, headroom // 8
     return Plan(ceiling, max(ceiling - PROCESS_BYTES, margin), margin, headroom // 2)
 
 
 class MemoryGuard:
-    """Sets the budgets of a member that does not share its process."""
+    """Sets the budgets of a member that runs alone in its process."""
 
     def __init__(
         self,

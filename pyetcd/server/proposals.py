@@ -58,12 +58,11 @@ SWEEP_SECONDS: Final = 0.25
 PATIENCE_SECONDS: Final = 3.0
 # Proposals that never reached a log are retried at this interval until they time out.
 RETRY_SECONDS: Final = 0.05
-# How many bytes of proposals are kept for disconnected clients, which no budget is charged for.
-# Some are kept because a client that has only half-closed its connection can still read a result.
+# The limit on the total size of disconnected clients' proposals, which no budget covers. They are
+# not all dropped, because a client that has only half-closed can still read its result.
 MAX_ABANDONED_BYTES: Final = 16 << 20
 
-# The limit on timed-out reads, which Raft keeps until it can confirm them. Beyond this limit, new
-# reads are not passed to Raft and simply time out.
+# The limit on timed-out reads that Raft still holds. Beyond it, new reads simply time out.
 MAX_ABANDONED_READS: Final = 100_000
 
 # The overhead that a proposal reserves on top of its data: enough for a lease or a key
@@ -139,7 +138,6 @@ class Pending:
         self._ended: RaftInternal | None = None
 
     def start(self) -> None:
-        """Start the sweep timer."""
         self._sweep_timer = self._loop.call_later(SWEEP_SECONDS, self._sweep)
         self.slow.start()
 
@@ -203,7 +201,6 @@ class Pending:
             self._reserve_and_start(proposal)
 
     def propose_change(self, command: MemberChange, done: Done, client: Client | None) -> None:
-        """Propose a membership change."""
         if self._ended is not None:
             self._loop.call_soon(done, self._ended)
             return
@@ -320,7 +317,7 @@ class Pending:
     def _drop(self, proposal: Proposal, reason: str) -> None:
         """Retry or fail a proposal that did not reach any log."""
         if reason == NO_ROOM:
-            # Unless this member's disk is full, several are: one alone would not block writes.
+            # If this member's disk is not full, several others are: one would not block writes.
             is_own = self._node.core.disk_full
             owner = f"member {self._member_id:x}" if is_own else "too many members"
             self._refuse(proposal, RaftInternal(f"etcdserver: {NO_ROOM} of {owner}"))
@@ -443,6 +440,5 @@ def _client_has_left() -> RaftInternal:
 
 
 def _take_due(waiting: dict[int, W], sweep: int) -> list[W]:
-    """Remove and return the requests whose deadline is this sweep or an earlier one."""
     due = [request_id for request_id, it in waiting.items() if it.last_sweep <= sweep]
     return [waiting.pop(request_id) for request_id in due]

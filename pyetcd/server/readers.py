@@ -12,16 +12,15 @@ from typing import Final, Protocol, TypeAlias
 BACKUP_SECONDS: Final = 3.0
 PACING_SECONDS: Final = 30.0
 
-# Asks a reader to stop. The first argument is one of the reasons below, which completes a log
-# message after "client, which". The second is how many seconds writes have been delayed, or
-# infinity if the reader must stop.
+# Asks a reader to stop. The arguments are one of the reasons below, logged as "client, which ...",
+# and the seconds for which writes have been delayed (infinity if the reader must stop).
 Interrupt: TypeAlias = Callable[[str, float], None]
 KEEPS_HISTORY: Final = "keeps more history in memory than its budget allows"
 KEEPS_REPLACED_KEYS: Final = "reads keys that a snapshot from the leader is replacing"
 
 
 def must_give_way(seconds: float, *, is_stalled: bool) -> bool:
-    """Return whether to abort a response that has delayed writes for this long."""
+    """Return whether to abort a response that has delayed writes for `seconds`."""
     return is_stalled or seconds >= PACING_SECONDS
 
 

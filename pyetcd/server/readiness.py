@@ -20,8 +20,7 @@ from pyetcd.server.proposals import Pending, ReadDone
 
 log = logging.getLogger(__name__)
 
-# How long a request waits for readiness. Shorter than most client timeouts, so that clients see why
-# it failed.
+# How long a request waits for readiness: less than most client timeouts, so clients see the reason.
 PATIENCE_SECONDS: Final = 3.0
 # How often the reason for having no leader is logged.
 COMPLAINT_SECONDS: Final = 30.0
@@ -109,11 +108,9 @@ class Readiness:
             self._waiting.append(done)
 
     def on_rejected(self, peer_id: int, reason: str) -> None:
-        """Record why a peer rejects this member's connections."""
         self._rejections[peer_id] = reason
 
     def on_reachable(self, peer_id: int) -> None:
-        """Record that a peer accepts connections again."""
         self._rejections.pop(peer_id, None)
 
     def on_leader(self, leader: int) -> None:
@@ -135,8 +132,7 @@ class Readiness:
         text = self.reason
         if self.is_ready:
             text = f"member {self._member_id:x} cannot accept writes: {self._missing()}"
-        # Log a changed reason at once. It can change because a hung peer takes longer to detect
-        # than one that has exited.
+        # Log a changed reason at once, for example when a hung peer is finally detected.
         last, again_at = self._last_complaint
         if text != last or self._loop.time() >= again_at:
             self._last_complaint = text, self._loop.time() + COMPLAINT_SECONDS

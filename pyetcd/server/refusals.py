@@ -25,9 +25,8 @@ _PEER_URLS: Final = (
 def name_flags(refusal: str, *, is_list_of_flags: bool) -> str:
     """Return advice on which flags to correct, or "" if there is none.
 
-    `is_list_of_flags` is whether the membership still comes from `--initial-cluster`. If it does
-    not, an ID mismatch only means that a lagging member has dialed a peer that has since been
-    replaced.
+    `is_list_of_flags` is whether the membership still comes from `--initial-cluster`. Otherwise, an
+    ID mismatch only means that a lagging member has dialed a peer that has since been replaced.
     """
     if _ID_MISMATCH in refusal:
         return _PEER_URLS if is_list_of_flags else ""

@@ -37,7 +37,6 @@ class Removal:
         self._is_known = False
 
     def begin(self) -> None:
-        """Log the removal and schedule the shutdown."""
         if self.has_begun:
             return
         self.has_begun = True

@@ -71,7 +71,6 @@ class ReplaceRequest(NamedTuple):
     token_hash: int
 
     def encode(self) -> str:
-        """Return the request as a handshake string."""
         fields = f"{self.replaced_id:x} {self.command_version} {int(self.is_reached)}"
         return f"{_REQUEST} {fields} {self.token_hash:x}"
 

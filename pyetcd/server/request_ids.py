@@ -4,8 +4,7 @@ from struct import Struct
 from typing import Final
 
 _unpack_uint64: Final = Struct(">Q").unpack_from
-# msgpack's type byte for a 64-bit integer. Request IDs need that width because they start with 16
-# bits of the member ID.
+# msgpack's type byte for a uint64. Request IDs are that wide because of their member ID prefix.
 _UINT64_TAG: Final = 0xCF
 
 

@@ -178,11 +178,10 @@ class MemberServer:
         self._calls: dict[int, Callable[[], object]] = {}
         self._last_call = 0
         self._is_closed = False
-        # Whether this member's name and URLs have been committed since it started
+        # Whether this member has published its name and URLs since it started
         self.is_published = False
         # Called when this member has become the leader and applied all entries of earlier terms
         self.on_leading: Callable[[], object] = lambda: None
-        # Called after each batch of entries has been applied
         self.after_apply: list[Callable[[], object]] = []
         # Why this member has failed, or "" if it has not
         self.failure = ""
@@ -268,12 +267,10 @@ class MemberServer:
 
     @property
     def is_leader(self) -> bool:
-        """Whether this member is the leader."""
         return self.node.leadership.role == "leader"
 
     @property
     def term(self) -> int:
-        """Raft's current term."""
         return self.node.core.term
 
     @property
@@ -560,7 +557,6 @@ class MemberServer:
     # ------------------------------------------------------------------------- events of raft
 
     def on_leadership(self, leadership: Leadership) -> None:
-        """Handle a change of leader, term or role."""
         self.traffic.on_leadership_changed()
         self.pending.on_leader_changed(leadership.leader)
         self.leaders.note(leadership.term, leadership.leader)

@@ -47,8 +47,6 @@ class Cause(Enum):
 
 
 class SlowRequest(NamedTuple):
-    """The record of a slow request."""
-
     # Nanoseconds since the epoch
     ended_at: int
     seconds: float
@@ -65,8 +63,6 @@ class SlowRequest(NamedTuple):
 
 
 class SlowRequests:
-    """Tracks the slow requests of one member."""
-
     def __init__(
         self,
         writes: Mapping[int, Waiter],
@@ -103,11 +99,9 @@ class SlowRequests:
         self._last_writes = (0, 0.0)
 
     def start(self) -> None:
-        """Start scanning for slow requests."""
         self._timer = self._loop.call_later(self._look_seconds, self._look)
 
     def stop(self) -> None:
-        """Stop scanning."""
         if self._timer is not None:
             self._timer.cancel()
 
@@ -202,8 +196,7 @@ class _Followed:
     __slots__ = ("_done", "_slow", "client", "request", "since", "waits")
 
     def __init__(self, slow: SlowRequests, waiter: Waiter, since: float) -> None:
-        # Copy fields instead of storing the waiter, which refers to this object. The resulting
-        # cycle would keep the request in memory.
+        # Storing the waiter itself would create a reference cycle that keeps the request in memory.
         self.request = waiter.request
         self.client = waiter.client
         self.since = since

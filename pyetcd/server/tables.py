@@ -22,7 +22,6 @@ class Table(NamedTuple):
     row: Callable[[str, Any], Any]
 
     def frozen(self) -> "Table":
-        """Return a copy that later changes do not affect."""
         return Table(self.items.copy(), self.row)
 
     def rows(self) -> Iterator[Any]:
@@ -42,8 +41,7 @@ def pack_in_steps(record: list[object]) -> Iterator[bytes]:
 
 def _pack(record: list[object]) -> Iterator[bytes]:
     packer = msgpack.Packer(unicode_errors="surrogateescape")
-    # The result can be almost as large as the quota, and BytesIO, unlike a bytearray, returns it as
-    # bytes without a copy.
+    # The result can be almost as large as the quota. Unlike bytearray, BytesIO avoids a final copy.
     packed = BytesIO()
     packed.write(packer.pack_array_header(len(record)))
     for field in record:

@@ -20,7 +20,6 @@ class Timeouts:
         self._leader_lost_at = 0.0
 
     def on_leader_lost(self) -> None:
-        """Record that the leader has just been lost."""
         self._leader_lost_at = self._loop.time()
 
     def is_cut_off(self) -> bool:
@@ -40,7 +39,7 @@ class Timeouts:
         return RaftInternal(cause)
 
     def _was_connected(self, leader: int, *, since: float) -> bool:
-        """Return whether the leader, or else a quorum, has been connected since `since`."""
+        """Return whether a remote leader, or else a quorum, has been connected since `since`."""
         own = self._member_id
 
         def is_reached(member: int) -> bool:

@@ -34,7 +34,6 @@ class Traffic:
         self.latencies: dict[int, Latency] = {}
 
     def on_append_received(self, size_bytes: int, now: float) -> None:
-        """Count an Append from the leader."""
         self.received += 1
         self.received_rate.add(size_bytes, now)
 
@@ -73,7 +72,6 @@ class Rate:
         self._marks: deque[tuple[float, int]] = deque(maxlen=RATE_MESSAGES)
 
     def add(self, size_bytes: int, now: float) -> None:
-        """Count one message."""
         self._bytes += size_bytes
         self._marks.append((now, self._bytes))
 
@@ -106,12 +104,10 @@ class Latency:
     # A histogram of all measurements, for metrics
     durations: Durations = field(default_factory=Durations)
     _count: int = 0
-    # The sum of squared deviations from the mean (Welford's algorithm), which is numerically more
-    # stable than the difference of two large sums.
+    # The sum of squared deviations from the mean (Welford's algorithm, for numerical stability)
     _spread: float = 0.0
 
     def add(self, milliseconds: float) -> None:
-        """Add one measurement."""
         self._count += 1
         self.durations.add(milliseconds / 1000)
         self.current = milliseconds

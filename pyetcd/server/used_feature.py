@@ -6,8 +6,8 @@ can still read the log and the snapshots.
 
 from typing import Final, NamedTuple
 
-# The highest command version whose use is not recorded. Release 1.2 keeps no record, so its
-# versions count as used once all members understand them.
+# Versions up to this one are not recorded, because release 1.2 keeps no record. They count as used
+# once all members understand them.
 UNRECORDED_VERSION: Final = 3
 
 

@@ -62,7 +62,7 @@ class Waiter:
 class Place(Enum):
     """What is known about a proposal's presence in the log."""
 
-    # The proposal may be in the log of the leader of the term in which it was proposed.
+    # The proposal may be in the log of the leader of `Proposal.term`.
     PROPOSED = 1
     # The proposal is not in any log, and is waiting for a leader.
     QUEUED = 2

@@ -24,8 +24,7 @@ from pyetcd.system.throttled_log import ThrottledLog
 log = logging.getLogger(__name__)
 
 DEFAULT_BUDGET_BYTES: Final = 512 << 20
-# Producers that support backpressure, such as watches and ranges, pause while this much of their
-# stream is unread.
+# Producers that can pause, such as watches and ranges, do so while this much of a stream is unread.
 WINDOW_BYTES: Final[StepSize] = 512 << 10
 # Reading from a connection pauses once this many bytes of its requests are queued.
 BACKLOG_BYTES: Final = 64 << 10
@@ -110,7 +109,7 @@ class ConnectionBudget:
 
     @property
     def is_crowded(self) -> bool:
-        """Whether responses hold over half of the memory that other uses leave; see rule 2."""
+        """Whether unread responses hold more memory than is still free; see rule 2."""
         return self.unsent > self.limit - self.used
 
     @property
@@ -163,7 +162,6 @@ class ConnectionBudget:
                 self._disconnect(account, "does not read its responses")
 
     def remove(self, account: "Account") -> None:
-        """Stop counting an account."""
         del self.accounts[account]
         self.used -= account.used
         self.unsent -= account.unsent
@@ -207,8 +205,7 @@ class Account:
         # The part of the buffered bytes that is in the write buffer of the socket
         self.socket_bytes = 0
         self.reservations = 0
-        # How many of the connection's large requests hold an upload slot, and whether one is queued
-        # for a slot; see `uploads.py`
+        # The number of upload slots held, and whether a request is queued for one; see `uploads.py`
         self.slots = 0
         self.awaits_slot = False
         self.waiting: dict[Waiter, None] = {}
@@ -228,7 +225,6 @@ class Account:
 
     @property
     def host(self) -> str:
-        """The client's address without the port."""
         return self.address.rpartition(":")[0]
 
     @property
@@ -240,8 +236,8 @@ class Account:
     def can_spare(self, size: int) -> bool:
         """Return whether work that needs `size` bytes may start, and log a refusal if not.
 
-        This is stricter than `admit`. Many connections with one expensive request each would all
-        pass that check, only to be closed by rule 3.
+        This is stricter than `admit`, which would let in many connections with one expensive
+        request each, only for rule 3 to close them.
         """
         if size <= self.budget.spare or self.host != self.budget.largest_host():
             return True
@@ -289,7 +285,6 @@ class Account:
             budget.shed()
 
     def release(self, size: int) -> None:
-        """Release memory that was charged earlier."""
         self.used -= size
         self.budget.used -= size
 
@@ -327,7 +322,6 @@ class Account:
         self.has_progress = False
 
     def disconnect(self) -> None:
-        """Drop the connection, and close the account."""
         owner = self._owner
         self.close()
         if owner is not None:

@@ -13,8 +13,7 @@ from pyetcd.step_size import StepSize
 
 # How many connections to flush per iteration: about a tenth of a millisecond of work
 FLUSHED_PER_ITERATION: Final[StepSize] = 8
-# A connection that has waited this long is flushed regardless of that limit, because iterations are
-# far apart on a busy event loop.
+# The longest wait for a flush. It overrides the limit above, because a busy loop iterates slowly.
 MAX_DELAY_SECONDS: Final = 0.005
 
 

@@ -95,7 +95,6 @@ def split_fields(encoded: bytes) -> list[bytes]:
 
 
 def add_field(fields: Fields, name: bytes, value: bytes) -> None:
-    """Add a decoded field."""
     if name in fields:
         fields[name].append(value)
     else:
@@ -114,9 +113,8 @@ def unquote(text: bytes) -> bytes:
     # Convert to quoted-printable, which uses "=" where URLs use "%", because its decoder is written
     # in C. `unquote_to_bytes` would take a second for a few megabytes.
     decoded = a2b_qp(text.replace(b"=", b"=3D").translate(_QUOTED_PRINTABLE))
-    # Detect malformed escapes. The decoder keeps them, except that it drops a "%" before a line
-    # break or at the very end. The first four checks let most long inputs skip the last three,
-    # which are ten times slower.
+    # Detect malformed escapes, which the decoder keeps, except for a "%" before a line break or at
+    # the end. The second line of checks is ten times slower, so the first lets most inputs skip it.
     if (0x3D in decoded or 0x0A in text or 0x0D in text or text[-1] == 0x25) and (
         len(decoded) != len(text) - 2 * text.count(b"%") or b"%\n" in text or b"%\r" in text
     ):

@@ -62,7 +62,6 @@ class Http2Error(Exception):
 
 
 def frame(kind: int, flags: int, stream_id: bytes, payload: bytes) -> bytes:
-    """Return an encoded frame."""
     return frame_head(kind, flags, stream_id, len(payload)) + payload
 
 
@@ -85,7 +84,6 @@ def header_frames(flags: int, stream_id: bytes, block: bytes) -> bytes:
 
 
 def number(value: int) -> bytes:
-    """Encode a number as four big-endian bytes."""
     return value.to_bytes(4, "big")
 
 

@@ -129,8 +129,7 @@ class Decoder:
     """
 
     def __init__(self) -> None:
-        # Whether the client has ever sent a name that HTTP/2 forbids. Checking requests for such
-        # names is slow, so it is skipped until then.
+        # Whether the client has ever sent a forbidden name; if not, `is_request` skips a slow check
         self.has_forbidden_names = False
         # Whether the last block exceeded HEADER_BYTES, in which case its headers were dropped
         self.is_too_large = False
@@ -313,7 +312,6 @@ class Encoder:
             self._prefix = b"\x20"  # a table of size 0
 
     def encode(self, fields: tuple[Field, ...]) -> bytes:
-        """Return the header block with these fields."""
         block = self._blocks.get(fields)
         if block is not None:
             return block

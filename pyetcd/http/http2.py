@@ -72,7 +72,7 @@ _REQUESTS_PER_ITERATION: Final[StepSize] = 128
 # Input beyond this size is deferred to the next iteration, because uvloop can read megabytes at
 # once. Applications add to `Streams.read_bytes` for work that the input size does not reflect.
 _READ_BYTES_PER_ITERATION: Final[StepSize] = 256 << 10
-# How many bytes a frame, and opening or cancelling a request, count towards that limit
+# The bytes that each frame, and each opened or cancelled request, add to `Streams.read_bytes`
 _FRAME_COST: Final = 64
 _HEAD_COST: Final = 1 << 10
 # A larger header block closes the connection. Smaller ones are always decoded, even if rejected.
@@ -154,9 +154,8 @@ class Http2Connection:
         self._waiting: deque[Http2Stream] = deque()
         self._reading_paused = False
         self._empty_frames = 0
-        # The pending PING acknowledgement. If a stream is open, the acknowledgement waits for the
-        # next write: gRPC clients send a PING after most messages, so separate writes would be
-        # expensive.
+        # The pending PING acknowledgement. While a stream is open, it waits for the next write,
+        # because gRPC clients send a PING after most messages.
         self._pong = b""
         self._has_pong_timer = False
         # Whether the client has been told to use another connection
@@ -243,11 +242,9 @@ class Http2Connection:
         return False
 
     def pause_writing(self) -> None:
-        """Queue data from now on, because the socket is full."""
         self._streams.is_paused = True
 
     def resume_writing(self) -> None:
-        """Resume sending, because the socket's write buffer has drained."""
         self._streams.is_paused = False
         self._account.count_socket(0)
         self._update_reading()
@@ -301,7 +298,6 @@ class Http2Connection:
         return peer_address(self._transport)
 
     def abort(self) -> None:
-        """Drop the connection."""
         self._ignores_input = True
         self._transport.abort()
 
@@ -409,8 +405,7 @@ class Http2Connection:
         self._streams.write()
         self._streams.cancel_all()
         if self._transport.can_write_eof():
-            # Only half-close: a full close could make a client that is still sending miss the
-            # error.
+            # Only half-close, so that a client that is still sending does not miss the error.
             self._transport.write_eof()
         else:
             self._transport.close()
@@ -577,7 +572,7 @@ class Http2Connection:
             return stream
         stream.on_refused()
         if stream.state == ENDING:
-            # The refusal is blocked by flow control, and its memory is uncharged, so reset instead.
+            # Reset, because flow control blocks the refusal and its memory is not charged.
             stream.reset_with(ENHANCE_YOUR_CALM)
         return None
 

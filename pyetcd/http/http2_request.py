@@ -75,7 +75,6 @@ class RequestStream(Http2Stream):
     # --- called by the HTTP/2 connection ---
 
     def on_data(self, data: bytes) -> None:
-        """Buffer a fragment of the body."""
         if self._incoming is not None:
             self._body += data
             received = len(self._body)
@@ -92,7 +91,6 @@ class RequestStream(Http2Stream):
         self._refuse(request_head.Refused(429, TOO_MANY_REQUESTS))
 
     def on_end(self) -> None:
-        """Start the request."""
         request, self._incoming = self._incoming, None
         if request is None:
             return

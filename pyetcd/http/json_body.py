@@ -148,7 +148,7 @@ def _go_words(error: json.JSONDecodeError, text: str) -> str:
 
 
 def _container(text: str) -> str:
-    """Return Go's name for the item at the end of an incomplete document."""
+    """Return Go's name for an item of the innermost array or object that is open in `text`."""
     opened = []
     for bracket in _BRACKETS.findall(text):
         if bracket in "[{":

@@ -24,13 +24,11 @@ from pyetcd.http.tls_port import TlsPort
 from pyetcd.system.socket_options import try_options
 from raft.transport import addresses
 
-# The length of the accept queue, which the kernel may cap. It is large because a thousand watchers
-# may reconnect at once when a member restarts.
+# The accept queue length: large, since a thousand watchers may reconnect at once after a restart.
 BACKLOG = 4096
-# A client that does not complete the TLS handshake is disconnected after this time, because it
-# occupies a file descriptor.
+# The TLS handshake timeout, which keeps idle clients from holding file descriptors
 HANDSHAKE_SECONDS = 10.0
-# The corresponding timeout for a client that does not acknowledge the TLS shutdown
+# How long a client has to acknowledge the TLS shutdown
 SHUTDOWN_SECONDS = 2.0
 # The limit on unsent data in the kernel's buffer. With megabytes buffered there, small responses
 # would queue behind a large one, and a slow client would appear stalled while it drained them.
@@ -94,7 +92,6 @@ class Listener:
 
     @property
     def connections(self) -> int:
-        """The number of open connections."""
         return len(self._connections.open)
 
     async def start(
@@ -182,9 +179,8 @@ class Listener:
         empty = asyncio.Event()
         connections.on_empty = empty.set
         if connections.open and grace_seconds > LAST_REQUEST_SECONDS:
-            # If a connection closes with a request in flight, the client cannot tell whether the
-            # request was executed. Wait, so that busy clients learn of the shutdown from a
-            # response.
+            # Wait, so that busy clients learn of the shutdown from a response. If the connection
+            # simply closed, they could not tell whether a request in flight was executed.
             with suppress(TimeoutError):
                 await asyncio.wait_for(empty.wait(), LAST_REQUEST_SECONDS)
         connections.is_closed = True

@@ -19,8 +19,7 @@ from pyetcd.http.uploads import Upload
 
 # A stream whose producer cannot pause, such as a v2 watch, fails once this much of it is unread.
 MAX_BACKLOG_BYTES: Final = 16 << 20
-# How long a client may go without reading any of a response. Watches have no limit, because they
-# resume from the history.
+# How long a client may go without reading. Watches use FOREVER, as they resume from the history.
 UNREAD_SECONDS: Final = 600
 FOREVER: Final = 1 << 30
 
@@ -90,8 +89,8 @@ class Outbox:
         # Whether the client has read any of this stream since the last tick
         self._has_progress = False
         self._is_awaited = False
-        # Messages held back behind the large response, their total size, and how many bytes of that
-        # response's current message have yet to be written
+        # The messages held back behind the large response, their total size, and the unwritten
+        # bytes of the large response's current message
         self._deferred: list[bytes] | None = None
         self._deferred_bytes = 0
         self._missing_bytes = 0
@@ -134,7 +133,6 @@ class Outbox:
 
     @property
     def is_closed(self) -> bool:
-        """Whether the stream accepts no more data."""
         return self.state != OPEN
 
     @property
@@ -256,7 +254,6 @@ class Outbox:
         return True
 
     def release(self, size: int) -> None:
-        """Release memory that was charged by `hold`."""
         if self.state == OPEN or self.state == ENDING:
             self._held_bytes -= size
             self.account.release(size)

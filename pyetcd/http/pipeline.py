@@ -128,7 +128,6 @@ class Pipeline:
 
     @property
     def is_secure(self) -> bool:
-        """Whether the connection uses TLS."""
         transport = self.transport
         return transport is not None and transport.get_extra_info("sslcontext") is not None
 
@@ -146,7 +145,6 @@ class Pipeline:
         return True
 
     def release_for(self, request: Request, size: int) -> None:
-        """Release memory that was charged by `hold_for`."""
         if request.held_bytes:
             request.held_bytes -= size
             self.account.release(size)
@@ -246,7 +244,6 @@ class Pipeline:
 
     @property
     def is_idle(self) -> bool:
-        """Whether no requests are outstanding."""
         return not self._pending and not self._backlog
 
     @property
@@ -337,8 +334,7 @@ class Pipeline:
     def resume_writing(self) -> None:
         """Start requests again, because the socket's write buffer has drained."""
         self._is_resume_due = True
-        # Defer the work: if it closed the transport inside this callback, asyncio would call
-        # `connection_lost` twice.
+        # Defer: closing the transport in this callback would make asyncio report its loss twice.
         if self._shared.call_soon is None:
             self._resume()
         else:

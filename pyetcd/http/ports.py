@@ -44,7 +44,6 @@ def bind_urls(urls: Urls, closing: ExitStack) -> list[Port]:
 
 
 async def serve(listener: Listener, ports: Iterable[Port], certificates: Certificates) -> None:
-    """Start accepting connections on the given ports."""
     for port in ports:
         tls = certificates.server if port.accepts_tls else None
         await listener.start(port.socket, ssl=tls, requires_tls=not port.accepts_plain)

@@ -88,8 +88,8 @@ class Connection:
             # A timeout is needed because a disconnect goes unnoticed while reading is paused.
             limit = UNREAD_SECONDS
         elif not pipeline.is_idle:
-            # Only half-open connections time out here. That includes those with a stream, if a
-            # pipelined request has started waiting for events since the half-close.
+            # Only half-open connections time out here. A stream exempts the connection, unless a
+            # pending response is waiting for events.
             if not pipeline.is_half_open or (pipeline.has_stream and not pipeline.waits_for_events):
                 return
             limit = limits.half_open_seconds
@@ -112,14 +112,12 @@ class Connection:
         self._pipeline.shut_down()
 
     def abort(self) -> None:
-        """Drop the connection."""
         self._ignores_input = True
         self._pipeline.abort()
 
     # --- called by the transport ---
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Create the pipeline."""
         connections = self._connections
         # The cast is needed because uvloop's transports do not derive from asyncio's.
         self._pipeline = Pipeline(
@@ -173,11 +171,9 @@ class Connection:
         return True
 
     def pause_writing(self) -> None:
-        """Stop starting requests, because the socket's write buffer is full."""
         self._pipeline.pause_writing()
 
     def resume_writing(self) -> None:
-        """Start requests again, because the socket's write buffer has drained."""
         self._pipeline.resume_writing()
 
     # --- reading ---

@@ -137,7 +137,6 @@ class Request:
 
     @property
     def is_secure(self) -> bool:
-        """Whether the connection uses TLS."""
         return self._connection.is_secure
 
     @property
@@ -168,7 +167,6 @@ class Request:
 
     @property
     def account(self) -> Account:
-        """The memory account of this request's connection."""
         return self._connection.account
 
     def release(self, size: int) -> None:
@@ -213,11 +211,9 @@ class Request:
         self.is_plain = False
 
     def set_http10(self) -> None:
-        """Use HTTP/1.0 for the response."""
         self.http10 = True
         self.is_plain = False
 
     def close_after_answer(self) -> None:
-        """Close the connection after the response."""
         self.keep_alive = False
         self.is_plain = False

@@ -23,8 +23,7 @@ _TOKEN: Final = b"!#$%&'*+-.^_`|~" + string.digits.encode() + string.ascii_lette
 _NOT_IN_TARGETS: Final = bytes((*range(0x21), 0x7F))
 _NOT_IN_VALUES: Final = bytes((*range(0x09), *range(0x0A, 0x20), 0x7F))
 
-# Matches the end of a head. Bare line feeds match too, so that `read` rejects such a head instead
-# of leaving the client to time out.
+# Matches the end of a head, even with bare line feeds, so that `read` can reject those at once.
 _END = re.compile(rb"\n\r?\n")
 _BLANK_LINES = re.compile(rb"[\r\n]*")
 _VERSION = re.compile(rb"HTTP/\d\.\d")
@@ -44,7 +43,7 @@ class Refused(Exception):
 
 
 class Headers:
-    """A request's headers, with those that affect the body and the connection parsed."""
+    """A request's headers, and what they specify about the body and the connection."""
 
     def __init__(self, items: tuple[tuple[bytes, bytes], ...]) -> None:
         """Raises Refused."""
@@ -179,7 +178,7 @@ def read_header(line: bytes) -> tuple[bytes, bytes]:
     if not colon:
         raise Refused(400)
     check_header(name, value)
-    # Keep a trailing tab so that "chunked\t" is rejected, because some proxies ignore that coding.
+    # Keep a trailing tab, so that "chunked\t" is rejected: some proxies treat it as not chunked.
     return name.lower(), value.lstrip(b" \t").rstrip(b" ")
 
 

@@ -45,8 +45,8 @@ class Reservation:
         if self._must_wait() or (self._collected_bytes > available and budget.collectors):
             budget.is_wanted = True
             return False
-        # One response at a time may collect more than the budget allows. That is tolerable because
-        # the excess is only a fraction of what the same keys count against the storage quota.
+        # One response at a time may collect more than the budget allows. The excess is tolerable,
+        # because the collected keys take only a fraction of the memory that they use in the store.
         self._size = _ENCODER_BYTES + min(self._collected_bytes, available)
         self._buffer_bytes = _BUFFER_BYTES + (0 if account.reservations else _SOCKET_BYTES)
         self._granted_by = budget
@@ -56,10 +56,10 @@ class Reservation:
         return True
 
     def _must_wait(self) -> bool:
-        """Return whether responses of this kind have used up their share of the budget.
+        """Return whether this response must wait for memory.
 
-        The checks go from the strictest to the most lenient, so that neither a greedy connection
-        nor slow range reads can hold up a watch event or a single value.
+        Backlogged connections are throttled first, and then long responses to the host that holds
+        the most memory, so that neither can hold up a watch event or a single value.
         """
         account, budget = self._account, self._account.budget
         if account.reservations and account.unsent > WINDOW_BYTES:

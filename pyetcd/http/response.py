@@ -140,7 +140,6 @@ class StreamedResponse(Outbox):
             self.end_output()
 
     def finish(self) -> None:
-        """End the response."""
         self.finish_with(LAST_CHUNK)
 
     def reset(self) -> None:
@@ -212,7 +211,6 @@ def date_line(seconds: float) -> bytes:
 
 
 def status_line(status: int, *, http10: bool) -> bytes:
-    """Return the status line of a response."""
     line = STATUS_LINES[status]
     return b"HTTP/1.0" + line[8:] if http10 else line
 

@@ -18,8 +18,6 @@ _DOT: Final = 0x2E
 
 
 class Route(NamedTuple):
-    """The handlers of a path."""
-
     # A pattern that ends with "/" matches every path below it; others match one path.
     pattern: bytes
     # Keyed by method. The handler under None receives all other methods.
@@ -51,7 +49,6 @@ class Router:
             self._prefixes.append((pattern, route))
 
     def __call__(self, request: Request) -> None:
-        """Pass the request to its handler, or refuse it."""
         path = request.path
         # Only a path containing "//" or "/." can need a redirect. The test is written for speed:
         # `replace` is faster than `find`, and `in` is only fast with an integer operand.
@@ -112,7 +109,6 @@ def error(request: Request, status: int, text: bytes, head: bytes = b"") -> None
 
 
 def not_found(request: Request) -> None:
-    """Respond with 404 and Go's message."""
     error(request, 404, b"404 page not found")
 
 

@@ -252,8 +252,8 @@ class Streams:
         self._ready: deque[Http2Stream] = deque()
         # The frames of the next write.
         self._frames: list[bytes] = []
-        # The last DATA frame, while it can still be extended: its stream ID (empty if there is no
-        # such frame), its size, and the index in `_frames` of its header, which is filled in last
+        # The last DATA frame, while it can be extended: its stream ID (empty if there is none), its
+        # size, and the index in `_frames` where `_end_data` will put its header
         self._data_stream = b""
         self._data_size = 0
         self._data_at = 0
@@ -329,7 +329,6 @@ class Streams:
             self._data_stream = b""
 
     def add_ready(self, stream: Http2Stream) -> None:
-        """Add a stream with queued data to the round robin."""
         self._ready.append(stream)
         self.schedule()
 
@@ -382,8 +381,7 @@ class Streams:
             raise Http2Error(FLOW_CONTROL_ERROR, "INITIAL_WINDOW_SIZE is too large")
         if size != self.stream_window:
             self.stream_window = size
-            # Let `write` scan the streams once, because a single read can contain thousands of
-            # changes, each affecting thousands of streams.
+            # Leave the scan of all streams to `write`: one read can hold thousands of changes.
             self._has_new_windows = True
 
     def cancel_all(self) -> None:

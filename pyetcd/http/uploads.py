@@ -76,8 +76,7 @@ class Upload:
         self._account = account
         self._resume = resume
         self._is_announced = size > 0
-        # Cap the size: a request this large already runs alone, so counting more would only cause
-        # other requests to be refused.
+        # A request at the cap already runs alone, so a larger size would only get others refused.
         self.size = min(size or _ASSUMED_BYTES, uploads.budget.limit // 8)
         self.is_complete = False
         self._received = 0
@@ -111,7 +110,6 @@ class Upload:
         return True
 
     def complete(self) -> None:
-        """Record that the whole request has arrived."""
         self.is_complete = True
         self._set_missing(0)
         if self in self._uploads.queue:
@@ -123,7 +121,6 @@ class Upload:
         self._uploads.advance()
 
     def take_slot(self) -> None:
-        """Grant this request a slot."""
         self._uploads.slots[self] = None
         self._uploads.size += self.size
         self._account.slots += 1

@@ -7,7 +7,6 @@ from pyetcd.monitoring.metric import Metric, gauges
 
 
 def certificate_metrics(*ports: Certificates) -> Iterator[Metric]:
-    """Yield the expiry times of these ports' certificates."""
     # Ports may share a file, and Prometheus rejects a scrape that contains duplicate series.
     expiries = {path: expiry for port in ports for path, expiry in port.expiries.items()}
     yield gauges(

@@ -22,8 +22,7 @@ from raft.transport.dialing import StepTimeout, step_timeout
 REPORT_SECONDS: Final = 2.0
 # A disconnected member is only probed to diagnose the cause, so it gets a shorter timeout.
 _CAUSE_SECONDS: Final = 1.0
-# A timeout in one of these connection steps suggests a frozen process, because the kernel completes
-# the earlier steps on its own.
+# A timeout in these steps suggests a frozen process, since the kernel alone completes earlier ones.
 _STEPS_OF_THE_PROCESS: Final = ("TLS handshake", "HTTP request")
 # The pause between two rounds of reports, so that clients cannot flood the peers through this page
 _PAUSE_SECONDS: Final = 0.25

@@ -16,7 +16,6 @@ class Panel(NamedTuple):
     # A Grafana unit name, such as "s" for seconds
     unit: str
     expressions: dict[str, str]
-    # The panel's description, which helps to interpret its values
     about: str = ""
 
 
@@ -132,7 +131,6 @@ PANELS: Final = (
 
 
 def create_dashboard() -> dict[str, Any]:
-    """Return the dashboard in Grafana's format."""
     return {
         "title": "etcd (pyetcd)",
         "uid": "pyetcd",

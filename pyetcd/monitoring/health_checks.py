@@ -45,8 +45,7 @@ class HealthChecks:
         self._alarms = alarms
         # The number of `/health` responses, by whether the member was healthy
         self._answers = {True: 0, False: 0}
-        # The last result and the result counts of the `/livez` and `/readyz` checks, by endpoint
-        # and check name
+        # The last result and the result counts of each `/livez` and `/readyz` check
         self._last: dict[tuple[str, str], bool] = {}
         self._results: Counter[tuple[str, str, str]] = Counter()
 
@@ -148,8 +147,7 @@ class HealthChecks:
             # Fail immediately, because a probe gives up before the request timeout.
             respond(RaftInternal("etcdserver: no leader"))
         elif not server.node.core.can_commit:
-            # The read would succeed, because it needs no disk. Fail anyway, since etcd's read would
-            # fail and probes rely on that.
+            # The read needs no disk and would succeed, but probes expect it to fail as in etcd.
             respond(RaftInternal(f"etcdserver: {_NO_PROGRESS}"))
         else:
             server.read_index(respond)

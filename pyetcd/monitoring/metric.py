@@ -36,29 +36,24 @@ Collect: TypeAlias = Callable[[], Iterator[Metric | Histogram]]
 
 
 def gauge(name: str, text: str, value: float) -> Metric:
-    """Return an unlabeled gauge."""
     return Metric("gauge", name, text, (), [((), value)])
 
 
 def gauges(
     name: str, text: str, labels: tuple[str, ...], rows: Iterable[tuple[tuple[str, ...], float]]
 ) -> Metric:
-    """Return a labeled gauge. Each row pairs the label values with a value."""
     return Metric("gauge", name, text, labels, rows)
 
 
 def counter(name: str, text: str, value: float) -> Metric:
-    """Return an unlabeled counter."""
     return Metric("counter", name, text, (), [((), value)])
 
 
 def counters(
     name: str, text: str, labels: tuple[str, ...], rows: Iterable[tuple[tuple[str, ...], float]]
 ) -> Metric:
-    """Return a labeled counter. Each row pairs the label values with a count."""
     return Metric("counter", name, text, labels, rows)
 
 
 def histogram(name: str, text: str, durations: Durations, units: int = 1) -> Histogram:
-    """Return an unlabeled duration histogram. `units` is the number of units per second."""
     return Histogram(name, text, (), [((), durations)], units)

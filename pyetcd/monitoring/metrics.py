@@ -31,7 +31,6 @@ _NETWORK: Final = "/proc/self/net/netstat"
 
 
 def server_metrics(server: MemberServer) -> Iterator[Metric | Histogram]:
-    """Yield the metrics of the server, its log, its snapshots and its peer connections."""
     pending = server.pending
     yield histogram(
         "etcd_server_proposal_durations_seconds",

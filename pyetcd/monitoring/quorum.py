@@ -76,8 +76,7 @@ def assess(own: Report, members: Sequence[Observed]) -> Quorum:
         stalled={*newest.stalled, *(it.id for it in reports if it.id in it.stalled)},
         behind=set(newest.lagging),
     )
-    # Members of release 1.2 do not report stalled disks, so also check whether the other members
-    # report that writes have stopped.
+    # Release 1.2 does not report stalled disks, so also check for reports that writes have stopped.
     writes = {it.writes for it in reports if it.leader == leader and it.writes}
     if not leader or writes == {STOPPED}:
         return quorum
@@ -89,7 +88,7 @@ def assess(own: Report, members: Sequence[Observed]) -> Quorum:
 
 
 def _leader_of(report: Report) -> int:
-    """Return the reported leader, or 0 if it is disconnected, as a learner's leader can be."""
+    """Return the reported leader, or 0 if it is unreachable. Learners may report such a leader."""
     return report.leader if report.leader in report.responsive else 0
 
 

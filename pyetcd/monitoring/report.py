@@ -74,7 +74,6 @@ class Report:
         return 2 * self.disk_seconds > 1.5 * self.election_seconds > 0
 
     def encode(self) -> bytes:
-        """Return the report as JSON."""
         return json.dumps(asdict(self)).encode()
 
     @staticmethod
@@ -108,8 +107,6 @@ def _is_valid(value: object, kind: type) -> bool:
 
 
 class Reporter:
-    """Builds this member's health reports."""
-
     def __init__(self, server: MemberServer, alarms: OwnedAlarms, metrics: Collect) -> None:
         """`metrics` yields the certificate and backup metrics, which the alerts also use."""
         self._server = server
@@ -117,7 +114,6 @@ class Reporter:
         self._metrics = metrics
 
     def report(self) -> Report:
-        """Return a report on this member's current state."""
         server, budget = self._server, self._server.budget
         core, transport, now = server.node.core, server.transport, server.wall_clock()
         members, alarms = observe_members(server), sorted(self._alarms())

@@ -21,8 +21,6 @@ _RELEASE: Final = re.compile(r"(\d{1,9})\.(\d{1,9})\.\S*")
 
 
 class RollbackPage:
-    """The handler for `/rollback`."""
-
     def __init__(self, server: MemberServer) -> None:
         self._server = server
 
@@ -41,8 +39,7 @@ class RollbackPage:
         release, understood = PREVIOUS_RELEASE, PREVIOUS_COMMAND_VERSION
         feature = server.cluster.used_feature
         if any(_minor(it) > _minor(VERSION) for it in versions):
-            # A peer runs a newer release, so the rollback target is this member's own release,
-            # which has understood every entry so far.
+            # A peer is newer, so roll back to this release, which has understood every entry.
             release, understood = major_minor(VERSION), server.cluster.used_version
         status, reason = "possible", ""
         if feature is not None and feature.version > understood:

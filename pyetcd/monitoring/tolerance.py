@@ -31,7 +31,6 @@ class Members(NamedTuple):
 
 
 def observe_members(server: MemberServer) -> Members:
-    """Return the current state of the members."""
     transport, core, own = server.transport, server.node.core, {server.member_id}
     followers = core.status().followers.items()
     connected = {it for it in transport.peer_ids if transport.is_connected(it)}
@@ -45,7 +44,6 @@ def observe_members(server: MemberServer) -> Members:
 
 
 def tolerance_metrics(server: MemberServer) -> Iterator[Metric]:
-    """Yield the failure tolerance as this member sees it."""
     core = server.node.core
     voters = {it.id for it in server.cluster.in_order() if not it.is_learner}
     tolerance = failure_tolerance(len(voters), len(voters & observe_members(server).working))

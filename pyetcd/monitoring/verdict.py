@@ -16,7 +16,7 @@ HEALTHY: Final = "healthy"
 WARNING: Final = "warning"
 CRITICAL: Final = "critical"
 
-# The first three thresholds match those in `alerts.yaml`.
+# The next three thresholds match those in `alerts.yaml`.
 _QUOTA_SHARE: Final = 0.8
 _CERTIFICATE_SECONDS: Final = 14 * 86400
 _FIRST_BACKUP_SECONDS: Final = 600

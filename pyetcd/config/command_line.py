@@ -64,7 +64,7 @@ _UNIT_PARSERS: Final[dict[str, Callable[[str], int] | None]] = {
 }
 
 
-# The flags in each value have no effect unless one of the flags in its key is set.
+# Maps prerequisite flags to the flags that have no effect unless one prerequisite is set.
 _DEPENDENT: Final = {
     ("discovery",): "discovery-fallback discovery-proxy",
     ("discovery-srv",): "discovery-srv-name insecure-discovery",
@@ -111,14 +111,12 @@ class Note(NamedTuple):
 class Settings:
     """The value of every flag."""
 
-    # One value for each flag in the table
     values: dict[str, Value]
     # Flags that the command line or the environment set.
     explicit: set[str] = field(default_factory=set)
     notes: list[Note] = field(default_factory=list)
     # Whether the settings come from `--config-file`
     is_file: bool = False
-    # The flag table, keyed by name
     flags: Mapping[str, Flag] = field(default_factory=lambda: FLAGS)
 
     def text(self, name: str) -> str:
@@ -165,8 +163,8 @@ class Settings:
     def set(self, row: Flag, text: str) -> None:
         """Set a flag. Raises ValueError with a description of the valid values.
 
-        An empty value is ignored, because scripts often pass unset variables. For a switch it is an
-        error, since the switch may control a security feature.
+        An empty value is ignored, because scripts often pass unset variables. A TEXT flag accepts
+        it, however, and a switch rejects it, since the switch may control a security feature.
         """
         if row.kind not in (Kind.TEXT, Kind.SWITCH, Kind.IGNORED) and not _unquoted(text).strip():
             return
@@ -182,7 +180,6 @@ class Settings:
             self.notes.append(note)
 
     def warn(self, text: str) -> None:
-        """Queue a warning to be logged later, ignoring duplicates."""
         self.note(logging.WARNING, text, logger="pyetcd.cli")
 
     def _is_changed(self, name: str) -> bool:
@@ -211,7 +208,7 @@ class Settings:
 def read(argv: Sequence[str], environ: Mapping[str, str]) -> Settings:
     """Parse the arguments (without the program name) and the `ETCD_` variables.
 
-    Raises ConfigError, or ShowAndExit for `--help` and `--version`.
+    Raises ConfigError for invalid input, and ShowAndExit for `--help` and `--version`.
     """
     settings = _defaults()
     _read_arguments(argv, settings)
@@ -235,7 +232,7 @@ def read(argv: Sequence[str], environ: Mapping[str, str]) -> Settings:
 def read_command(argv: Sequence[str], section: Section, verb: str = "start") -> Settings:
     """Parse the arguments of a subcommand. etcd's subcommands require the verb `start`.
 
-    Raises ConfigError, or ShowAndExit for the help.
+    Raises ConfigError for invalid input, and ShowAndExit for `--help`.
     """
     words = list(argv)
     if verb and verb in words:
@@ -270,7 +267,6 @@ def version_text() -> str:
 
 
 def help_text() -> str:
-    """Return the output of `--help`."""
     lines = [
         "usage: pyetcd [flags]",
         "       run a member of an etcd cluster, or a proxy",

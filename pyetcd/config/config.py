@@ -59,15 +59,13 @@ MIN_HEARTBEATS_PER_ELECTION: Final = 5
 _CONNECTION_QUOTA_REQUESTS: Final = 16
 # The quota that applies if the flag is 0
 DEFAULT_QUOTA_BYTES: Final = 2 * 1024**3
-# The cap on --max-request-bytes, needed because a write is never split, even in snapshots and in
-# messages to other members
+# The cap on --max-request-bytes, because snapshots and peer messages never split a write
 MAX_REQUEST_BYTES: Final = 60 * 1024**2
 DEFAULT_HISTORY_BYTES: Final = 512 * 1024**2
 DEFAULT_TOKEN_SECONDS: Final = 300
 # The shortest interval between progress notifications, so that they cannot flood clients
 MIN_PROGRESS_SECONDS: Final = 0.1
-# Characters forbidden in a member's name. `isprintable` would be too strict, because it excludes
-# characters that some languages need.
+# Characters forbidden in a member's name. `isprintable` is too strict for some languages.
 _NOT_IN_NAME: Final = re.compile(r"[,=\x00-\x1f\x7f-\x9f\ud800-\udfff]")
 # Hosts that stand for all of the machine's addresses
 _WILDCARDS: Final = ("", "0.0.0.0", "::")
@@ -158,7 +156,7 @@ class Config:
     # A negative value means no limit.
     quota_bytes: int
     connection_quota_bytes: int
-    # At most one of these limits the history, in addition to its budget. 0 means no limit.
+    # At most one of these is nonzero. It limits the history in addition to the history budget.
     history_bytes: int
     history_revisions: int
     history_seconds: float
@@ -207,7 +205,6 @@ class Config:
 
     @property
     def wal_dir(self) -> Path:
-        """The directory for the WAL."""
         return self.dedicated_wal_dir or self.member_dir / "wal"
 
     @property
@@ -249,7 +246,7 @@ class Config:
 def parse(argv: Sequence[str], environ: Mapping[str, str]) -> Config:
     """Parse and validate the flags in `argv` (without the program name) and the environment.
 
-    Raises ConfigError, or ShowAndExit for `--help` and `--version`.
+    Raises ConfigError for invalid input, and ShowAndExit for `--help` and `--version`.
     """
     settings = read(argv, environ)
     check_one_way_to_bootstrap(settings)

@@ -1,4 +1,4 @@
-"""The table of all flags: those of etcd 2.3.8 to 3.7, with their level of support, and pyetcd's.
+"""The table of all flags: pyetcd's own, and those of etcd 2.3.8 to 3.7 with their support level.
 
 The parser, the environment variables, `--help` and docs/configuration.md are all derived from this
 table. `pyetcd.config.config` holds the rules that involve several flags.

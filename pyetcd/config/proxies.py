@@ -150,7 +150,7 @@ class GrpcProxyConfig(NamedTuple):
 
 
 def parse_gateway(argv: Sequence[str]) -> GatewayConfig:
-    """Parse the arguments after `gateway`. Raises ConfigError, or ShowAndExit for the help."""
+    """Parse the arguments after `gateway`. Raises the same errors as `read_command`."""
     settings = read_command(argv, GATEWAY)
     listen = _url(settings, "listen-addr", settings.text("listen-addr"), "http")
     endpoints = _endpoints(settings, listen, "http")
@@ -160,7 +160,7 @@ def parse_gateway(argv: Sequence[str]) -> GatewayConfig:
 
 
 def parse_grpc_proxy(argv: Sequence[str]) -> GrpcProxyConfig:
-    """Parse the arguments after `grpc-proxy`. Raises ConfigError, or ShowAndExit for the help."""
+    """Parse the arguments after `grpc-proxy`. Raises the same errors as `read_command`."""
     settings = read_command(argv, GRPC_PROXY)
     for name in _UNNAMED_TLS:
         settings.values[name] = False if FLAGS[name].kind is Kind.SWITCH else ""

@@ -93,7 +93,7 @@ def read_tls_files(
     files = _files(settings, prefix)
     has_tls = any(map(is_secure, urls))
     if not prefix and not has_tls and not files.is_empty:
-        # No URL uses the files, so, as in etcd, they need not exist.
+        # No URL uses the files, so they need not exist, as in etcd.
         _note_plain_urls(settings, files, listen_urls)
         return TlsFiles(protocol=files.protocol)
     files = _with_auto_tls(settings, files, urls, data_dir)
@@ -158,7 +158,7 @@ def _check_no_certificate(
 
 
 def _check_authorities(settings: Settings, files: TlsFiles) -> None:
-    """Warn or fail if the port would accept different certificates than the user expects."""
+    """Warn or fail if the port would not accept the certificates that the user expects."""
     prefix = files.prefix
     if files.client_cert_auth and not files.trusted_ca_file and not files.ca_file:
         line = (

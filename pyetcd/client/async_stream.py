@@ -29,7 +29,7 @@ class AsyncStream(asyncio.Protocol):
     _transport: asyncio.Transport
 
     def __init__(self, sock: socket.socket | None = None) -> None:
-        """Create a stream. `sock` is its socket, without which it serves only one request."""
+        """Create a stream. Without `sock`, `is_idle` is false, so it is never reused."""
         self._socket = sock
         self._loop = asyncio.get_running_loop()
         self._pieces: deque[bytes] = deque()
@@ -52,8 +52,7 @@ class AsyncStream(asyncio.Protocol):
         self._has_changed.set()
 
     def eof_received(self) -> None:
-        # Report EOF now: `connection_lost` is not called until the server has read the rest of the
-        # request.
+        # Report EOF now: `connection_lost` waits until the server has read the whole request.
         self._is_lost = True
         self._has_changed.set()
 

@@ -40,7 +40,7 @@ Trace: TypeAlias = Callable[[str], None]
 DEFAULT_PORT: Final = 2379
 MAX_REDIRECTS: Final = 10
 _NO_USER: Final = "there is a password without a user name"
-# Errors that etcd reports with a 5xx status although they are final: every member would agree.
+# Errors that etcd reports with a 5xx status, but that are final, so failing over is pointless
 _REFUSALS: Final = (
     b"etcdserver: re-configuration failed due to not enough started members",
     b"etcdserver: unhealthy cluster",
@@ -48,7 +48,7 @@ _REFUSALS: Final = (
     b"auth: authentication failed, password was given for no password user",
     b"bcrypt: password length exceeds",
 )
-# Errors showing that this member did not start the request, which another member may execute
+# Errors that prove that a member did not start the request, so it is safe to try another
 _NOT_BEGUN: Final = (
     b"etcdserver: rpc not supported for learner",
     b"etcdserver: no space left on the disk of ",
@@ -78,11 +78,11 @@ class Credentials(NamedTuple):
 
 
 class Ranked(tuple[str, ...]):
-    """Endpoints that must be tried in the given order. Endpoints of other types are shuffled."""
+    """Endpoints that must be tried in the given order, unlike a plain list, which is shuffled."""
 
 
 class Endpoints:
-    """A cluster's endpoints. Each request first tries the one that responded last."""
+    """A cluster's endpoints. Each request first tries the one that most recently responded."""
 
     def __init__(
         self,
@@ -161,8 +161,8 @@ class Endpoints:
     def _encrypted(self, urls: list[str], *, is_found: bool) -> list[str]:
         """Return the URLs, minus those that would expose a password meant to travel over TLS.
 
-        Such a URL is dropped only if it was discovered (`is_found`) and an https URL remains.
-        Otherwise, this raises BadSetting.
+        An http URL is dropped if it was discovered (`is_found`) and an https URL remains. In any
+        other case where the password would be exposed, this raises BadSetting.
         """
         secure = [url for url in urls if url.startswith("https:")]
         needs_tls = self._tls is not None or (
@@ -183,17 +183,15 @@ class Endpoints:
         return urls
 
     async def close(self) -> None:
-        """Close all connections."""
         if self.transport is not None:
             await self.transport.close()
 
     async def send(self, request: EndpointRequest, on_header: OnHeader | None = None) -> Answer:
         """Return the response of the first endpoint that can execute the request.
 
-        If a member rejects the request because it is temporarily unable to execute it, the next
-        member is tried. If all of them reject it, each is tried again, and this time may wait for a
-        leader. Raises Unavailable if all endpoints fail, or as soon as a write fails that may have
-        been applied.
+        A member that is temporarily unable to execute it is skipped. If no member succeeds, the
+        skipped ones are tried again, and may then wait for a leader. Raises Unavailable if all
+        endpoints fail, or as soon as the outcome of a write is unknown.
         """
         attempts: dict[str, Attempt] = {}
         urls, pinned = self._urls, self._pinned

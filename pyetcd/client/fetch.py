@@ -30,8 +30,6 @@ class FetchError(Exception):
 
 
 class Fetched(NamedTuple):
-    """The response to `fetch`."""
-
     status: int
     # Header names are in lower case.
     headers: Mapping[str, str]
@@ -121,7 +119,6 @@ async def _pieces(
 
 @contextmanager
 def _explained(url: str, seconds: float | None) -> Iterator[None]:
-    """Turn the errors of a request into FetchError."""
     try:
         yield
     except NoAnswer as error:

@@ -17,7 +17,7 @@ _MAX_HEADERS: Final = 1000
 # How long an idle connection may be reused. Proxies silently drop idle connections, and a write
 # sent on a dropped connection would have an unknown outcome.
 _MAX_IDLE_SECONDS: Final = 15.0
-# The fields that this client reads and that may be repeated, because their values are lists
+# The list-valued headers that this client reads. Repeated occurrences are joined with commas.
 _LIST_FIELDS: Final = ("connection", "transfer-encoding")
 # A copy of `ssl.SSL_ERROR_WANT_READ`, because `ssl` is slow to import
 _SSL_ERROR_WANT_READ: Final = 2
@@ -72,7 +72,7 @@ class Connection(Generic[S]):
     def __init__(self, stream: S, host: str, max_bytes: int = 0) -> None:
         """Wrap an open stream. `host` is the value of the Host header.
 
-        Unless `max_bytes` is 0, receiving more than that, including headers, raises OSError.
+        Receiving more than `max_bytes` in total, including headers, raises OSError; 0 is no limit.
         """
         self.stream = stream
         self._host = host
@@ -113,8 +113,8 @@ class Connection(Generic[S]):
         """Send a request, and return the response's status and headers, with lower-case names.
 
         Call `read` for the response body. With an Expect header, the request body is withheld until
-        the server asks for it, at which point `on_continue` is called. Raises BadAnswer, OSError,
-        or ValueError for a header that contains a line break.
+        the server asks for it, at which point `on_continue` is called. Raises ValueError if a
+        header contains a line break, BadAnswer for a malformed response, and OSError if I/O fails.
         """
         self.has_sent = False
         lines = [f"{method} {target} HTTP/1.1", f"Host: {self._host}"]
@@ -168,8 +168,7 @@ class Connection(Generic[S]):
         try:
             await self.stream.send(data)
         except ConnectionError:
-            # Go on to read the response: a server that rejects a large body may respond and close
-            # the connection early (RFC 9112, 9.5).
+            # Still read the response: the server may have rejected the body early (RFC 9112, 9.5).
             self._is_last = True
 
     async def _head(self) -> tuple[int, dict[str, str]]:
@@ -203,8 +202,7 @@ class Connection(Generic[S]):
         raise BadAnswer("the HTTP response has too many headers")
 
     def _begin_body(self, status: int, fields: Mapping[str, str]) -> None:
-        # Don't reuse the connection if the request body was withheld: the server would mistake the
-        # next request for that body.
+        # Don't reuse the connection, or the server would take the next request for a withheld body.
         self._is_last |= not self.has_sent
         codings = [it for it in _tokens(fields, "transfer-encoding") if it != "identity"]
         if status in (204, 304):
@@ -272,7 +270,7 @@ class Connection(Generic[S]):
 def is_silent(sock: socket.socket) -> bool:
     """Return whether a non-blocking socket is open and has nothing to read.
 
-    If not, the caller must close it: this may consume a byte, since a TLS socket cannot peek.
+    If not, the caller must close it, because the check may have consumed a byte (TLS cannot peek).
     """
     try:
         sock.recv(1)

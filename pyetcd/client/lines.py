@@ -35,10 +35,7 @@ class Lines:
         return b"\n" in self._received
 
     async def next(self) -> bytes | None:
-        """Return the next line, or None once the connection is closed.
-
-        Safe to cancel: no line is lost.
-        """
+        """Return the next line, or None once the connection is closed. Safe to cancel."""
         searched = 0
         while (end := self._received.find(b"\n", searched)) < 0:
             searched = len(self._received)

@@ -50,7 +50,7 @@ class Pool(ABC, Generic[S]):
     def __init__(self, connect_seconds: float, answer_seconds: float) -> None:
         """Create a pool in which each wait for the server may take `answer_seconds` (0: no limit).
 
-        Unless `connect_seconds` is 0, it applies instead while a connection is being opened.
+        Opening a connection may take `connect_seconds`, or as long as any other wait if that is 0.
         """
         self._connect_seconds = connect_seconds
         self._answer_seconds = answer_seconds
@@ -92,7 +92,7 @@ class Pool(ABC, Generic[S]):
     ) -> tuple[Answer, str]:
         """Send one request to a URL, and return the response and its Location header.
 
-        Raises NoAnswer or Closed, or TimeoutError once the time set with `limit` has passed.
+        Raises NoAnswer if the request fails, Closed after `close`, and TimeoutError past `limit`.
         """
         address, target = split_url(endpoint, url)
         limit = 0 if request.waits else request.timeout_seconds or self._answer_seconds

@@ -50,16 +50,13 @@ class EndpointRequest(NamedTuple):
         line = f"curl -X {self.method} {socket}{url}"
         if self.body:
             text = HIDDEN if self.secret else self.body.decode(errors="replace")
-            # etcdctl prints the body in double quotes, but a shell would still expand these
-            # characters, so a body that contains them gets single quotes.
+            # Use double quotes as etcdctl does, unless a shell would expand the body inside them.
             expands = any(sign in text for sign in "$`!")
             line += f" -d {shlex.quote(text) if expands else json.dumps(text, ensure_ascii=False)}"
         return line
 
 
 class Answer(NamedTuple):
-    """An endpoint's response."""
-
     status: int
     body: bytes
     # The X-Etcd-Index header, or 0 if it is missing.

@@ -61,10 +61,10 @@ class Watcher:
         return await anext(self)
 
     def _note_index(self, etcd_index: int) -> None:
-        """Check the index in a response header, and resume from there if there is no index yet.
+        """Check a response header's index, and start after it if `_wait_index` is not set yet.
 
-        Only the first wait can lack an index. The header of a later wait may be ahead of an event
-        that is still to be delivered from the history, so it must not replace `_wait_index`.
+        A later header must not replace `_wait_index`, because it may be ahead of an event that is
+        still to be delivered from the history.
         """
         if etcd_index:
             if etcd_index < self._reached:

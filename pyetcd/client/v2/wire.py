@@ -146,7 +146,6 @@ def event_from(answer: Answer) -> Event:
 
 
 def node_from(fields: Any) -> Node:
-    """Parse a node with its children."""
     if not isinstance(fields, dict):
         raise NotEtcd
     children = fields.get("nodes") or []
@@ -165,7 +164,6 @@ def node_from(fields: Any) -> Node:
 
 
 def refusal(answer: Answer) -> EtcdError | Refused:
-    """Parse an error response."""
     if reason := plain_reason(answer):
         return Refused(answer.status, reason)
     fields = error_object(answer)

@@ -160,8 +160,8 @@ class Client(BlockingAdmin):
     ) -> Iterator[KeyValue]:
         """Iterate over the keys that start with `prefix`, page by page, in ascending order.
 
-        It reads `page_size` keys at a time, all at the same revision: `revision`, or else the
-        current one. The iterator raises Refused if that revision gets compacted.
+        Pages have `page_size` keys and are all read at `revision`, which defaults to the current
+        one. The iterator raises Refused if that revision gets compacted.
         """
         return self._scan(
             AsyncClient.scan_prefix,
@@ -182,8 +182,8 @@ class Client(BlockingAdmin):
     ) -> Iterator[KeyValue]:
         """Iterate over the keys that `get_range` selects, page by page, in ascending order.
 
-        It reads `page_size` keys at a time, all at the same revision: `revision`, or else the
-        current one. The iterator raises Refused if that revision gets compacted.
+        Pages have `page_size` keys and are all read at `revision`, which defaults to the current
+        one. The iterator raises Refused if that revision gets compacted.
         """
         return self._scan(
             AsyncClient.scan_range,
@@ -242,11 +242,11 @@ class Client(BlockingAdmin):
 
         The function reads and writes keys through its argument. All reads see one revision, and the
         writes are applied atomically after it returns. If a key that it read has changed by then,
-        it is called again, so it must have no other side effects. If it raises an exception,
-        nothing is written.
+        the function is called again, so it must have no other side effects. If it raises an
+        exception, nothing is written.
 
-        Raises TimeoutError if conflicts continue for `wait_seconds`. If the outcome of the commit
-        is unknown, it raises Unavailable with `maybe_done` instead of trying again.
+        Raises TimeoutError if conflicts continue for `wait_seconds`. Raises Unavailable with
+        `maybe_done`, instead of trying again, if the outcome of the commit is unknown.
         """
         return run_blocking(self.txn, function, wait_seconds)
 

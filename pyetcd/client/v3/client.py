@@ -187,7 +187,7 @@ class AsyncClient(LeaseCalls, Past, Admin):
         state. `RangeOptions` describes how to sort and filter. The keys are in the `kvs` attribute
         of the result.
         """
-        encoded(end)  # Rejects None, with which `Get` would read a single key.
+        encoded(end)  # Reject None, which would make `Get` read a single key.
         get = Get(first, end=end, limit=limit, keys_only=keys_only, revision=revision, **options)
         return await read(self._gateway, get)
 
@@ -201,8 +201,8 @@ class AsyncClient(LeaseCalls, Past, Admin):
     ) -> AsyncIterator[KeyValue]:
         """Iterate over the keys that start with `prefix`, page by page, in ascending order.
 
-        It reads `page_size` keys at a time, all at the same revision: `revision`, or else the
-        current one. The iterator raises Refused if that revision gets compacted.
+        Pages have `page_size` keys and are all read at `revision`, which defaults to the current
+        one. The iterator raises Refused if that revision gets compacted.
         """
         return self.scan_range(
             prefix, end_of(prefix), page_size=page_size, keys_only=keys_only, revision=revision
@@ -219,10 +219,10 @@ class AsyncClient(LeaseCalls, Past, Admin):
     ) -> AsyncIterator[KeyValue]:
         """Iterate over the keys that `get_range` selects, page by page, in ascending order.
 
-        It reads `page_size` keys at a time, all at the same revision: `revision`, or else the
-        current one. The iterator raises Refused if that revision gets compacted.
+        Pages have `page_size` keys and are all read at `revision`, which defaults to the current
+        one. The iterator raises Refused if that revision gets compacted.
         """
-        encoded(end)  # Rejects None, with which `Get` would read a single key.
+        encoded(end)  # Reject None, which would make `Get` read a single key.
         return Scan(
             self._gateway, Get(first, end=end, keys_only=keys_only, revision=revision), page_size
         )
@@ -285,11 +285,11 @@ class AsyncClient(LeaseCalls, Past, Admin):
 
         The function reads and writes keys through its argument. All reads see one revision, and the
         writes are applied atomically after it returns. If a key that it read has changed by then,
-        it is called again, so it must have no other side effects. If it raises an exception,
-        nothing is written.
+        the function is called again, so it must have no other side effects. If it raises an
+        exception, nothing is written.
 
-        Raises TimeoutError if conflicts continue for `wait_seconds`. If the outcome of the commit
-        is unknown, it raises Unavailable with `maybe_done` instead of trying again.
+        Raises TimeoutError if conflicts continue for `wait_seconds`. Raises Unavailable with
+        `maybe_done`, instead of trying again, if the outcome of the commit is unknown.
         """
         return await run(self.txn, function, wait_seconds)
 
@@ -423,8 +423,7 @@ class AsyncClient(LeaseCalls, Past, Admin):
         wait_seconds = check_wait(wait_seconds)
         async with self.lease(ttl_seconds) as lease:
             try:
-                # With `wait_seconds=0`, set no timeout: it would cancel the requests that check
-                # whether the lock is free.
+                # Treat 0 as no timeout, or it would cancel the check of whether the lock is free.
                 async with asyncio.timeout(wait_seconds or None):
                     can_wait = wait_seconds != 0
                     lock = await acquire(self._gateway, name, value, lease, can_wait=can_wait)

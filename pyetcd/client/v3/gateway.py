@@ -25,7 +25,7 @@ T = TypeVar("T")
 RETRY_SECONDS: Final = 0.1
 # The interval and timeout of the liveness probes sent to a member while its stream is idle
 CHECK_SECONDS: Final = 5.0
-# The errors for a token that is missing, expired or older than a change to the users
+# The errors for a token that is missing, has expired, or predates a change to users or roles
 USER_NAME_EMPTY: Final = "etcdserver: user name is empty"
 _LOGIN_NEEDED: Final = (
     "etcdserver: invalid auth token",
@@ -130,8 +130,7 @@ class GatewayClient:
         `timeout_seconds` overrides the client's timeout for opening the stream.
         """
         if self.has_user:
-            # Refresh the token first, because on a stream etcd reports a stale token as "permission
-            # denied".
+            # Refresh the token first: on a stream, etcd reports a stale one as "permission denied".
             await self._log_in(self._endpoints.authorization)
         headers = _NEEDS_LEADER if needs_leader else ()
         request = _request(
@@ -208,7 +207,6 @@ def _request(path: str, fields: "Json", **options: Any) -> EndpointRequest:
 
 
 def _accepted(answer: Answer) -> Answer:
-    """Return the response if it is successful, and raise Refused otherwise."""
     if answer.status != 200:
         raise Refused(answer.status, reason_in(answer))
     return answer

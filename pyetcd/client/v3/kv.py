@@ -30,7 +30,7 @@ async def read(gateway: GatewayClient, get: Get) -> Listing:
 async def execute(
     gateway: GatewayClient, txn: Txn, *, idempotent: bool = False, timeout_seconds: float = 0
 ) -> TxnResult:
-    """Execute a transaction. One that can write is never executed twice, unless `idempotent`."""
+    """Execute a transaction. It is only retried if it is read-only or `idempotent`."""
     answer = await gateway.call(
         "kv/txn",
         txn.to_json()["request_txn"],

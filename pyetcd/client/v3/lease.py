@@ -122,8 +122,7 @@ class Lease:
                         return False
                     raise
                 except Unavailable:
-                    # Retry. The first attempt may have succeeded, so this time "not found" does not
-                    # mean that the lease was lost.
+                    # Retry. "Not found" is now harmless: the first attempt may have succeeded.
                     await self._gateway.call("lease/revoke", fields, idempotent=True)
         except (ClientError, TimeoutError) as error:
             self.is_left = seconds_left > 0 and str(error) != NOT_FOUND
@@ -172,7 +171,6 @@ async def hold(gateway: GatewayClient, ttl_seconds: int) -> AsyncIterator[Lease]
 
 
 async def _renew(lease: Lease, user: asyncio.Task[Any]) -> None:
-    """Keep a lease alive, and cancel the task `user` if the lease is lost."""
     await lease.renew()
     user.cancel()
 

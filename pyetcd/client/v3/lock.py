@@ -73,10 +73,8 @@ async def acquire(
 ) -> Lock:
     """Wait for a lock. Raises LeaseLost if this program's key is deleted in the meantime.
 
-    If `can_wait` is false, raises TimeoutError when another program holds the lock.
-
-    The key is deleted along with the lease, even if this call is cancelled. Its value defaults to
-    this process's host name and PID.
+    If `can_wait` is false, raises TimeoutError when another program holds the lock. The key is
+    deleted along with the lease, even if this call is cancelled. `value` defaults to `HOST:PID`.
     """
     if value is None:
         value = f"{socket.gethostname()}:{os.getpid()}"
@@ -156,7 +154,7 @@ class Leaders(AsyncIterator[KeyValue | None]):
 
 
 async def _wait_deleted(gateway: GatewayClient, key: str, revision: int) -> None:
-    """Wait until a key that existed at a revision is deleted."""
+    """Wait for `key` to be deleted after `revision`. May return early; callers must recheck."""
     try:
         async with EventStream(gateway, {"key": encoded(key)}, after=revision) as events:
             async for event in events:

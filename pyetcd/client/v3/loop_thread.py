@@ -264,8 +264,7 @@ def _run_loop(loop: asyncio.AbstractEventLoop) -> None:
 def _direct_client(endpoints: Endpoints) -> AsyncClient | None:
     """Return a client for the same endpoints that needs no event loop, or None.
 
-    With TLS or credentials it returns None, because all calls must then share the same connections
-    and login.
+    TLS and credentials rule this out, because all calls must then share connections and a login.
     """
     if endpoints.has_tls or endpoints.credentials is not None:
         return None
@@ -293,8 +292,8 @@ def _close(
         if direct is not None:
             complete(direct._endpoints.close())
         asyncio.run_coroutine_threadsafe(_end(client), loop)
-        # Limit the wait: garbage collection can run on any thread, even one that holds a lock that
-        # the loop needs.
+        # Limit the wait, because garbage collection may have interrupted a thread that holds a lock
+        # that the loop needs.
         if thread is not threading.current_thread():
             thread.join(_CLOSE_SECONDS)
 

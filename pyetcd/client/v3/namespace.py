@@ -17,8 +17,7 @@ from pyetcd.client.v3.wire import Json, bytes_of, encoded, messages_of, prefix_e
 class Namespace(GatewayClient):
     """A gateway that prefixes keys and delegates to `outer`, which owns the connections and token.
 
-    The key that equals the prefix lies outside the namespace, because its relative key would be
-    empty.
+    The prefix itself is not a key in the namespace, because its relative name would be empty.
     """
 
     def __init__(self, outer: GatewayClient, prefix: str) -> None:

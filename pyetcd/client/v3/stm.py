@@ -1,8 +1,7 @@
 """Optimistic transactions, which etcd's Go client calls software transactional memory (STM).
 
 A function reads keys at one revision while its writes are buffered. One transaction then applies
-the writes, provided that none of the keys that were read has changed. If one has, the function runs
-again.
+the writes if none of the keys that were read has changed. Otherwise, the function runs again.
 """
 
 import inspect
@@ -98,8 +97,7 @@ class AsyncStm:
                 self._is_compacted |= error.message == _COMPACTED
                 raise
             self._revision = self._revision or result.revision
-            # If several first reads ran concurrently, only one has fixed the revision. Repeat any
-            # that saw a different revision.
+            # Concurrent first reads race to set `_revision`; repeat any that saw a different one.
             if revision or result.revision == self._revision:
                 return result.found[0]
 
@@ -164,8 +162,7 @@ async def run(
         try:
             results.append(await function(stm))
         except Exception:
-            # Retry after a compaction whatever the exception, because the function may have wrapped
-            # the read's error in its own.
+            # After a compaction, retry on any exception: the function may have wrapped the error.
             if not stm._is_compacted:
                 raise
         finally:

@@ -215,12 +215,10 @@ class EventStream(AsyncWatch):
             raise TimeoutError(f"no event within {self._wait_seconds} s") from None
 
     async def _connect(self) -> None:
-        """Open the watch on one member."""
         request = {
             **self._key_range,
             "start_revision": str(self._next_revision),
-            # Without notifications, an idle watch would resume at an old revision, which may have
-            # been compacted.
+            # Notifications keep an idle watch from resuming at an old, possibly compacted revision.
             "progress_notify": True,
             "prev_kv": self._with_previous,
         }
@@ -294,8 +292,7 @@ class EventStream(AsyncWatch):
         if events:
             self._events += events
             self._progress = 0
-            # Use the last event's revision: when past events span several messages, the header's
-            # revision can be ahead of them.
+            # Don't use the header's revision, which can be ahead of events that are yet to come.
             self._reached = events[-1].kv.mod_revision
         elif not self._next_revision or not message.get("created"):
             # This watch has received all events up to the revision of the header.

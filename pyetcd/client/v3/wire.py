@@ -283,8 +283,7 @@ class TxnResult:
     succeeded: bool
     revision: int
     found: tuple[KeyValue | None, ...]
-    # The remaining fields are excluded from repr and ==, so that existing programs get the same
-    # results from both.
+    # The remaining fields are excluded from repr and ==, for backward compatibility.
     _: KW_ONLY
     listings: tuple["Listing", ...] = field(default=(), repr=False, compare=False)
     previous: tuple[KeyValue, ...] = field(default=(), repr=False, compare=False)
@@ -404,7 +403,6 @@ def _target(name: str, value: str, choices: object) -> str:
 
 
 def listing_from(answer: Json, read: Get) -> Listing:
-    """Parse the response to a read."""
     revision = int(counted("revision", read.revision)) or revision_of(answer)
     return Listing(revision, kvs_from(answer), more=answer.get("more") is True)
 
@@ -448,7 +446,6 @@ def txn_result(answer: Json, txn: Txn, revision: int) -> TxnResult:
 
 
 def revision_of(answer: Json) -> int:
-    """Return the store revision from a response's header."""
     header = answer.get("header")
     if not isinstance(header, dict):
         raise NotEtcd
@@ -461,7 +458,6 @@ def event_from(fields: Json) -> Event:
 
 
 def kvs_from(answer: Json) -> tuple[KeyValue, ...]:
-    """Return the keys in the response to a read."""
     return tuple(kv_from(fields) for fields in messages_of(answer, "kvs"))
 
 

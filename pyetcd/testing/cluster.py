@@ -18,8 +18,7 @@ from pyetcd.testing.server import Backend, Server
 from pyetcd.testing.startable import Startable
 from pyetcd.testing.thread import sleep
 
-# Raft timing: short, so that failover tests run quickly, but with slack for heartbeats that are
-# delayed under load.
+# Short enough for quick failover tests, but with slack for heartbeats that are delayed under load
 _HEARTBEAT_MILLISECONDS: Final = 50
 _ELECTION_MILLISECONDS: Final = 500
 _POLL_SECONDS: Final = 0.002
@@ -84,7 +83,7 @@ class Cluster(Startable):
         for member in self.members:
             if not member.is_running:
                 member.start()
-        # The first pass lets each member publish its URLs, and the second spreads them to all.
+        # The first pass waits for each member to publish its URLs, the second for all to see them.
         self._catch_up()
         self._catch_up()
         self._first_memberships = self._first_memberships or self._memberships()

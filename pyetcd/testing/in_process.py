@@ -62,15 +62,13 @@ class InProcess:
         self._network = network or Network()
         self.holders = holders or LeaseHolders()
         self._watch_streams = WatchStreams()
-        # The flags are parsed only once, at the first start, because tests may change the working
-        # directory later.
+        # Parsed only at the first start, because tests may change the working directory later
         self._config: Config | None = None
         self._files = MemoryFiles()
         self.next_write = NextWrite()
         # None while the server is not running.
         self._thread: LoopThread | None = None
-        # The error that crashed the member. `close` raises it even if a reset has since replaced
-        # the member.
+        # The error that crashed the member, which `close` raises even after a reset
         self._failure: BaseException | None = None
         self._has_failed = False
         # The membership at the first start of a standalone server. A cluster tracks its own.

@@ -24,8 +24,8 @@ Resource: TypeAlias = str | threading.Thread
 class LeakCheck:
     """Detects leaks by comparing the watches and threads before and after each test.
 
-    A program that outlives the tests can start watches and threads during any of them. In that
-    case, only what remains after the program has stopped counts as a leak.
+    A program that runs across several tests can start watches and threads during any of them. These
+    only count as leaks if they remain after the program has stopped.
     """
 
     def __init__(self, server: Server) -> None:

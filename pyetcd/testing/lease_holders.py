@@ -33,7 +33,6 @@ class LeaseHolders:
         return tuple(lease for lease, link in self._holders.copy().items() if link.is_connected)
 
     def clear(self) -> None:
-        """Forget all leases."""
         self._holders.clear()
 
     def wrap(self, member: str, methods: Methods) -> Methods:

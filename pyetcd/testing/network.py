@@ -50,7 +50,6 @@ class Port:
                     raise
 
     def close(self) -> None:
-        """Release the reservation."""
         self._reservation.close()
 
 
@@ -99,10 +98,7 @@ class Network:
         self._groups: dict[int, int] = {}
 
     def partition(self, groups: Iterable[Iterable[int]]) -> None:
-        """Drop all messages between members of different groups.
-
-        Members that are not listed form one more group.
-        """
+        """Drop all messages between different groups. Unlisted members form one more group."""
         self._groups = {
             member: number for number, group in enumerate(groups, start=1) for member in group
         }

@@ -40,7 +40,6 @@ class Relay:
         self.url = url or urlunsplit(self._server._replace(netloc=address_text(loopback(), port)))
 
     def close(self) -> None:
-        """Drop all connections."""
         self._thread.end(self._close())
 
     async def directions(self, link: Link) -> Iterable[Coroutine[Any, Any, None]]:

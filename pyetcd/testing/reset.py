@@ -57,8 +57,7 @@ class Resetting:
             polling.on_lost()
         for watcher in self._v3.store.watchers:
             self._v3.store.unwatch(watcher)
-            # Make the watch's revision look compacted, so that its client is told of the
-            # cancellation.
+            # Make the watch look compacted, so that its client is told of the cancellation.
             watcher.next_revision = -sys.maxsize
             watcher.on_outdated()
         # Clear the index first, because the store refuses to restore a lower one.

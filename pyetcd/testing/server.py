@@ -276,7 +276,6 @@ class Server(Startable):
             route.link.close()
 
     def _set_password(self, password: str) -> None:
-        """Switch to a new root password, or to none if it is ""."""
         self._password = password
         if self._client is not None:
             self._client.close()

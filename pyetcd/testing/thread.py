@@ -107,7 +107,6 @@ class LoopThread:
         paused.wait()
 
     def resume(self) -> None:
-        """Continue after `pause`."""
         resumed, self._resumed = self._resumed, None
         if resumed is not None:
             resumed.send()
@@ -142,8 +141,7 @@ class LoopThread:
                 self._loop.run_forever()
             if self._had_gevent:
                 gevent = sys.modules["gevent"]
-                # Let helper threads exit before destroying the hub: they are greenlets that run on
-                # it.
+                # Let helper threads, which are greenlets, exit before their hub is destroyed.
                 gevent.sleep(_YIELD_SECONDS)
                 gevent.get_hub().destroy()
         finally:

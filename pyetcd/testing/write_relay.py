@@ -157,7 +157,6 @@ class _Http2:
 def _plan(
     next_write: NextWrite, kind: type[Message], content: bytes, *, is_json: bool
 ) -> Plan | None:
-    """Return the fault planned for a request, if any."""
     try:
         request = kind.from_json(json.loads(content)) if is_json else kind.decode(content)
     except ValueError:

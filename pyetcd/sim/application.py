@@ -57,7 +57,7 @@ _MAX_MEMBERS: Final = 5
 _NANOSECONDS: Final = 1_000_000_000
 # The largest jump of a wall clock.
 _JUMP_SECONDS: Final = 20.0
-# How long an outage lasts, which is longer than the request timeout
+# How long an outage lasts. It must exceed the request timeout.
 _OUTAGE_US: Final = 9 * SECOND
 
 
@@ -236,7 +236,7 @@ class Etcd:
         self._remove(process, server_id)
 
     def _remove(self, process: Process, server_id: int) -> None:
-        """Remove a member, provided that a quorum of the others has intact disks."""
+        """Remove a member, provided that a quorum of the remaining voters has intact disks."""
         configuration = self.world.facts.configuration
         servers = self._cluster.servers
         stay = [it for it in configuration.voters if it != server_id]
@@ -327,7 +327,6 @@ class Probe:
 
     @property
     def is_answered(self) -> bool:
-        """Whether both requests have received a response."""
         return self._answered == 2
 
     def _check_answer(self, entry: Entry, answer: Answer) -> None:
@@ -336,5 +335,4 @@ class Probe:
 
 
 def simulate_world(world: World, say: Say | None = None) -> Outcome:
-    """Run one simulated world and return its outcome."""
     return simulate(world.options, say, partial(Etcd, world.load))

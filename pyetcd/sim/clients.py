@@ -119,7 +119,6 @@ class Client(Actor):
     # ------------------------------------------------------------------------- request generation
 
     def draw(self) -> KeyRequest:
-        """Return a random request."""
         rng, checker = self._random, self._checker
         kinds = (self._on_register, self._on_ttl, self._on_file, self._on_queue)
         private = (self._on_private,) * (6 if len(self._credentials) > 1 else 1)

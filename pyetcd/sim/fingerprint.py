@@ -16,8 +16,6 @@ _HISTORY_EVENTS = 1000
 
 
 class Fingerprint:
-    """The hash of one member's state."""
-
     def __init__(self, applier: Applier, state: V2State, v3_state: V3State) -> None:
         self._applier = applier
         self._state = state
@@ -33,7 +31,6 @@ class Fingerprint:
         self._sum = 0
 
     def take(self) -> int:
-        """Return the hash of the current state."""
         store = self._state.store
         for event in store.history(self._last_index + 1):
             if len(self._history) == _HISTORY_EVENTS:

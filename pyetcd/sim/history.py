@@ -19,8 +19,6 @@ _REMOVING = ("delete", "compareAndDelete", "expire")
 
 
 class Version(NamedTuple):
-    """One version of a key."""
-
     value: str
     created_index: int
     modified_index: int
@@ -44,7 +42,6 @@ class History:
 
     @property
     def last_index(self) -> int:
-        """The newest applied index."""
         return len(self.events) - 1
 
     @property
@@ -54,7 +51,6 @@ class History:
 
     @property
     def present(self) -> dict[str, Version]:
-        """The current keys."""
         return self._present
 
     def learn(self, store: Store, rights: Rights | None) -> None:
@@ -76,13 +72,13 @@ class History:
             self._rights.append((store.index, rights))
 
     def version(self, key: str, etcd_index: int) -> Version | None:
-        """Return a key's version at this index, or None for a directory or a missing key."""
+        """Return a key's version at `etcd_index`, or None for a directory or a missing key."""
         versions = self._versions.get(key, [])
         position = bisect_right(versions, etcd_index, key=lambda it: it[0])
         return versions[position - 1][1] if position else None
 
     def below(self, directory: str, etcd_index: int) -> dict[str, Version]:
-        """Return all keys below a directory at this index."""
+        """Return all keys below `directory` at `etcd_index`."""
         found = {}
         for key in self._versions:
             if key.startswith(directory + "/"):
@@ -91,7 +87,7 @@ class History:
         return found
 
     def rights(self, etcd_index: int) -> Rights:
-        """Return the permissions in effect once this index has been applied."""
+        """Return the permissions in effect once `etcd_index` has been applied."""
         position = bisect_right(self._rights, etcd_index, key=lambda it: it[0])
         return self._rights[position - 1][1]
 

@@ -1,6 +1,6 @@
 """The client's end of an HTTP/2 connection. It checks that the member respects flow control.
 
-The client does not track the member's windows, because requests are far smaller than they are.
+The client does not track the member's windows, because its requests are too small to fill them.
 """
 
 from collections.abc import Callable
@@ -77,7 +77,6 @@ class Http2Client(Link):
         return stream_id
 
     def send_data(self, stream_id: bytes, data: bytes, *, is_last: bool) -> None:
-        """Send a part of a request."""
         for start in range(0, len(data), frames.MAX_PAYLOAD):
             end = start + frames.MAX_PAYLOAD
             flags = frames.END_STREAM if is_last and end >= len(data) else 0
@@ -141,7 +140,7 @@ class Http2Client(Link):
             raise Unsafe(f"a member rejects a valid connection: {payload[8:]!r}")
 
     def _replenish(self, stream_id: bytes, used: int, window: int) -> int:
-        """Send WINDOW_UPDATE once a quarter of `window` is used, as Go does; return the usage."""
+        """Like Go, send WINDOW_UPDATE once a quarter of `window` is used. Return the new `used`."""
         if used > window:
             raise Unsafe(f"a member sends {used} bytes into a window of {window}")
         if 4 * used < window:

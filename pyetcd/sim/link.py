@@ -20,8 +20,7 @@ class Capacity(NamedTuple):
     bytes_per_second: int = 1 << 40
     # The maximum number of bytes that one read returns.
     segment_bytes: int = 1 << 30
-    # How much unread data the kernels buffer. This is also the high-water mark of the member's
-    # transport.
+    # How much unread data the kernels buffer; also the high-water mark of the member's transport
     buffer_bytes: int = 1 << 30
 
 
@@ -128,7 +127,6 @@ class Link(asyncio.Transport):
         raise NotImplementedError
 
     def send(self, data: bytes) -> None:
-        """Send bytes to the member."""
         if not self.is_over:
             self._up.write(data)
 

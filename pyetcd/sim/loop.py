@@ -23,7 +23,6 @@ class ProcessLoop(asyncio.AbstractEventLoop):
         self._process = process
 
     def time(self) -> float:
-        """Return the time of the monotonic clock."""
         return 1.0 + self._world.clock.now / SECOND
 
     def call_later(

@@ -57,8 +57,8 @@ class LostDisks:
     def _has_published(self, member: int) -> bool:
         """Return whether a running member knows which command version `member` supports.
 
-        If two members lost their disks before that is known, they would wait for each other until
-        an operator removed one.
+        Two members that lost their disks before publishing their versions would wait for each other
+        until an operator removed one.
         """
         known = (self._members[it.server_id].server.cluster for it in self._cluster.running())
         return any(member in it.members and it.members[member].command_version for it in known)

@@ -59,7 +59,6 @@ class WallClock:
         return _EPOCH + self.world.clock.now * (_NANOSECONDS // SECOND) + self.offset
 
     def jump(self, nanoseconds: int) -> None:
-        """Set the clock forward or back."""
         self.offset += nanoseconds
 
 
@@ -130,7 +129,6 @@ class SimulatedMember:
 
     @property
     def etcd_index(self) -> int:
-        """The current index of the v2 store."""
         return self.state.store.index
 
     # ------------------------------------------------------------------------------- clients
@@ -242,7 +240,6 @@ class SlowPasswords:
 
 
 def peer_url(number: int) -> str:
-    """Return the peer URL of a machine."""
     return f"http://10.0.0.{number}:2380"
 
 

@@ -171,7 +171,7 @@ class Directory:
         return max(self.running[own][1], self.running[peer_id][1])
 
     def is_removed_by(self, own: int, peer_id: int) -> bool:
-        """Return whether a reachable peer knows that this member was removed."""
+        """Return whether `peer_id` is reachable and knows that `own` was removed."""
         if self.active_since(own, peer_id) is None:
             return False
         return own in self.running[peer_id][0].removed

@@ -6,8 +6,7 @@ from typing import Final
 
 from raft.sim import MILLISECOND, Options, draw, read, show
 
-# The minimum for `max_uncommitted_bytes`. It exceeds the largest request, so that every request can
-# eventually be accepted.
+# The minimum for `max_uncommitted_bytes`, so that even the largest request is eventually accepted
 _LEAST_UNCOMMITTED_BYTES: Final = 20_000
 # The longest client stall, which exceeds the time that a member waits for a stalled download
 _LONGEST_STALL_SECONDS: Final = 1_000
@@ -86,8 +85,7 @@ def draw_bad_clients(seed: int) -> World:
 
     It has either tiny steps or large values, so that responses have to wait for their clients.
     """
-    # Derive the settings from the seed arithmetically, so that a few consecutive seeds cover all
-    # combinations.
+    # Use arithmetic instead of random draws, so that a few consecutive seeds cover all cases.
     stall_seconds = 40 if seed % 25 else _LONGEST_STALL_SECONDS
     options = Options(
         seed,
@@ -126,7 +124,6 @@ def draw_permissions(seed: int) -> World:
 
 
 def draw_world(seed: int) -> World:
-    """Return the world for this seed."""
     rng = random.Random(f"etcd {seed}")
     choice = rng.choice
     options = draw(seed)

@@ -53,8 +53,6 @@ class Entry:
 
 
 class RequestChecker:
-    """Checks every response."""
-
     def __init__(self, world: World) -> None:
         self.history = History(self._happened)
         # The highest index of all responses, except those of local reads.
@@ -100,7 +98,7 @@ class RequestChecker:
         return "refused"
 
     def raise_answered_index(self, etcd_index: int) -> None:
-        """Record a response at this index. All later requests must be ordered after it."""
+        """Record a response at `etcd_index`. All later requests must be ordered after it."""
         self.answered_index = max(self.answered_index, etcd_index)
 
     def find_overdue(self) -> str:

@@ -25,8 +25,6 @@ _STORE_ERRORS: Final = (KEY_NOT_FOUND, COMPARE_FAILED, NOT_FILE, KEY_EXISTS)
 
 @dataclass(slots=True)
 class KeyRequest:
-    """One request on a key."""
-
     method: str
     key: str
     # The fields of the form or of the query.
@@ -44,16 +42,13 @@ class KeyRequest:
 
     @property
     def is_write(self) -> bool:
-        """Whether the request may change a key."""
         return self.method != "GET"
 
     @property
     def is_recursive(self) -> bool:
-        """Whether the request covers everything below a directory."""
         return "recursive" in self.fields
 
     def encode(self) -> bytes:
-        """Return the encoded HTTP request."""
         fields = "&".join(f"{name}={value}" for name, value in self.fields.items())
         target = f"/v2/keys{self.key}"
         if self.method in ("PUT", "POST"):
@@ -62,7 +57,6 @@ class KeyRequest:
         return form_request(self.method, target, "", self.credential)
 
     def __str__(self) -> str:
-        """Return a short description."""
         fields = " ".join(f"{name}={value}" for name, value in self.fields.items())
         return f"{self.method} {self.key} {fields}".rstrip()
 

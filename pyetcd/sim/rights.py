@@ -24,7 +24,6 @@ class Rights:
 
     @staticmethod
     def of(auth: V2Auth) -> "Rights":
-        """Return the current permissions."""
         users = {
             name: (user.password_hash, tuple(user.roles or ())) for name, user in auth.users.items()
         }
@@ -37,7 +36,6 @@ class Rights:
     def allows(
         self, credential: tuple[str, str] | None, key: str, *, write: bool, recursive: bool
     ) -> bool:
-        """Return whether a client with these credentials has permission."""
         if not self.enabled:
             return True
         if credential is None:

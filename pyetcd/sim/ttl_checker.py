@@ -10,8 +10,7 @@ from pyetcd.sim.requests import KeyRequest
 from pyetcd.v2.store import Event
 from raft.sim import SECOND, Unsafe, World
 
-# How late a key may expire. The leader looks for expired keys four times a second, and then has to
-# commit their removal.
+# How late a key may expire: the leader checks four times a second, and must commit the removal.
 _MOST_LATE_US: Final = 1 * SECOND
 
 
@@ -25,11 +24,10 @@ class TtlChecker:
         self._ends: dict[int, int] = {}
 
     def asked(self, request: KeyRequest) -> None:
-        """Record when a request was sent."""
         request.asked_at = self._world.clock.now
 
     def began(self, request: KeyRequest, etcd_index: int) -> None:
-        """Record that the request took effect at this index."""
+        """Record that `request` took effect at `etcd_index`."""
         ttl = request.fields.get("ttl")
         if ttl is None or etcd_index in self._until:
             return

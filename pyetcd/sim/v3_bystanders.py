@@ -1,8 +1,8 @@
 """A greedy client, and well-behaved ones that it must not affect.
 
 In each cycle, the greedy client requests many large responses, reads none of them, and finally
-cancels them. Meanwhile, bystanders write, watch and list keys, both on its connection and on their
-own. The world has no other faults, so any error or long wait is the member's fault.
+cancels them. Meanwhile, bystanders write, watch and list keys, over both the greedy client's
+connection and their own. There are no other faults, so any error or long wait is a bug.
 """
 
 from collections.abc import Callable
@@ -29,8 +29,7 @@ from pyetcd.v3.messages.rpc import (
 )
 from raft.sim import MILLISECOND, SECOND, Unsafe, World
 
-# The key range that clients list. It has more keys than fit in a page, and more bytes than fit in a
-# flow-control window.
+# The key range that clients list. It exceeds both one page and one flow-control window.
 _LIST: Final = (b"list/", b"list0")
 _VALUE_SIZES: Final = ([300_000, *[30_000] * 15], [10] * 128, [10] * 128)
 _KEY_COUNT: Final = sum(map(len, _VALUE_SIZES))
@@ -50,8 +49,7 @@ _START_US: Final = 3 * SECOND
 _PRESSURE_US: Final = 10 * SECOND
 _RELIEF_US: Final = 2 * SECOND
 _PATIENCE_US: Final = 2 * SECOND
-# The deadline for a list on the greedy client's connection, where it may be queued behind that
-# client's responses
+# The deadline for a list that may be queued behind the greedy client's responses
 _TURN_US: Final = _PRESSURE_US + _PATIENCE_US
 
 

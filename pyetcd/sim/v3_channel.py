@@ -41,8 +41,7 @@ Find: TypeAlias = Callable[[], Channel | None]
 def is_retried(name: str, response: object) -> bool:
     """Return whether Go's client would retry a request whose deadline has not passed.
 
-    Go also retries lease requests as it does reads. The simulation does not, because it could then
-    no longer tell when a lease must exist.
+    Unlike Go, we don't retry lease requests, or we could no longer tell when a lease must exist.
     """
     if not isinstance(response, V3Error):
         return False

@@ -47,8 +47,7 @@ from pyetcd.v3.messages.rpc import (
 )
 from raft.sim import Unsafe, World
 
-# The error codes that guarantee that a request was not applied. After any other error, its outcome
-# is unknown.
+# The only error codes that guarantee that a request was not applied
 _REFUSALS: Final = (INVALID_ARGUMENT, NOT_FOUND, FAILED_PRECONDITION, OUT_OF_RANGE)
 # Clients use only this many of the newest leases, because most older ones have expired.
 _LEASES: Final = 3
@@ -57,8 +56,7 @@ _LEASES: Final = 3
 class V3Client(Actor):
     """Sends one request at a time, and switches members periodically and after failures.
 
-    Every third client only reads, so that reads continue on an isolated member, where a write would
-    block.
+    Every third client only reads, so that reads continue on an isolated member, where writes block.
     """
 
     def __init__(
@@ -208,8 +206,7 @@ class V3Client(Actor):
     def _see(self, response: RangeResponse | TxnResponse, least: int) -> int:
         """Check and return the revision of a linearizable response. Raises Unsafe.
 
-        The revision must be at least `least`: that of the newest earlier response, plus one for a
-        write.
+        `least` is the highest revision returned before the request was sent, plus one for a write.
         """
         assert response.header is not None, "a response without a header"
         revision = response.header.revision

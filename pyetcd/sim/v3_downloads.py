@@ -1,7 +1,6 @@
 """A client that downloads snapshots and lists keys.
 
-It must receive a gapless prefix of the correct response, and the whole response if the status is
-OK.
+It must receive a gapless prefix of the correct response, and all of it if the status is OK.
 """
 
 from functools import partial
@@ -108,8 +107,7 @@ def require_list(
     if found != (expected if is_complete else expected[: len(found)]):
         raise Unsafe(f"a list of revision {revision} has other keys")
     if is_complete:
-        # The revision must arrive with the last keys, because Kubernetes stops reading once it has
-        # as many keys as it asked for.
+        # Kubernetes stops reading at its limit, so the revision must arrive with the last keys.
         if found and not last.kvs:
             raise Unsafe("the revision of a list comes after its last key")
         if (last.count, last.more) != (len(every), len(every) > len(found)):

@@ -125,8 +125,7 @@ class V3History:
     def _check_value(self, kv: KeyValue) -> None:
         """Check that a put was permitted and not refused, and is applied for the first time."""
         if kv.key.startswith(PRIVATE[0]):
-            # Start from the permissions before this revision, because the member may already have
-            # applied later changes.
+            # Start from the permissions before this revision, because they may have changed since.
             first = self.rights.change_before(kv.mod_revision)
             self.rights.require(first, write=True, permitted=True)
         if (kv.key, kv.value) in self._refused:
@@ -139,7 +138,7 @@ class V3History:
         self._written.add((kv.key, kv.value))
 
     def _check_end(self, lease_id: int, contents: dict[bytes, KeyValue]) -> None:
-        """Check a lease whose keys were deleted: it must be allowed to end, with no keys left."""
+        """Check that a lease whose keys were deleted may have ended, and has no keys left."""
         self.require_expired(lease_id)
         self._world.count("v3 leases ended")
         left = [kv.key for kv in contents.values() if kv.lease == lease_id]
@@ -149,9 +148,9 @@ class V3History:
     # ------------------------------------------------------------------------------------ checks
 
     def when(self, revision: int, check: Callable[[], None]) -> None:
-        """Run a check as soon as the history has reached this revision.
+        """Run `check` as soon as the history has reached `revision`.
 
-        A lagging member may report a revision from before the history starts, which is not checked.
+        A lagging member may report a revision that predates the history; `check` is then skipped.
         """
         if revision > self.revision:
             self._waiting.setdefault(revision, []).append(check)
@@ -228,7 +227,6 @@ class V3History:
 
 
 def kv_of(event: Event) -> KeyValue:
-    """Return the key-value pair of an event."""
     assert event.kv is not None, "an event without a key"
     return event.kv
 

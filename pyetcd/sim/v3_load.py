@@ -83,7 +83,6 @@ class V3Load:
         return V3Watcher(process.world, self._history, number, process.find, key_range)
 
     def heal(self) -> None:
-        """Stop injecting faults."""
         for process in self._processes:
             process.heal()
 
@@ -97,7 +96,7 @@ class V3Load:
             self._bystanders.stop()
 
     def unrest(self, members: tuple[int, ...]) -> str:
-        """Return what the clients still await from `members`. Once idle, they are disconnected."""
+        """Return what the clients still await from `members`, or disconnect them if nothing."""
         if any(process.is_stalled for process in self._processes):
             return "a client is stalled"
         for process in self._processes:

@@ -69,12 +69,10 @@ class MemberChannel:
         self._watches: _WatchStream | None = None
 
     def links(self) -> list[Link]:
-        """Return the open connections."""
         self._links = [link for link in self._links if not link.is_over]
         return self._links.copy()
 
     def offers(self, name: str) -> bool:
-        """Return whether a method is available in the client's dialect."""
         return self._profile.dialect is Dialect.GRPC or bool(METHODS[name].http_paths)
 
     def stream(

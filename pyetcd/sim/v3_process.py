@@ -76,7 +76,7 @@ class ClientProcess:
         choice = self._random.choice
         capacity, window = UNLIMITED, DEFAULT_WINDOW
         if load.bad_clients:
-            # A size below that of most responses, but large enough to keep runs fast.
+            # Smaller than most responses, but large enough to keep runs fast
             small = 100 + load.value_bytes
             capacity = Capacity(
                 bytes_per_second=small * choice((500, 4_000, 1_000_000)),
@@ -90,7 +90,7 @@ class ClientProcess:
             self._random.randrange(3 * MILLISECOND),
             capacity,
             window,
-            # Deadlines both below and above the member's own timeout of seven seconds.
+            # Use deadlines both below and above the member's own timeout of seven seconds.
             patience_us=choice((3, 8, 20)) * SECOND,
         )
 

@@ -46,7 +46,6 @@ class Rpc:
 
     @property
     def is_within_message(self) -> bool:
-        """Whether a partial message has been received."""
         return bool(self._input)
 
     def encode(self, request: Message) -> bytes:
@@ -81,8 +80,6 @@ class Rpc:
 
 
 class GrpcRpc(Rpc):
-    """A gRPC call."""
-
     content_type = b"application/grpc"
 
     @property

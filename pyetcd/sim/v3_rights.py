@@ -23,7 +23,6 @@ class Access(NamedTuple):
 
     @staticmethod
     def of(auth: V3Auth) -> "Access":
-        """Return the current permissions."""
         if not auth.enabled:
             return Access()
         roles = auth.users[USER].roles if USER in auth.users else ()

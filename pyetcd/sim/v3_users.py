@@ -51,8 +51,7 @@ class V3Admin(Actor):
         if channel is None:
             self._rest()
         elif self._first_steps:
-            # Repeat each step until it is acknowledged, because the next step depends on it. The
-            # member rejects duplicates.
+            # Later steps depend on this one, so repeat it until it succeeds or is a duplicate.
             channel.ask(*self._first_steps[0], self._prepared)
         else:
             channel.ask(*self._draw(self._random), lambda _: self._rest())

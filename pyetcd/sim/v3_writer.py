@@ -32,8 +32,7 @@ class V3Writer(Actor):
     def _act(self) -> None:
         self._keys += 1
         self._write(self._keys, attempt=1)
-        # Don't wait for the response, so that the leader has a write in flight if it loses its
-        # followers.
+        # Don't await the response, so that a write is in flight if the leader loses its followers.
         self._rest()
 
     def _key(self, number: int) -> bytes:

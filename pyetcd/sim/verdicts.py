@@ -35,8 +35,7 @@ FAULTS: Final = {
 }
 # How long a verdict may take to notice a change
 _NOTICE_US: Final = 10 * SECOND
-# How long test writes are attempted. It exceeds the request timeout, to allow for an election and a
-# retry.
+# How long to keep trying test writes: longer than the request timeout, to allow for an election
 _WRITE_US: Final = 15 * SECOND
 _STEP_US: Final = SECOND // 2
 _SLOW_US: Final = 220 * MILLISECOND
@@ -67,8 +66,7 @@ class VerdictCheck:
         in_order = sorted(faults.items(), key=lambda it: it[1] != "full disk")
         faults = {victim: fault for victim, fault in in_order if self._inject(victim, fault)}
         if self._etcd.world.options.mixed_versions:
-            # Older versions' heartbeats don't report disk state, so only a write reveals some
-            # faults.
+            # Older heartbeats don't report disk state, so some faults only show after a write.
             self._is_writable()
         self._wait(_NOTICE_US)
         verdicts = self._verdicts()

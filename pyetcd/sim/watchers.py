@@ -37,7 +37,6 @@ class Wanted(NamedTuple):
     wait_index: int
 
     def target(self) -> str:
-        """Return the request's target."""
         fields = "?wait=true"
         if self.recursive:
             fields += "&recursive=true"
@@ -87,7 +86,6 @@ class Watch:
         self._next_index = 0
 
     def begin(self, start_index: int) -> None:
-        """Record the index from the response header."""
         self.start_index = start_index
         self._next_index = max(start_index + 1, self.wanted.wait_index)
 
@@ -207,8 +205,7 @@ class V2Watcher:
         self._watch = None
         if not call.is_over:
             close = partial(self._close, call, watch, watch.member.etcd_index)
-            # With small steps, the member polls many times for the client to catch up, so wait
-            # longer.
+            # With small steps, the member needs many more polls to deliver the events.
             waits = SECOND if self._world.options.small_steps else _ON_THE_WAY_US
             self._world.clock.after(waits, close)
         self._next(self._draw(self._random))
@@ -254,8 +251,7 @@ class V2Watcher:
         if watch is not self._watch:
             return
         if not watch.member.process.ended:
-            # Check only running members: one that exited may have applied a change without having
-            # time to send its event.
+            # Skip members that have exited, which may have applied a change without sending it.
             watch.require_told(watch.member.etcd_index)
         self._world.count("watches cut off")
         last = watch.last

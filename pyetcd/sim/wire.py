@@ -13,7 +13,7 @@ Credential = tuple[str, str]
 _FORM: Final = "application/x-www-form-urlencoded"
 _JSON: Final = "application/json"
 # How long a slow client pauses, and how much data it appears to leave unread meanwhile: enough to
-# make a member hold back events, but not enough to be disconnected.
+# make a member hold back events, but not enough to make it disconnect the client.
 _PAUSE_US: Final = 100 * MILLISECOND
 _UNREAD_BYTES: Final = 3 << 20
 
@@ -137,14 +137,12 @@ def in_lines(on_line: Callable[[bytes], None]) -> Callable[[bytes], None]:
 def form_request(
     method: str, target: str, form: str = "", credential: Credential | None = None
 ) -> bytes:
-    """Return the bytes of a request with a form."""
     return _request(method, target, form, _FORM, credential)
 
 
 def json_request(
     method: str, target: str, body: str = "", credential: Credential | None = None
 ) -> bytes:
-    """Return the bytes of a request with a JSON body."""
     return _request(method, target, body, _JSON, credential)
 
 

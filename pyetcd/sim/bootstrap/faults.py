@@ -49,8 +49,7 @@ class Faults:
         others = [self._crash, self._partition, self._heal, self._jump_clocks]
         for _ in range(_FAULTS):
             self._note_recovered()
-            # Favor the first machine. In a grown cluster it lists only itself, which is the
-            # riskiest case.
+            # Favor the first machine, the riskiest case: in a grown cluster it lists only itself.
             machine = rng.choice([site.machines[0], *site.machines])
             fault = rng.choice(on_disks + others if self._can_harm(machine) else others)
             name = fault.__name__.strip("_").replace("_", " ")

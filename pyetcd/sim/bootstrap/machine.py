@@ -42,8 +42,7 @@ class Machine:
         # The machines listed in --initial-cluster, and any additional flags
         self.listed: list[Machine] = [self]
         self.flags: list[str] = []
-        # How far the machine's clocks are ahead, in seconds. `monotonic_offset` must never
-        # decrease.
+        # How far the clocks are ahead, in seconds. `monotonic_offset` must never decrease.
         self.wall_offset = 0.0
         self.monotonic_offset = 0.0
         # The errors with which its processes have exited

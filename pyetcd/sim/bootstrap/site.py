@@ -24,8 +24,8 @@ from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.messages.rpc import PutRequest, PutResponse, RangeRequest
 from raft.testing.network import MemoryNetwork
 
-# How long a second cluster may keep acknowledging writes after a partition heals. It is longer than
-# a connection attempt made during the partition takes to time out.
+# How long a second cluster may keep acknowledging writes after a partition heals. This allows for
+# connection attempts made during the partition to time out.
 SPLIT_SECONDS: Final = 15.0
 _REQUEST_SECONDS: Final = 0.25
 _ALL_KEYS: Final = RangeRequest(key=b"\0", range_end=b"\0", keys_only=True)
@@ -45,7 +45,7 @@ class Site:
         for machine in self.machines:
             machine.listed = self.machines
         self.is_writing = True
-        # The keys that each cluster has acknowledged. The first one is the original cluster.
+        # The acknowledged keys by cluster ID. The first entry is the original cluster's.
         self.acknowledged: defaultdict[int, set[bytes]] = defaultdict(set)
         # The machines whose current disk has acknowledged writes for a second cluster.
         self.split_off: set[Machine] = set()
@@ -96,12 +96,11 @@ class Site:
         self._connected_since = math.inf
 
     def reconnect(self) -> None:
-        """Heal any partition."""
         self.network.partition([])
         self._connected_since = min(self._connected_since, self._loop.time())
 
     def note_restart(self) -> None:
-        """Give a restarted machine time to discover another cluster."""
+        """Give a restarted machine another `SPLIT_SECONDS` to discover the other cluster."""
         self._connected_since = max(self._connected_since, self._loop.time())
 
     async def wait(self, is_true: Callable[[], object], seconds: float = 60) -> bool:
@@ -182,5 +181,4 @@ class Site:
 
 
 def keys(state: V3State) -> set[bytes]:
-    """Return all keys of a member."""
     return {it.key for it in state.store.range(_ALL_KEYS).kvs}

@@ -111,7 +111,7 @@ class _Check(NamedTuple):
 class _Queue:
     """Queued checks. Addresses are served round-robin, and so are the users of each address.
 
-    A client that tries many passwords therefore delays the others by only one check.
+    A client that tries many passwords therefore delays other clients by only one check.
     """
 
     def __init__(self) -> None:
@@ -119,7 +119,6 @@ class _Queue:
         self._checks: dict[str, dict[str, dict[_Check, None]]] = {}
 
     def add(self, check: _Check) -> None:
-        """Add a check after the others of its address and user."""
         address, user = check.requester
         self._checks.setdefault(address, {}).setdefault(user, {})[check] = None
 
@@ -136,7 +135,6 @@ class _Queue:
                 del self._checks[address]
 
     def take(self) -> _Check | None:
-        """Remove and return the next check; None if there is none."""
         if not self._checks:
             return None
         address, users = next(iter(self._checks.items()))

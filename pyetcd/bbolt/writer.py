@@ -27,8 +27,8 @@ PAGE_BYTES: Final = 4096
 # The size of the chunks that `chunks` yields, each of which takes about 1 ms to encode
 CHUNK_BYTES: Final = 8 * PAGE_BYTES
 _MEASURED_AT_ONCE: Final[StepSize] = 8
-# A page keeps taking rows, overflowing into the following pages, as long as more than a sixteenth
-# of it would be padding. Otherwise, rows of just over 4 KiB would double the file size.
+# Rows are added to a page, which overflows into the following pages, until at most a sixteenth of
+# it is padding. Otherwise, rows of just over 4 KiB would double the file size.
 _PADDING_DIVISOR: Final = 16
 
 # A leaf row with its flags, or a page's first key with its page number

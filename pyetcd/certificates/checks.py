@@ -65,7 +65,6 @@ class CheckedContext(ssl.SSLContext):
     _logged: dict[str, float]
 
     def __new__(cls, protocol: int, checks: Checks, port: str = "") -> "CheckedContext":
-        """Create a context without certificates."""
         context = super().__new__(cls, protocol)
         context.checks, context.port, context._logged = checks, port, {}
         context.sslobject_class = _Connection
@@ -102,8 +101,6 @@ class CheckedContext(ssl.SSLContext):
 
 
 class _Connection(ssl.SSLObject):
-    """The TLS state of one connection."""
-
     # The buffer that the event loop sends after each handshake step
     outgoing: ssl.MemoryBIO
     remote: str
@@ -182,7 +179,7 @@ def read_revoked(content: bytes) -> frozenset[int]:
 
 def _serials(connection: ssl.SSLObject) -> frozenset[int]:
     """Return the serial numbers of all certificates that the other side has sent."""
-    # Use the private `_sslobj`, because the public method requires Python 3.13.
+    # Use the private `_sslobj`, because `get_unverified_chain` is only public since Python 3.13.
     chain = connection._sslobj.get_unverified_chain() or ()  # type: ignore[attr-defined]
     return frozenset(int(certificate.get_info()["serialNumber"], 16) for certificate in chain)
 

@@ -66,25 +66,22 @@ class RenewingContext(ssl.SSLContext):
     set_ciphers = _recorded(ssl.SSLContext.set_ciphers)
 
     calls: list[tuple[Any, tuple[Any, ...], dict[str, Any]]]
-    # The state of the files in use, or None if they must be reloaded
+    # The state of the certificate files in use, or None if they must be reloaded
     state: "list[FileState] | None"
     # The context built from the changed files, or None until they first change
     renewed: ssl.SSLContext | None
     _logged_error: str
 
     def __new__(cls) -> "RenewingContext":
-        """Create a context without certificates."""
         context = super().__new__(cls, ssl.PROTOCOL_TLS_CLIENT)
         context.calls, context.state, context.renewed = [], [], None
         context._logged_error = ""
         return context
 
     def wrap_bio(self, *args: Any, **options: Any) -> ssl.SSLObject:
-        """Wrap a new asyncio or uvloop connection."""
         return ssl.SSLContext.wrap_bio(self._newest(), *args, **options)
 
     def wrap_socket(self, *args: Any, **options: Any) -> ssl.SSLSocket:
-        """Wrap a new socket connection."""
         return ssl.SSLContext.wrap_socket(self._newest(), *args, **options)
 
     def read_state(self) -> "list[FileState]":
@@ -124,8 +121,7 @@ def verify_as_go_does(context: ssl.SSLContext) -> None:
     """Accept the certificates that Go accepts, and no others."""
     # Trust every certificate in the CA file, even if its own issuer is missing.
     context.verify_flags |= ssl.VerifyFlags.VERIFY_X509_PARTIAL_CHAIN
-    # Disable strict mode, the default since Python 3.13, because it rejects CAs created with
-    # `openssl req -x509`.
+    # Strict mode, the default since Python 3.13, rejects CAs created with `openssl req -x509`.
     context.verify_flags &= ~ssl.VerifyFlags.VERIFY_X509_STRICT
     # Match servers only by their subject alternative names (RFC 9110, section 4.3.4). Otherwise, a
     # user whose common name equals a server's name could impersonate that server.

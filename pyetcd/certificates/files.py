@@ -85,7 +85,6 @@ class TlsFiles(NamedTuple):
 
     @property
     def is_empty(self) -> bool:
-        """Whether no server certificate is configured."""
         return not self.cert_file and not self.key_file
 
     @property

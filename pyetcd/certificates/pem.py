@@ -72,6 +72,5 @@ def _readable(path: Path | None) -> Iterator[Path | None]:
 
 
 def read_file(path: Path) -> bytes:
-    """Return the content of a file. Raises OSError."""
     with open(path, "rb") as file:
         return file.read()

@@ -50,11 +50,10 @@ def common_name(transport: asyncio.BaseTransport) -> str:
 
 
 class _NewestContext(ssl.SSLContext):
-    """A server context that delegates each new connection to the newest certificates' context.
+    """A server context that delegates each new connection to the most recently loaded context.
 
     OpenSSL resumes a TLS 1.2 session without verifying the client's certificate again, but only in
-    the context that created the session. Replacing the files therefore invalidates existing
-    sessions.
+    the context that created the session. Reloading the files therefore invalidates all sessions.
     """
 
     newest: ssl.SSLContext
@@ -80,7 +79,7 @@ class Certificates:
     """
 
     def __init__(self, files: TlsFiles) -> None:
-        """Load the files. Raises TlsError, or OSError if generating them fails."""
+        """Load the files. Raises TlsError if they are unusable, OSError if self-signing fails."""
         if files.self_signed is not None:
             create_if_needed(files.self_signed, Path(files.cert_file), Path(files.key_file))
         self._files = files
@@ -92,8 +91,7 @@ class Certificates:
         # When the certificates in use expire, by path.
         self.expiries: dict[str, Expiry] = {}
         self._reminded_at = 0.0
-        # The context for incoming connections. Listeners hold a reference to it, so it is updated
-        # in place when certificates change.
+        # The context for incoming connections. It is updated in place, because listeners keep it.
         self.server = None if files.is_empty else _NewestContext(files)
         self._state = _state_of(files)
         # Skip loading if no files are configured: there is nothing to validate, and loading the
@@ -102,10 +100,10 @@ class Certificates:
             self._load()
 
     def client(self, protocol: str = "") -> ssl.SSLContext:
-        """Return the context for a new outgoing connection, optionally offering a protocol.
+        """Return the context for a new outgoing connection, optionally offering an ALPN protocol.
 
-        With a protocol such as h2, the connection may carry the requests of many clients, so its
-        certificate must not name a user. Raises TlsError if it does.
+        With a protocol such as h2, the connection may carry the requests of many clients, so this
+        raises TlsError if our certificate names a user.
         """
         if protocol not in self._clients:
             context = _client_context(self._files)
@@ -123,7 +121,6 @@ class Certificates:
             self._schedule(loop)
 
     def stop(self) -> None:
-        """Stop checking the files."""
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
@@ -136,8 +133,7 @@ class Certificates:
         try:
             self._load()
         except TlsError as error:
-            # Leave `_state` unchanged so that the next check retries, because the files may be only
-            # partly replaced.
+            # Keep the old `_state` so that the next check retries: a rotation may be in progress.
             if str(error) != self._logged_error:
                 self._logged_error = str(error)
                 log.warning("cannot use the new certificates, keeping the old ones: %s", error)
@@ -213,8 +209,7 @@ def weakness_of(path: str) -> str:
     Returns "" if OpenSSL accepts it, and for a file without a certificate, such as a key.
     """
     try:
-        # Loading always fails, because the file has no key. For a weak certificate, however, it
-        # fails earlier and with a different error.
+        # Loading always fails for lack of a key, but OpenSSL reports a weak certificate first.
         load_cert_chain(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), path, path)
     except ssl.SSLError as error:
         return _WEAKNESSES.get(error.reason or "", "")

@@ -57,7 +57,7 @@ def parse_size(text: str) -> int:
 
 
 def parse_time(text: str, unit: int) -> int:
-    """Return a duration as a number of MILLISECOND, SECOND or YEAR. Raises ValueError."""
+    """Return a duration as a count of `unit` (MILLISECOND, SECOND or YEAR). Raises ValueError."""
     total = nanoseconds(text)
     if total is None or total % unit:
         is_ambiguous = re.fullmatch(r"[0-9.]+\s?M", text)

@@ -16,7 +16,7 @@ Urls: TypeAlias = tuple[str, ...]
 UrlsMap: TypeAlias = dict[str, Urls]
 
 MAX_PORT: Final = 65535
-# The maximum length of a URL list, limited because validating it blocks other requests
+# The maximum number of URLs in a list, because validating a long list blocks other requests
 MAX_URLS: Final = 500
 
 _SCHEME: Final = re.compile(r"([A-Za-z][A-Za-z0-9+.-]*):(.*)", re.DOTALL)
@@ -117,12 +117,10 @@ def with_plain_zone(url: str) -> str:
 
 
 def is_secure(url: str) -> bool:
-    """Return whether a URL from `parse_urls` uses TLS."""
     return url.startswith(("https:", "unixs:"))
 
 
 def is_unix(url: str) -> bool:
-    """Return whether a URL from `parse_urls` names a unix socket."""
     return url.startswith(("unix:", "unixs:"))
 
 

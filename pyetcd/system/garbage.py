@@ -13,7 +13,7 @@ from typing import Final
 
 # The values for `gc.set_threshold`. With a lower first value, a few hundred concurrent requests
 # would trigger a collection for every batch. The second value keeps a collection from visiting more
-# than about twice that many objects.
+# objects than about twice the first value.
 THRESHOLDS: Final = (20_000, 0, 100_000)
 CHECK_SECONDS: Final = 0.1
 # The number of log entries between forced collections. Collecting more often would promote

@@ -83,7 +83,6 @@ class LogFile:
         """Do nothing, because writes are unbuffered."""
 
     def close(self) -> None:
-        """Close the file."""
         self._file.close()
 
     def _begin_file_if_due(self, size: int) -> None:
@@ -184,6 +183,5 @@ class JournalHandler(LineHandler):
         return head + b"MESSAGE\n%b%b\n" % (len(text).to_bytes(8, "little"), text)
 
     def close(self) -> None:
-        """Close the connection."""
         self._socket.close()
         super().close()

@@ -12,7 +12,7 @@ _NO_LIMIT: Final = 1 << 62
 # The parameters of glibc's mallopt
 _M_TRIM_THRESHOLD: Final = -1
 _M_MMAP_THRESHOLD: Final = -3
-# The lowest memory limit at which glibc may keep large buffers. With this much, a member's headroom
+# The lowest memory limit at which glibc may keep large buffers. At this limit, a member's headroom
 # is at least twice what glibc may retain.
 _ROOMY_LIMIT_BYTES: Final = 512 << 20
 
@@ -39,8 +39,7 @@ def _limit_files(root: Path) -> Iterator[Path]:
     for line in lines:
         controllers, _, group = line.partition(":")[2].partition(":")
         if not controllers:
-            # Count memory.high as a limit too: above it, the kernel throttles the process, which is
-            # as bad as killing it.
+            # Include memory.high, because being throttled above it is as bad as being killed.
             mount, names = "sys/fs/cgroup", ["memory.max", "memory.high"]
         elif "memory" in controllers.split(","):
             mount, names = "sys/fs/cgroup/memory", ["memory.limit_in_bytes"]

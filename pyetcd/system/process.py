@@ -83,8 +83,7 @@ def end_on_signals() -> None:
         # PID 1 needs a handler, because the kernel drops its unhandled signals.
         signal.signal(signum, _exit if is_init else signal.SIG_DFL)
     if is_init and sys.platform != "win32":
-        # PID 1 inherits the orphans of `docker exec`. Ignoring SIGCHLD makes the kernel reap them
-        # when they exit.
+        # PID 1 inherits the orphans of `docker exec`; ignoring SIGCHLD makes the kernel reap them.
         signal.signal(signal.SIGCHLD, signal.SIG_IGN)
 
 
@@ -101,8 +100,7 @@ def interrupted_by_signals() -> Iterator[None]:
         if before is not None and received[signum] - before < _REPEAT_SECONDS:
             return
         on_interrupt = signal.getsignal(signal.SIGINT)
-        # Raise directly if SIGINT has no handler: shells make background processes ignore it, but
-        # they must still exit on SIGTERM.
+        # Shells make background processes ignore SIGINT, but SIGTERM must still interrupt them.
         if not callable(on_interrupt):
             raise KeyboardInterrupt
         on_interrupt(signal.SIGINT, frame)

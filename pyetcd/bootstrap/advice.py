@@ -53,7 +53,7 @@ def how_to_join(config: Config, own_urls: Urls, remote: RemoteCluster) -> str:
                 f" --initial-advertise-peer-urls {added}"
                 f" {_flags(config, other.peer_urls, remote)}, or correct them: {correct}"
             )
-    # With --initial-cluster-state=auto, this member keeps running until it is added.
+    # With --initial-cluster-state=auto, this member waits to be added instead of exiting.
     is_waiting = config.initial_cluster_state == AUTO
     end = "it joins automatically" if is_waiting else "start it with the flags that this prints"
     return (

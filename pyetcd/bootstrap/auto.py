@@ -67,8 +67,8 @@ async def find_identity(
     """Wait until a member without usable data finds its cluster, and return its identity.
 
     `flags` is the cluster described by `--initial-cluster`, with IDs derived from the flags alone,
-    and `member` is this member's entry in it. `unusable` describes what is wrong with the existing
-    data, and is raised if there are no other members. Raises BootstrapError if the flags conflict
+    and `member` is this member's entry in it. `unusable` is the error that the existing data
+    caused, and is raised if there are no other members. Raises BootstrapError if the flags conflict
     with the running cluster.
     """
     saved = saved_id(config)
@@ -165,8 +165,8 @@ class AutoStart:
         """Join under an ID that the cluster lists, unless that ID may already have voted.
 
         A saved ID may come from an old copy of the directory, so it is only safe to use if the
-        cluster has never had a quorum. Every member must confirm this, because a single member may
-        be the only one that knows of a past quorum.
+        cluster has never had a quorum. Every member must confirm this, because knowledge of a past
+        quorum may survive on just one of them.
         """
         if self._may_have_run:
             clusters = [it for it in findings if isinstance(it, RemoteCluster)]
@@ -198,8 +198,7 @@ class AutoStart:
         config = self._config
         entries = {it: old for it in clusters if (old := await self._find_old(it)) is not None}
         places = {it: old for it, old in entries.items() if old.name in ("", config.name)}
-        # Whether the old ID came from `pyetcdctl member add` and no list shows it as used or
-        # replaced.
+        # Whether all lists agree that the old ID came from `member add` and has never been used.
         is_unused = len({*entries.values()}) == 1 and not any(it.name for it in entries.values())
         if is_unused and all(_is_second_voter(old, it) for it, old in places.items()):
             # With two voters, nothing can be committed without this member. Reusing its ID is safe,
@@ -231,8 +230,7 @@ class AutoStart:
             return f"no member of cluster {remote.cluster_id:x} is responding"
         reasons = [it.removeprefix(LATER) for it in answers if it.startswith(LATER)]
         if len(reasons) == len(answers):
-            # Return the longest reason, which is the leader's. Followers only report that they are
-            # not the leader.
+            # The longest reason is the leader's. Followers only report that they are not leading.
             return max(reasons, key=len)
         # Earlier releases don't understand this request and send an unrelated response.
         if is_unused:
@@ -316,7 +314,7 @@ class AutoStart:
             raise BootstrapError(reason)
 
     def _describe_lost(self, old: Member, remote: RemoteCluster, findings: list[Finding]) -> str:
-        """Return recovery advice if the voters that still have data are no quorum; otherwise ""."""
+        """Return recovery advice if too few voters have data to form a quorum; otherwise ""."""
         empty = {it.url for it in findings if isinstance(it, WithoutData)}
         voters = [it for it in remote.members if not it.is_learner]
         lost = [it for it in voters if it.id == old.id or not empty.isdisjoint(it.peer_urls)]

@@ -33,7 +33,7 @@ class Use(Enum):
 
 
 def used_as(data_dir: Path) -> Use:
-    """Return a data directory's role. Raises OSError, or BootstrapError if it has two roles."""
+    """Return a directory's role. Raises BootstrapError if it has two, and OSError if unreadable."""
     try:
         names = {path.name for path in data_dir.iterdir()}
     except FileNotFoundError:

@@ -60,8 +60,7 @@ class Reply:
     body: bytes
 
 
-# Sends a request, given its method, URL, form fields (or None) and time limit in seconds. Raises
-# Unreachable.
+# Sends a request (method, URL, form fields or None, timeout in seconds). Raises Unreachable.
 Ask: TypeAlias = Callable[[str, str, Mapping[str, str] | None, float], Awaitable[Reply]]
 Sleep: TypeAlias = Callable[[float], Awaitable[None]]
 
@@ -94,12 +93,10 @@ class Discovery:
     def __init__(self, url: str, ask: Ask, sleep: Sleep = asyncio.sleep) -> None:
         parts = urlsplit(url)
         self._url = f"{parts.scheme}://{parts.netloc}{parts.path.rstrip('/')}"
-        # The URL as shown in log messages and errors.
         self._shown = without_credentials(self._url)
         self._ask_once = ask
         self._sleep = sleep
         self._retry_seconds = FIRST_RETRY_SECONDS
-        # Members that have already been logged.
         self._logged: set[str] = set()
 
     async def join(self, name: str, peer_urls: Urls, token: str) -> UrlsMap:
@@ -189,7 +186,7 @@ class Discovery:
         log.info("member %s is already registered at %s", own, self._shown)
 
     async def _watch(self, listing: Listing) -> None:
-        """Wait until the token may have changed since the listing."""
+        """Wait for the token to change after `listing`, or for the watch to fail or time out."""
         url = f"{self._url}?wait=true&recursive=true&waitIndex={listing.index + 1}"
         try:
             reply = await self._ask_once("GET", url, None, WATCH_SECONDS)
@@ -203,8 +200,7 @@ class Discovery:
             return
         self._retry_seconds = FIRST_RETRY_SECONDS
         if reply.status != 200:
-            # The store may have discarded the events since the listing. The next listing will
-            # reflect them.
+            # The store may have discarded the events, but the next listing will reflect them.
             await self._sleep(PAUSE_SECONDS)
             return
         changed = _object(reply.body).get("node")
@@ -321,7 +317,6 @@ async def http_ask(
 
 
 def _is_temporary(reply: Reply) -> bool:
-    """Return whether a retry of the request may succeed."""
     return reply.status >= 500 or reply.status == 429
 
 

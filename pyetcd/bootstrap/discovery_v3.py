@@ -113,7 +113,7 @@ class _Token:
         return _Members(size, found, listing.revision)
 
     async def _wait(self, revision: int) -> None:
-        """Wait until the members may have changed since a revision."""
+        """Wait for the member list to change after `revision`, or for the watch to time out."""
         prefix = f"{self.prefix}/members/"
         try:
             async with (

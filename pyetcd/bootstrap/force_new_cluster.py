@@ -1,8 +1,8 @@
 """Removes all other members from a log, for `--force-new-cluster`.
 
 This recovers a cluster that has permanently lost its quorum. etcd drops the entries after the
-stored commit index, but pyetcd keeps them. They may be acknowledged writes, because pyetcd only
-persists the commit index when it writes later entries.
+stored commit index. pyetcd keeps them, because it only persists the commit index along with later
+entries, so they may be acknowledged writes.
 """
 
 import logging

@@ -2,8 +2,8 @@
 
 All members of `--initial-cluster` must be running and empty, and no member with data may have
 dialed any of them. One member then creates the cluster, and the others find it as they would find
-any running cluster. If there are backups, the member that sees the newest one restores it, and the
-others receive its state through Raft, so it does not matter which backups they see.
+any running cluster. If there are backups, the member that sees the newest one restores it. The
+others receive its state through Raft, so they need no access to that backup.
 """
 
 import asyncio
@@ -62,8 +62,7 @@ class Founding:
         self._hooks = hooks
         self._loop = asyncio.get_running_loop()
         self._began = self._looked_at = self._loop.time()
-        # The member IDs seen by the last poll that found no obstacle, and how long they have been
-        # unchanged.
+        # The member IDs from the last poll without an obstacle, and the time since they changed
         self._quiet_ids: tuple[int, ...] = ()
         self._quiet_seconds = 0.0
         self._backups = None if config.if_backups_exist == "ignore" else hooks.backups
@@ -75,7 +74,6 @@ class Founding:
             waiting.restores = config.if_backups_exist == "restore"
 
     def close(self) -> None:
-        """Stop listing the backups."""
         if self._listing is not None:
             self._listing.cancel()
 
@@ -205,8 +203,8 @@ def describe_failed_listing(error: BootstrapError) -> str:
 def _choose_creator(pages: list[WithoutData]) -> WithoutData:
     """Return the member whose backups reach furthest, or the first one in case of a tie.
 
-    The newest backup file selects only the history, not the member, because the member that saved
-    it may have stopped shipping changes long before the others did.
+    The newest backup file determines which history to restore. The member that saved that file is
+    not necessarily chosen, because it may have stopped shipping changes before the others did.
     """
     history = max(pages, key=lambda it: it.backup.path.rpartition("/")[2]).backup.history
     holders = [it for it in pages if it.backup.path and it.backup.history == history]

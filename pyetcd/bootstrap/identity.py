@@ -123,7 +123,7 @@ def ignored_flags(identity: Identity, config: Config) -> list[str]:
     warnings: list[str] = []
     if "name" in config.explicit and config.name != identity.name:
         warnings.append(f"{owner}, which was named {identity.name} and is now {config.name}")
-    # The IDs of a member that joined a running cluster do not depend on a token.
+    # A member that joined a running cluster got its IDs from that cluster, not from a token.
     has_token = "initial-cluster-token" in config.explicit and not identity.joined
     if has_token and config.initial_cluster_token != identity.token:
         warnings.append(

@@ -19,7 +19,7 @@ from pyetcd.server.membership import Member, Membership
 # How long to wait for the first response from a running member.
 ASK_SECONDS: Final = 10.0
 # How long to wait for other members' lists after the first list has failed validation. Kept short,
-# because unless that list was stale, waiting only delays the error.
+# because waiting only helps if the first list was stale.
 _ASK_AGAIN_SECONDS: Final = 1.0
 
 

@@ -36,12 +36,11 @@ async def new_identity(
 ) -> Identity:
     """Return the identity of a member in a new cluster.
 
-    Raises BootstrapError if the flags are inconsistent or the member has run before. Rejoining
+    Raises BootstrapError if the flags are inconsistent, or if the member has run before: rejoining
     without its votes and log entries could lose acknowledged writes.
     """
     await check_advertised(config, cluster, member, network)
-    # Wait only if --if-backups-exist was set explicitly. By default, members start empty, as in
-    # etcd.
+    # Wait only if the flag was set explicitly. By default, members start empty, as in etcd.
     if backups and config.if_backups_exist == "wait" and "if-backups-exist" in config.explicit:
         await _wait_while_backups_exist(config, cluster, member, network, backups)
     else:

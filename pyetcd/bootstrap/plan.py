@@ -62,9 +62,9 @@ async def plan(
 ) -> Plan:
     """Decide how to start.
 
-    `stored_identity` is the metadata of the log, or None if there is no usable log; `unusable`
-    then says what is wrong with an existing one. Raises BootstrapError, or its subclass ClusterFull
-    if `--discovery-fallback` may start a proxy.
+    `stored_identity` is the log's metadata, or None if there is no usable log. If a log exists but
+    is unusable, `unusable` says why. Raises BootstrapError; the subclass ClusterFull lets
+    `--discovery-fallback` start a proxy instead.
     """
     if stored_identity is not None:
         identity = _decode(config, stored_identity)

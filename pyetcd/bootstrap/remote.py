@@ -218,7 +218,6 @@ def real_network(tls: Callable[[], SSLContext]) -> Network:
 async def _ask_all(
     urls: Sequence[str], network: Network, timeout_seconds: float
 ) -> AsyncGenerator[Finding, None]:
-    """Query all URLs concurrently, and yield the results as they arrive."""
     tasks = [asyncio.create_task(_ask(url, network, timeout_seconds)) for url in urls]
     try:
         for done in asyncio.as_completed(tasks):

@@ -1,7 +1,7 @@
 """Diagnoses a cluster that cannot start because its members were restored from different data.
 
-Separate backup locations end at different log entries. Members restored from them get different
-cluster IDs so that their states never mix, but no member can detect this without asking its peers.
+Backups in separate locations can end at different log entries. Members restored from them get
+different cluster IDs so that their states never mix, but a member must ask its peers to find out.
 """
 
 import asyncio
@@ -42,7 +42,6 @@ class RestoredPeers:
             self._task = asyncio.create_task(self._run(own))
 
     def stop(self) -> None:
-        """Stop polling."""
         if self._task is not None:
             self._task.cancel()
 

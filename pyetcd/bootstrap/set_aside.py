@@ -2,8 +2,8 @@
 
 The files go to `DATA-DIR/set-aside/NUMBER`, which is itself a data directory that `pyetcdctl
 doctor` and `pyetcdctl snapshot restore` can read. They stay inside the data directory because it
-may be a mount point, which cannot be renamed and may have a read-only parent. For the same reason,
-a log on another file system goes to `WAL-DIR/set-aside/NUMBER`.
+may be a mount point, which cannot be renamed and may have a read-only parent. A log on another file
+system cannot be renamed into it, and goes to `WAL-DIR/set-aside/NUMBER` instead.
 """
 
 import errno
@@ -23,7 +23,6 @@ _SEGMENTS: Final = 4
 
 
 def has_snapshots(storage: raft.StorageConfig) -> bool:
-    """Return whether the directory contains a snapshot."""
     return any(storage.snapshot_path.glob("*.snap"))
 
 

@@ -38,7 +38,6 @@ class Record(NamedTuple):
 
     @property
     def host_port(self) -> str:
-        """The host and the port, as in a URL."""
         host = f"[{self.target}]" if ":" in self.target else self.target
         return f"{host}:{self.port}"
 
@@ -70,7 +69,7 @@ async def srv_cluster(
 ) -> UrlsMap:
     """Return the members in the SRV records of `--discovery-srv`.
 
-    Raises BootstrapError if there are no records, or if `must_be_member` and no record matches.
+    Raises BootstrapError if there are none, or if `must_be_member` and this member is not listed.
     """
     name, domain, suffix = config.name, config.discovery_srv, config.discovery_srv_name
     own = await _resolved(config.initial_advertise_peer_urls, network)

@@ -25,8 +25,7 @@ from raft.transport.handshake import UNAVAILABLE, Hello, Refusal, decode_hello
 from raft.transport.listener import PeerListener
 from raft.transport.settings import Local, Tuning
 
-# The connection limit. It can be low, because a client opens only a few connections to a member
-# that cannot serve it.
+# The connection limit. It is low because clients open few connections to an unavailable member.
 MAX_CONNECTIONS: Final = 256
 # How many dialers are remembered. This exceeds the size of any cluster.
 MAX_DIALERS: Final = 32

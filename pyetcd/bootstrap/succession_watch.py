@@ -48,7 +48,7 @@ class SuccessionWatch:
         self._has_client_data = has_client_data
         self._fail = fail
         self._tasks: set[asyncio.Task[None]] = set()
-        # The clusters that are being examined.
+        # The IDs of the clusters that are being examined.
         self._examined: set[int] = set()
 
     def start(self) -> None:
@@ -56,7 +56,6 @@ class SuccessionWatch:
         self._spawn(self._compare_members())
 
     def stop(self) -> None:
-        """Cancel all checks."""
         for task in self._tasks:
             task.cancel()
 
@@ -95,8 +94,7 @@ class SuccessionWatch:
             await asyncio.sleep(_RIVAL_SECONDS)
             self._examined.discard(hello.cluster_id)
             return
-        # A member can be sure that its cluster is empty only if it is the sole member and has
-        # caught up.
+        # Only a sole member that has caught up can be sure that its cluster is empty.
         is_empty = (
             server.is_ready and len(server.cluster.members) == 1 and not self._has_client_data()
         )

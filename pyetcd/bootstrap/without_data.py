@@ -62,7 +62,6 @@ class Waiting:
         """`member` has the new ID. `flags_id` is the hash of `--initial-cluster` and its token."""
         self.member = member
         self.flags_id = flags_id
-        # The reason why this member is waiting.
         self.reason = NO_DATA
         self.dialers: set[Dialer] = set()
         # See `WithoutData`.
@@ -88,8 +87,8 @@ class Waiting:
 
     def page(self) -> bytes:
         """Return the response body for `/members`."""
-        # Rename the "member" field if this member must not start empty. Release 1.1 would bootstrap
-        # an empty cluster from any response that has that field.
+        # If this member must not start empty, call the field "held" instead of "member". Release
+        # 1.1 would bootstrap an empty cluster from any response with a "member" field.
         is_held = self.has_unusable_data or self.obstacle or self.backup.path
         description = {
             "held" if is_held else "member": self.member.encode(),

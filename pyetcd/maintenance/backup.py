@@ -284,8 +284,7 @@ def create_members(
     """
     last, v2, v3 = data
     ancestry = Ancestry(predecessor, last.index, last.term, v3.store.revision)
-    # Skip ahead, because clients may have seen revisions newer than the backup and may be waiting
-    # for the next revision.
+    # Skip ahead, because clients may already have seen revisions newer than the backup.
     v2.store.skip_to(v2.store.index + skipped_revisions)
     v3.store.skip_to(v3.store.revision + skipped_revisions)
     for target, identity in members:
@@ -306,7 +305,7 @@ def summarize(v2: V2State, v3: V3State) -> Summary:
 def new_identities(urls_map: UrlsMap, token: str, salt: str) -> dict[str, Identity]:
     """Return the identities of the members of a new cluster, by name. Raises BackupError."""
     try:
-        # The salt makes the IDs different from those of the old cluster.
+        # The salt keeps the IDs from matching the old cluster's.
         cluster = Membership.initial(urls_map, f"{token}/{salt}")
     except IdExists:
         raise BackupError("two members have the same peer URLs") from None

@@ -18,8 +18,8 @@ from pyetcd.maintenance.errors import BackupError
 from pyetcd.step_size import StepSize
 from raft import DiskStorage, Entry, HardState, Recovered, StorageConfig, Write
 
-# How many revisions a restore skips. This exceeds what a cluster writes between a backup and its
-# restore, as it covers 1500 revisions a second for a week.
+# How many revisions a restore skips, to get past any that were written after the backup. This
+# covers 1500 revisions a second for a week.
 SKIPPED_REVISIONS: Final = 1_000_000_000
 
 # Subdirectories that hold no member's data. A data directory that is a mount point contains

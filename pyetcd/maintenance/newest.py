@@ -52,7 +52,7 @@ def restore_newest(
 
     Without `identity`, the IDs depend only on the data, `initial_cluster` and `token`. Raises
     BackupError if an operator has to decide, because the choice of backup is ambiguous or damage
-    would lose writes. The directory stays empty after that error or an OSError.
+    would lose writes. After a BackupError or OSError, the directory is left empty.
     """
     require_empty(target)
     restored = read_archive(open_location(location))

@@ -89,8 +89,7 @@ class _Clock:
     """The cluster time of the converted entries."""
 
     def __init__(self, is_alone: bool) -> None:
-        # With several members, only the leader's clock readings count, so that every member
-        # computes the same result.
+        # With several members, only the leader's clock counts, so that all compute the same time.
         self._is_alone = is_alone
         self._time = FIRST_TIME
 

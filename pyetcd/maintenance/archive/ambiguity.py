@@ -16,8 +16,7 @@ class AmbiguityCheck:
 
     def __init__(self, catalog: Catalog) -> None:
         self._catalog = catalog
-        # Whether each history has no keys. Cached until the history grows, because finding out can
-        # require a replay.
+        # Whether each history is empty, by its end. Cached, because finding out may need a replay.
         self._is_empty: dict[End, bool] = {}
         self.is_ambiguous = False
         # Histories that appear to have replaced this member's idle history

@@ -39,10 +39,9 @@ _READ_AHEAD: Final = 4
 
 
 class Position(NamedTuple):
-    """Identifies a log entry, even among clusters that have the same ID.
+    """Identifies a log entry by its index and its cluster time in nanoseconds.
 
-    A cluster that is bootstrapped again reuses indexes and terms, but its cluster time, in
-    nanoseconds, will differ.
+    The time tells apart clusters that were bootstrapped again, which reuse IDs, indexes and terms.
     """
 
     index: int  # type: ignore[assignment]
@@ -77,7 +76,7 @@ class Changes(NamedTuple):
 
 
 def list_changes(location: Location, folder: str, first_index: int = 0) -> list[ChangeFile]:
-    """Return the change files of a folder that begin at or after an index. Raises OSError."""
+    """Return a folder's change files that begin at or after `first_index`. Raises OSError."""
     files = location.files(folder, f"{first_index:016d}" if first_index else "")
     return sorted(
         ChangeFile(int(found[1]), Position(int(found[2]), int(found[3])), f"{folder}/{name}", size)
@@ -133,7 +132,10 @@ def _entry(index: int, row: Any) -> Entry:
 
 
 def read_changes(location: Location, file: ChangeFile) -> Changes:
-    """Read and verify a change file. Raises ValueError if it is damaged or missing, or OSError."""
+    """Read and verify a change file. Raises ValueError if it is damaged or missing.
+
+    Storage failures raise OSError.
+    """
     try:
         changes = decode(location.read(file.name, 0, file.size))
     except FileNotFoundError:

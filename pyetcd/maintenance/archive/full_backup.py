@@ -78,7 +78,7 @@ class Summary(NamedTuple):
     # The position of the last entry in the backup
     position: Position
     revision: int
-    # The key count across both APIs. For a file without a summary, 1 means any nonzero count.
+    # The key count across both APIs. For a file without a summary, it is 1 if keys may exist.
     keys: int
     # Increases whenever a cluster branches or starts from scratch under the same cluster ID.
     generation: int = 0
@@ -138,7 +138,6 @@ def capture_backup(
 
 
 def count_keys(v2: V2State, v3: V3State) -> int:
-    """Return the number of keys of both APIs."""
     return v3.store.key_count + v2.store.node_count
 
 
@@ -194,7 +193,7 @@ def _with_records(summary: Summary, records: list[Any]) -> Summary:
 
 
 def read_state(path: Path, progress: Progress, *, skip_hash_check: bool = False) -> State:
-    """Read a full backup. Raises BackupError if it is damaged, or OSError."""
+    """Read a full backup. Raises BackupError if it is damaged, and OSError on I/O errors."""
     try:
         with open_snapshot_file(
             path, skip_hash_check=skip_hash_check, progress=progress

@@ -32,7 +32,7 @@ def find_awaiting(
 
 
 def _awaits(branches: Branches, history: History, name: str) -> bool:
-    """Return whether a majority of the members has started, but this one never has."""
+    """Return whether a majority of the members has started, but the member `name` never has."""
     try:
         members = newest_members(branches, history)
     except BackupError:

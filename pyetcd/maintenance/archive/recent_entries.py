@@ -1,8 +1,8 @@
 """The most recently applied log entries of a member, from which changes are shipped.
 
 The Raft log cannot serve this purpose, because it is discarded at each snapshot regardless of
-backups. This buffer has a fixed size, so it does not grow while the backup storage is failing.
-Instead, the oldest entries are dropped, and a new full backup becomes necessary.
+backups. This buffer has a fixed size. If it fills up while the backup storage is failing, the
+oldest entries are dropped, and a new full backup becomes necessary.
 """
 
 from collections.abc import Callable

@@ -204,9 +204,8 @@ def _replay_newest(branches: Branches, history: History) -> "_Replay":
 def _prefer_continuous(location: Location, candidates: list[Backup]) -> list[Backup]:
     """Move an earlier backup to the front if its changes reach past the newest backup.
 
-    This happens when the newest backup has no changes: members without continuous backup, such as
-    those of release 1.1, can share a location with members that keep shipping to the folder of an
-    earlier backup.
+    This happens when a member without continuous backup, such as one of release 1.1, saved the
+    newest backup, while other members keep shipping to the folder of an earlier one.
     """
     newest = candidates[0]
     earlier = next((it for it in candidates if it.summary.has_changes), newest)
@@ -313,7 +312,7 @@ class _Replay:
         self._writes: deque[tuple[int, int]] = deque(maxlen=_RECENT_WRITES)
 
     def _apply_files(self, files: Sequence[ChangeFile]) -> str:
-        """Apply the files that continue the current state. Return why one was unusable, or ""."""
+        """Apply the files in order. Return the error of a file that ended the replay, or ""."""
         damage = ""
         with closing(read_ahead(self._location, files)) as contents:
             for file, content in contents:

@@ -72,7 +72,7 @@ def describe_retention(config: BackupConfig) -> str:
 def kept_changes(
     history: Sequence[Backup], shipped: Sequence[Span], config: BackupConfig, now: float
 ) -> tuple[Span, ...]:
-    """Return the parts of `shipped` that pruning keeps, so that loss can be told from expiry."""
+    """Return the parts of `shipped` that pruning keeps. A gap within them indicates data loss."""
     with_changes = retained(history, config, now)[1]
     kept: list[Span] = []
     for backup, following in pairwise(history):

@@ -125,8 +125,7 @@ class Bucket:
     def call(self, operation: str, name: str, **arguments: Any) -> Any:
         """Return the response to a request for one object. Raises OSError."""
         arguments |= self._object(name)
-        # Send Content-MD5, which Object Lock requires, except to directory buckets, which do not
-        # support it.
+        # Object Lock requires Content-MD5, but directory buckets do not support it.
         if "Body" in arguments and not self._url.bucket.endswith("--x-s3"):
             digest = hashlib.md5(arguments["Body"], usedforsecurity=False).digest()
             arguments["ContentMD5"] = base64.b64encode(digest).decode()

@@ -228,7 +228,7 @@ class ScheduledBackups:
         await self._prune(*await self._list(), now)
 
     async def _list(self) -> tuple[Listing, list[Backup]]:
-        """Return the backups with this cluster ID, and those of this member's history."""
+        """Return all backups with this cluster ID, and the subset in this member's history."""
         listing = await self._worker.run(partial(self._catalog.read, self._server.cluster_id))
         await catch_up(self._server)
         self._recent.collect()

@@ -66,11 +66,9 @@ class Shipper:
         self._worker = worker
         self._interval = interval_seconds
         self._chain: _Chain | None = None
-        # The chain of the full backup that this member has begun. Other members cannot see that
-        # backup until it is complete.
+        # The chain of the full backup in progress, which other members cannot see yet
         self._next_chain: _Chain | None = None
-        # Each checkpoint pairs a time with an applied index that covers all writes acknowledged by
-        # that time.
+        # Pairs of a time and an applied index that covers all writes acknowledged by that time
         self._checkpoints: deque[tuple[float, int]] = deque(maxlen=_CHECKPOINTS)
         # When another member was last seen to ship a file, in event-loop time
         self._other_shipped_at = -math.inf
@@ -169,8 +167,7 @@ class Shipper:
             self._next_chain = None
         if self._chain is not None and self._chain.backup == newest:
             return
-        # Extend the previous chain up to the new full backup, so that a restore still works if that
-        # backup is damaged.
+        # Extend the previous chain up to the new full backup, in case that backup is damaged.
         previous = self._chain
         if previous is None and len(usable) > 1:
             previous = _Chain(usable[-2], usable[-2].summary.position)

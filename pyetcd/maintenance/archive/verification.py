@@ -15,8 +15,7 @@ from pyetcd.maintenance.errors import Archived, BackupError
 T = TypeVar("T")
 
 _SECOND: Final = 1_000_000_000
-# How many times a check may run. Members add and delete files during verification, so a problem
-# counts only if it persists.
+# How many times a check may run. Members change files meanwhile, so only lasting problems count.
 _MAX_ATTEMPTS: Final = 4
 
 
@@ -148,8 +147,7 @@ def _gaps(
 ) -> Iterator[tuple[int, int]]:
     """Yield the first and last index of each run of entries that is missing.
 
-    Entries should exist up to the last file in each folder, and in every range that retention has
-    kept.
+    Entries should exist up to the last file in each folder, and in every range kept by retention.
     """
     expected = [
         (_index(backup), max(it.last.index for it in folder))

@@ -99,7 +99,6 @@ class Failures:
         return bool(self._reason)
 
     def add(self, error: Exception) -> None:
-        """Record a failure."""
         self.count += 1
         reason = str(error) or type(error).__name__
         if isinstance(error, OSError) and error.strerror:

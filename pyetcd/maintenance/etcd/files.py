@@ -150,8 +150,8 @@ def _replay(log: Path, snapshot: Snapshot, database: Database | None) -> Data:
             continue
         request = LoggedRequest.decode(entry.data)
         if request.v2:
-            # etcd 3 may wrap a v2 request in an outer message. The `v2` field is a wrapped request
-            # if it starts with the tag of the ID field.
+            # etcd 3 may wrap a v2 request in an outer message. If the `v2` field starts with the
+            # tag of a request's ID field, it is such a request; otherwise the whole entry is.
             data = request.v2 if request.v2.startswith(b"\x08") else entry.data
             v2_replay.apply(V2Request.decode(data), entry.index)
         elif entry.index > applied:
@@ -232,8 +232,7 @@ def _changes(request: LoggedRequest) -> Iterator[tuple[Message, Command]]:
 
 def _password_hash(request: AuthUserAddRequest | AuthUserChangePasswordRequest) -> str:
     if request.password and not request.hashedPassword:
-        # Hashing the password here would give each machine a different hash, but all members must
-        # have identical data.
+        # Each member would compute a different hash of the password, so their data would diverge.
         raise ValueError(
             "its log has a new password that etcd 3.4 has not saved yet: start and stop etcd, and"
             " try again"
@@ -287,5 +286,5 @@ def _find_snapshot(directory: Path) -> Snapshot:
             if file.data and file.crc == crc32c(file.data):
                 return Snapshot.decode(file.data)
         except DecodeError:
-            pass  # Treat it as damaged.
+            pass
     return Snapshot()

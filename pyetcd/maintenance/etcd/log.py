@@ -26,7 +26,7 @@ _NAME: Final = re.compile(r"([0-9a-f]{16})-([0-9a-f]{16})\.wal")
 
 
 def read_entries(directory: Path, index: int) -> list[LogEntry]:
-    """Return the entries after an index, possibly preceded by some earlier ones.
+    """Return the entries after `index`, possibly preceded by some earlier ones.
 
     The result may include entries that no quorum acknowledged, because the log does not record
     which of the last entries are committed. Raises ValueError or OSError.

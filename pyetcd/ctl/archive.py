@@ -128,7 +128,7 @@ def _place_of_file(source: Path | S3Url, data: Data) -> tuple[int, int]:
 def later_revisions(
     source: Path | S3Url, found: Found, name: str, urls_map: UrlsMap, token: str, step: int
 ) -> int:
-    """Return how many later revisions to skip, ignoring a cluster that is waiting for `name`."""
+    """Return how many later revisions to skip, ignoring a cluster that awaits member `name`."""
 
     def skipped_past(revision: int) -> int:
         steps = (revision - found.data[2].store.revision) // step
@@ -147,7 +147,6 @@ def later_revisions(
 
 
 def _split(file: Path | S3Url) -> tuple[Path | S3Url, str]:
-    """Split a file's path or URL into its location and name."""
     if isinstance(file, Path):
         return file.parent, file.name
     prefix, _, name = file.prefix.rpartition("/")
@@ -157,7 +156,7 @@ def _split(file: Path | S3Url) -> tuple[Path | S3Url, str]:
 def read_statuses(
     source: Path | S3Url, names: list[str]
 ) -> tuple[list[tuple[str, Status]], dict[str, str], int]:
-    """Return the statuses of intact backups, errors of damaged ones, and the number archived."""
+    """Return the intact backups' statuses, the damaged ones' errors, and the archived count."""
     found, damaged, archived = [], {}, 0
     for name in names:
         try:

@@ -9,9 +9,8 @@ from pyetcd.ctl.grammar import GoCommand, arguments
 from pyetcd.ctl.v3.connection import bad_arguments
 
 _SHELLS: Final = ("bash", "zsh", "fish", "powershell")
-# These scripts replace click's, which append a space after a folder. In addition, click's bash
-# script does not quote keys and splits them at colons, and its fish script truncates keys at
-# commas.
+# These scripts replace click's, which append a space after a folder. click's bash script also
+# leaves keys unquoted and splits them at colons, and its fish script truncates keys at commas.
 _SOURCES: Final = {
     "bash": r"""%(complete_func)s() {
     local IFS=$'\n' line=${COMP_LINE:0:COMP_POINT} word=${COMP_WORDS[COMP_CWORD]}

@@ -51,8 +51,8 @@ class _Progress:
     def add(self, size: int) -> None:
         self._done += size
         now = time.monotonic()
-        # Show nothing for short operations, since the control characters would confuse programs
-        # that read from a terminal, as with `docker exec -t`.
+        # Show nothing for short operations: control characters would confuse programs that capture
+        # terminal output, as with `docker exec -t`.
         self._next = self._next or now + (SHOWN_SECONDS if self._terminal else LINE_SECONDS)
         if now < self._next:
             return
@@ -66,7 +66,6 @@ class _Progress:
             self._draw(line)
 
     def clear(self) -> None:
-        """Remove the line from the terminal."""
         if self._is_drawn:
             self._draw("")
 

@@ -190,7 +190,6 @@ def _count(number: int, what: str) -> str:
 
 
 def _start_advice(targets: Sequence["Target"], urls_map: UrlsMap) -> str:
-    """Return the instructions for starting the new members."""
     commands = "\n".join(_start_command(target, urls_map) for target in targets)
     started, end = ("the member with", " ") if len(targets) == 1 else ("the members with", "\n")
     if any(is_secure(url) for target in targets for url in urls_map[target.name]):

@@ -41,7 +41,6 @@ class Settings(NamedTuple):
     debug: bool = False
     no_sync: bool = False
     output: str = "simple"
-    # Print keys and values as hexadecimal bytes.
     hex: bool = False
     discovery_srv: str = ""
     endpoints: str = ""

@@ -4,8 +4,8 @@ import re
 from typing import Final
 
 _PLAIN: Final = re.compile(r"[\w@%+:,./-][\w@%+=:,./-]*", re.ASCII)
-# Separates quotes and backslashes from the text between them. Backslashes must be escaped outside
-# single quotes because fish, unlike POSIX shells, interprets them inside.
+# Separates quotes and backslashes from the text between them. Backslashes are moved out of single
+# quotes because fish, unlike POSIX shells, interprets them there.
 _PIECES: Final = re.compile(r"(['\\])|[^'\\]+")
 _SPECIAL_IN_DOUBLE_QUOTES: Final = re.compile(r'["$`\\!]')
 

@@ -10,10 +10,7 @@ _CONTROL: Final = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\ud800-\udfff]")
 
 
 class TerminalText(io.TextIOWrapper):
-    """Escapes control characters in terminal output.
-
-    Otherwise, a stored value could manipulate what the user sees.
-    """
+    """Escapes control characters, so that a stored value cannot manipulate what the user sees."""
 
     def write(self, text: str, /) -> int:
         return super().write(_CONTROL.sub(_escape, text))

@@ -42,7 +42,7 @@ def with_client(
     """Run an action with a client for the cluster.
 
     `sync` replaces the endpoints with those that the members advertise. `limited` applies the total
-    timeout; if it is false, the action runs in an event loop. `failing` converts the action's
+    timeout; without it, the action runs in an event loop. `failing` converts the action's
     exceptions to Failed, and defaults to `server_error`.
     """
 

@@ -142,7 +142,6 @@ def update(settings: Settings, args: tuple[str, ...], ttl: int) -> None:
 
 
 def _directory_command(name: str, text: str, prev_exist: bool | None) -> click.Command:
-    """Return a command that creates or changes a directory."""
 
     @click.command(name, cls=GoCommand, help=text)
     @whole_seconds("--ttl", text=TTL_TEXT)
@@ -276,5 +275,4 @@ def key_and_value(args: tuple[str, ...]) -> tuple[str, str]:
 
 
 def positive(ttl: int) -> int | None:
-    """Return the TTL, or None if it is 0 or less."""
     return ttl if ttl > 0 else None

@@ -77,7 +77,6 @@ async def passwd(client: Client, name: str) -> None:
 
 
 def _add_command(name: str, text: str) -> None:
-    """Register the `grant` or `revoke` command."""
 
     @user.command(name, help=text)
     @strings("--roles", text="role name; can be repeated")
@@ -91,8 +90,7 @@ def _add_command(name: str, text: str) -> None:
         async def action(client: Client) -> None:
             if name == "grant":
                 for role in roles:
-                    # Check that the role exists. The server would grant a missing role, and then
-                    # refuse to show the user.
+                    # Check the role first: the server refuses to show a user with a missing role.
                     await client.auth.role(role)
                 await client.auth.grant_user(user_name, roles)
             else:

@@ -32,8 +32,8 @@ from pyetcd.v3.messages.rpc import ResponseHeader
 
 _PEER_URLS: Final = string("--peer-urls", text="comma-separated peer URLs of the member")
 _NO_ID: Final = "member ID is not provided"
-# The timeout for looking up a member's ID for a hint. It is shorter than the command timeout, which
-# would otherwise mask the argument error.
+# The timeout for looking up a member's ID for a hint. It is short, so that the command timeout does
+# not expire first and mask the argument error.
 _HINT_SECONDS: Final = 1.0
 _IDS: Final = ("cluster_id", "member_id", "ID")
 _TITLES: Final = ("ID", "STATUS", "NAME", "PEER ADDRS", "CLIENT ADDRS", "IS LEARNER")
@@ -168,7 +168,6 @@ async def update(cluster: ClusterClient, id_or_name: str, peer_urls: str) -> Non
 
 
 async def _change(cluster: ClusterClient, request: Any, done: str) -> None:
-    """Send a request that changes one member, and print the result."""
     answer = await cluster.execute(request)
     line = f"Member {request.ID:16x} {done} cluster {_cluster_id(answer.header)}"
     _show(cluster.settings, answer, [line])

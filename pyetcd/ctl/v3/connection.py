@@ -102,8 +102,7 @@ class ClusterClient:
     ) -> Answer:
         """Return the response to a request. Raises ClientError.
 
-        Pass `method`, a name in the method table, if the request's class does not identify the
-        method.
+        `method` names an entry in the method table, for request classes that several methods share.
         """
         path, _, is_read = route_of(request, method)
         call = partial(
@@ -204,7 +203,6 @@ def run_directly(action: Coroutine[Any, Any, Result]) -> Result:
 
 
 async def _reported(action: Awaitable[Result]) -> Result:
-    """Await an action, converting client errors to Failed."""
     try:
         return await action
     except (ClientError, TimeoutError) as error:

@@ -20,8 +20,7 @@ from pyetcd.v3.messages.kv import KeyValue
 _OVERWRITE: Final = switch("--overwrite", text="also replace existing keys")
 _LITERAL: Final = switch("--literal", text="use both names exactly as typed, not as folders")
 _WRONG: Final = "{} command needs the old and the new name"
-# The most keys that can each have their own condition. Two of a transaction's conditions are needed
-# for the ranges.
+# The most keys that can each have their own condition, leaving two conditions for the ranges
 _MAX_GUARDED_KEYS: Final = MAX_OPERATIONS - 2
 
 
@@ -119,7 +118,7 @@ def _target_prefix(source: bytes, target: bytes, kvs: list[KeyValue]) -> bytes:
 def _batches(
     kvs: list[KeyValue], copies: list[KeyValue], revision: int, *, is_move: bool, overwrite: bool
 ) -> Iterator[Batch]:
-    """Divide a copy into transactions that fail if the keys have changed after a revision."""
+    """Divide a copy into transactions that fail if the keys have changed after `revision`."""
     originals = iter(kvs)
     for part in parts(copies):
         batch = Batch([rpc.PutRequest(it.key, it.value, it.lease) for it in part])
@@ -141,7 +140,7 @@ def _exists(key: bytes) -> rpc.Compare:
 
 
 def _unchanged(first: bytes, last: bytes, revision: int) -> rpc.Compare:
-    """Return a condition that no key from `first` to `last` changed after a revision."""
+    """Return a condition that no key from `first` to `last` changed after `revision`."""
     return rpc.Compare(
         rpc.CompareResult.LESS,
         rpc.CompareTarget.MOD,

@@ -283,8 +283,7 @@ def _report(
 ) -> None:
     """Send a request to each endpoint and print the responses. Raises Failed if any fails.
 
-    `purpose` is a pair: the JSON field name for each response, and the action as worded in error
-    messages.
+    `purpose` holds each response's JSON field name, and the action as worded in error messages.
     """
     found: list[tuple[str, Any]] = []
     urls, user = endpoint_urls(settings, is_cluster)

@@ -153,9 +153,8 @@ async def changes(cluster: ClusterClient, key: bytes) -> list[Event]:
         newest = (now.header or rpc.ResponseHeader()).revision
         watched, last = rpc.WatchCreateRequest(key), await _deletion(cluster, key, newest)
         if last == 0:
-            # The key's last change is unknown, so watch all keys. Every revision changes some key,
-            # so the watch shows when the newest revision is reached. This is slow on a large
-            # cluster.
+            # The key's last change is unknown, so watch all keys: every revision changes some key,
+            # which shows when the watch has caught up. This is slow on a large cluster.
             watched, last = rpc.WatchCreateRequest(b"\0", b"\0"), newest
     watched.start_revision = 1
     events: list[Event] = []

@@ -256,7 +256,7 @@ def put_request(
     if ignore_value and len(args) > 1:
         raise bad_arguments("put command needs only 1 argument when 'ignore-value' is set")
     if len(args) > 2:
-        # Reject extra words, which etcdctl would ignore, storing a truncated value.
+        # etcdctl would ignore extra words and store a truncated value, so reject them.
         raise bad_arguments(
             f"put takes a key and a value; quote the value: {in_quotes(' '.join(args[1:]))}"
         )

@@ -144,7 +144,6 @@ def _go_on() -> None:
 
 
 async def _run(program: list[str], variables: dict[str, str], lease: Lease) -> int:
-    """Run a program, and return its exit code."""
     running = asyncio.create_task(run_program(program, variables))
     while not running.done():
         try:

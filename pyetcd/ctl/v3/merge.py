@@ -28,9 +28,8 @@ def merge(base: str, mine: str, theirs: str) -> tuple[str, bool]:
     while any(queues):
         start = end = min(queue[0].start for queue in queues if queue)
         taken: list[list[Hunk]] = [[], []]
-        # Collect the changes that overlap. Two insertions at the same position count as
-        # overlapping, because their order is ambiguous. So do changes after a line that has lost
-        # its newline.
+        # Collect the changes that overlap. This includes insertions at the same position, whose
+        # order is ambiguous, and any change after a line that has lost its newline.
         while more := [
             (queue, changes)
             for queue, changes in zip(queues, taken, strict=True)
@@ -55,7 +54,6 @@ def merge(base: str, mine: str, theirs: str) -> tuple[str, bool]:
 
 
 def has_marks(text: str) -> bool:
-    """Return whether the text still contains conflict markers."""
     return any(line.rstrip() in (MARKS[0], MARKS[2]) for line in text.splitlines())
 
 

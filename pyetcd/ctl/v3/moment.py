@@ -44,7 +44,7 @@ def parse(typed: str, now: float) -> Moment:
 
 
 async def find_revision(cluster: ClusterClient, typed: str, *, is_reported: bool = False) -> int:
-    """Resolve a time entered by the user to a revision, or to 0 for now. Raises Failed.
+    """Resolve a time entered by the user to a revision, or "now" to 0. Raises Failed.
 
     With `is_reported`, the resolved time and revision are printed on stderr.
     """

@@ -16,8 +16,7 @@ async def note_on_v2(cluster: ClusterClient, key: bytes, command: str) -> str:
     path = "/" + key.decode(errors="surrogateescape").strip("/\0")
     request = EndpointRequest("GET", f"/v2/keys{quote(path, errors='surrogateescape')}")
     user = cluster.endpoints.credentials
-    # The v2 API takes passwords, not tokens. This is the command's last request, so the header need
-    # not be restored.
+    # The v2 API takes passwords, not tokens. No request follows, so the token is not restored.
     cluster.endpoints.authorization = user.header() if user else ""
     try:
         answer = await cluster.endpoints.send(request)

@@ -113,8 +113,7 @@ def _width(text: str) -> int:
 def show_table(titles: Sequence[str], rows: Sequence[Sequence[str]]) -> None:
     """Print a table with centered titles and right-aligned cells.
 
-    A table that is too wide for the terminal is transposed, with as many records side by side as
-    fit.
+    A table too wide for the terminal is transposed, with as many records side by side as fit.
     """
     widths = [max(map(_width, column)) for column in zip(titles, *rows, strict=True)]
     line = "+".join(["", *("-" * (width + 2) for width in widths), ""])
@@ -240,7 +239,6 @@ def chosen(operation: rpc.ResponseOp) -> KeysAnswer:
 
 
 def kv_lines(kv: KeyValue, as_hex: bool, *, keys: bool = True) -> list[str]:
-    """Return the lines of a key and its value."""
     return [text(data, as_hex) for data in ((kv.key, kv.value) if keys else (kv.value,))]
 
 

@@ -119,7 +119,7 @@ async def _check_neighbors(cluster: ClusterClient, prefix: bytes, request: Rever
         part.key, part.range_end, part.dry_run = *key_range, True
         found = await cluster.call(part, RevertResponse)
         # Count renamed keys too. This partial dry run leaves them out, but the full revert may
-        # restore their old names and so change them.
+        # change them by restoring their old names.
         keys += [it.key for it in found.keys if it.outcome not in _REASONS or it.renamed_from]
         count += found.put + found.deleted + sum(bool(it.renamed_from) for it in found.keys)
     if not count:

@@ -14,8 +14,7 @@ class Route(NamedTuple):
     only_reads: bool
 
 
-# The routes of get, put and del, copied here because importing the method table would slow down
-# startup by several percent.
+# The routes of get, put and del. Importing the method table would slow startup by several percent.
 CACHED: Final[dict[type[Message], Route]] = {
     rpc.RangeRequest: Route("kv/range", rpc.RangeResponse, only_reads=True),
     rpc.PutRequest: Route("kv/put", rpc.PutResponse, only_reads=False),
@@ -26,7 +25,7 @@ CACHED: Final[dict[type[Message], Route]] = {
 def route_of(request: Message, name: str = "", *, streams: bool = False) -> Route:
     """Return the route of the named method, or else of the first one that takes this request.
 
-    `streams` selects a method that responds with a stream. Raises LookupError if there is none.
+    `streams` selects a method that responds with a stream. Raises LookupError if none matches.
     """
     if not name and type(request) in CACHED:
         return CACHED[type(request)]

@@ -22,7 +22,7 @@ _CREDENTIALS: Final = re.compile(r"(^|,|https?://)[^/,]*@", re.IGNORECASE)
 def undo_command(
     name: str, revisions: Iterable[int], *, is_prefix: bool, settings: Settings
 ) -> str:
-    """Return a shell command that reverses what some revisions did to a key or a prefix."""
+    """Return a shell command that reverses what `revisions` did to the key or prefix `name`."""
     ordered = sorted(set(revisions))
     command = "pyetcdctl revert --prefix" if is_prefix else "pyetcdctl revert"
     flags = [f"--to {ordered[0] - 1} --only {_format_revisions(ordered)}", *_connection(settings)]

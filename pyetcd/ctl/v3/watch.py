@@ -92,7 +92,6 @@ COMMANDS: Final = (watch,)
 def watch_request(
     args: tuple[str, ...], *, prefix: bool, rev: int, prev_kv: bool, progress_notify: bool
 ) -> rpc.WatchCreateRequest:
-    """Build the request for a watch. Raises Failed."""
     if not 1 <= len(args) <= 2:
         raise bad_arguments("bad number of arguments", "write: watch KEY")
     if prefix and len(args) == 2:
@@ -286,7 +285,6 @@ def event_variables(event: Event, answer: rpc.WatchResponse) -> dict[str, str]:
 
 
 async def _run(program: list[str], variables: dict[str, str], *, has_loop: bool) -> None:
-    """Run a program. Raises Failed if it fails."""
     command = f"command [{' '.join(map(quoted, program))}]"
     try:
         code = await run_program(program, variables, has_loop=has_loop)

@@ -64,10 +64,7 @@ class Keys:
         return key[len(self.prefix) :]
 
     async def read(self, name: bytes, revision: int = 0) -> tuple[dict[bytes, bytes], bytes | None]:
-        """Return a page of values starting at `name`, and the next page's start, if any.
-
-        Raises _Compacted.
-        """
+        """Return a page of values from `name` on, and the next page's start. Raises _Compacted."""
         request = rpc.RangeRequest(*self.range_from(name), limit=_PAGE_KEYS, revision=revision)
         answer = await self.ask(request)
         found = {self.name_of(kv.key): kv.value for kv in answer.kvs if not _is_progress(kv.key)}
@@ -80,7 +77,7 @@ class Keys:
         return bool((await self.ask(request)).kvs)
 
     async def ask(self, request: rpc.RangeRequest) -> rpc.RangeResponse:
-        """Send a range request. Raises _Compacted, or Failed with the hint."""
+        """Send a range request, adding the hint to a permanent refusal. Raises _Compacted."""
         try:
             return await self.cluster.call(request, rpc.RangeResponse)
         except Refused as error:
@@ -358,7 +355,6 @@ class Mirror:
 
 
 def _progress_in(kv: KeyValue) -> Progress:
-    """Decode the progress key. Raises Failed if its value is invalid."""
     try:
         return Progress.decode(kv.value)
     except ValueError as error:

@@ -140,7 +140,6 @@ def _log_notes(notes: Iterable[Note]) -> None:
 
 
 def _main_of_command(command: str, argv: list[str]) -> int:
-    """Run `pyetcd discovery`, `pyetcd gateway start` or `pyetcd grpc-proxy start`."""
     # Import lazily to keep member startup fast.
     from pyetcd.config.proxies import parse_gateway, parse_grpc_proxy
     from pyetcd.discovery.options import read_options
@@ -214,7 +213,7 @@ async def start(config: Config, on_end: Callable[[], None]) -> Running:
 
 
 async def _start_member(config: Config, on_end: Callable[[], None]) -> RepairingMember:
-    """Start a member. If it has to wait for a new cluster's peers, report readiness to systemd."""
+    """Start a member. Report it ready to systemd early if it waits for a new cluster's peers."""
     watched: asyncio.Task[None] | None = None
 
     def on_first_start() -> None:

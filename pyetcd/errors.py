@@ -10,12 +10,11 @@ from typing import ClassVar, Final
 
 from pyetcd.step_size import StepSize
 
-# A translation table that alters only the bytes that Go may escape, used to detect them quickly
+# A translation table for detecting bytes that Go may escape: it leaves all other bytes unchanged.
 _ESCAPED: Final = bytes(
     byte if 0x20 <= byte < 0x80 and byte not in b'"\\<>&' else 0xFF for byte in range(256)
 )
-# Responses with more characters than this are rendered in pieces, because escaping can take 30 ns
-# per character.
+# Responses above this size are rendered in pieces, because escaping can take 30 ns per character.
 SMALL_CHARACTERS: Final[StepSize] = 256 << 10
 _PIECE_CHARACTERS: Final[StepSize] = 64 << 10
 
@@ -35,8 +34,7 @@ def go_escapes(text: str) -> str:
     if text.isascii():
         data = text.encode()
     else:
-        # Replace lone surrogates, which stand for invalid UTF-8 bytes (surrogateescape), with
-        # U+FFFD.
+        # Lone surrogates stand for invalid UTF-8 (surrogateescape). Replace them with U+FFFD.
         data = text.replace("?", "\0").encode("utf-8", "replace")
         data = data.replace(b"?", b"\\ufffd").replace(b"\0", b"?")
         for separator in ("\u2028", "\u2029"):

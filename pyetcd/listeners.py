@@ -121,8 +121,7 @@ class Listeners:
         router = Router(cors.allow_options(routes, other_paths))
         descriptors = descriptor_limit()
         limits = Limits(connections=max(descriptors - RESERVED_DESCRIPTORS, descriptors // 2))
-        # Raise the body limit if --max-request-bytes allows larger writes than the default limit
-        # does.
+        # Raise the default body limit if --max-request-bytes allows larger writes.
         largest = max(limits.body_bytes, v3_api.max_body_bytes)
         limits = limits._replace(body_bytes=largest, budget_bytes=config.connection_quota_bytes)
         self._clients = Listener(
@@ -151,7 +150,7 @@ class Listeners:
         await transport.start(
             [address(url) for url in urls],
             plain=[address(url) for url in urls if not is_secure(url)],
-            # The cast is needed because compiled classes cannot inherit from asyncio's.
+            # The cast is needed because compiled classes cannot subclass asyncio.Protocol.
             other_protocol=cast(Callable[[], asyncio.Protocol], self._peers.connect),
         )
         for url in urls:

@@ -65,8 +65,8 @@ LOCK_SECONDS: Final = 0.05
 # Replaying this many entries or bytes can take seconds, so startup announces it in the log.
 MANY_ENTRIES: Final = 5_000
 MANY_BYTES: Final = 4 * 1024**2
-# The size limit for keeping old snapshots. Falling back to an old snapshot requires the log since
-# that snapshot, and with the default settings that log is already gone if snapshots are large.
+# Old snapshots are kept only up to this size. Falling back to one requires the log since it was
+# taken, and with the default settings that log is already gone if snapshots are large.
 MAX_OLD_SNAPSHOT_BYTES: Final = 128 * 1024**2
 
 Die = Callable[[BaseException], None]
@@ -196,7 +196,7 @@ class RunningMember:
                 has_client_data=lambda: _has_client_data(v2, v3),
                 fail=self._fail,
             )
-        # Every leader appends an entry in its own term, so a later term shows that there was one.
+        # Every leader appends an entry, so an entry from a later term proves there was a leader.
         first_term = recovered.snapshot.term if recovered.snapshot is not None else 1
         has_seen_leader = any(entry.term > first_term for entry in recovered.entries)
         self._may_be_founder = not identity.joined and not has_seen_leader
@@ -356,7 +356,6 @@ class RunningMember:
             self._succession.on_other_cluster(hello)
 
     def _metrics(self) -> Iterator[Metric]:
-        """Yield the metrics that belong to neither API."""
         yield from certificate_metrics(self._certificates.clients, self._certificates.peers)
         refusals = Counter(self.server.budget.refused_writes)
         refusals.update(self._listeners.budget.refusals)
@@ -402,8 +401,7 @@ class RunningMember:
         """Fail all requests with the error."""
         if not self._failure.done():
             self._failure.set_exception(error)
-            # Mark the exception as retrieved. Nothing awaits it after startup, so asyncio would log
-            # it.
+            # Mark the exception as retrieved, or asyncio logs it: nothing awaits it after startup.
             self._failure.exception()
             self._node.leadership = raft.Leadership(self._node.core.term, leader=0, role="follower")
             self.server.fail(error)
@@ -499,7 +497,6 @@ def _scheduled_backups(
 
 
 def _warnings(peer_urls: Urls) -> list[str]:
-    """Return a warning for each peer URL that accepts remote connections without TLS."""
     return [
         f"{url} has no TLS: anyone who can connect to it can read and change everything; use https"
         " in --listen-peer-urls and --peer-client-cert-auth, or block the port in your firewall"

@@ -95,8 +95,8 @@ class RepairingMember:
     async def _start(self) -> None:
         while self.member is None:
             if self._is_outdated.is_set():
-                # Mark the directory again. If the old member failed to mark it, that was only
-                # logged, and a member with outdated data must not vote.
+                # Mark the directory again, because the old member only logs a failure to mark it,
+                # and a member with outdated data must not vote.
                 raft.DiskStorage.mark_outdated(storage_of(self._config))
                 self._is_outdated.clear()
             try:

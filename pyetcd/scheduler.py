@@ -80,8 +80,7 @@ class Recipient(PacedClient, Protocol):
 
 Work: TypeAlias = Iterator[PacedClient | None]
 
-# Long work that yields about once a millisecond and returns a result, for use in modules that have
-# no scheduler.
+# Long work that yields about once a millisecond and returns a result. It needs no scheduler.
 Steps: TypeAlias = Generator[None, None, T]
 
 
@@ -119,8 +118,7 @@ class Scheduler:
         self._is_scheduled = False
         # Whether `_do` is running
         self._is_working = False
-        # Whether calls ran last, in which case a task step runs before the next calls. Alternating
-        # like this keeps calls and tasks from starving each other.
+        # Whether a task step must run before more calls, so that calls cannot starve tasks
         self._is_step_due = False
 
     def call(self, function: Callable[[T], object], argument: T, client: Client | None) -> None:

@@ -24,8 +24,7 @@ REGISTRY: Final = "/v2/keys/_etcd/registry"
 DEFAULT_SIZE: Final = 3
 # Size limit for a registration, which holds only a name and a few URLs.
 MAX_VALUE_BYTES: Final = 4096
-# How many registrations a token accepts beyond the cluster size. Extra ones occur when many members
-# start at the same moment.
+# How many registrations may exceed the cluster size, as happens when many members start at once.
 MAX_EXTRA_REGISTRATIONS: Final = 10
 # The per-client rate limit. A waiting member sends one request a minute.
 REQUESTS_PER_MINUTE: Final = 1200
@@ -57,10 +56,9 @@ class Refusal(Exception):
 
 
 class Rate:
-    """A rate limit for each client: `per_minute`, with bursts of that size.
+    """Limits each client to `per_minute` requests a minute, allowing bursts of that size.
 
-    Invariants:
-      1. At most MAX_CLIENTS are remembered; the least recent client is forgotten first.
+    At most MAX_CLIENTS are remembered; the least recent client is forgotten first.
     """
 
     def __init__(self, per_minute: int, clock: Callable[[], float]) -> None:
@@ -192,7 +190,6 @@ class Registry:
             raise Refusal(403, "discovery: cluster is full")
 
     async def _health(self, request: Request) -> None:
-        """Respond with the health of the store."""
         response = await self._relay.send("GET", self._base, self._authorization)
         response.close()
         if response.status not in (200, 404):

@@ -141,7 +141,6 @@ class MemberEndpoints(Endpoints):
         self._refresh_failed = False
 
     async def refresh(self) -> None:
-        """Get the member list once."""
         cluster = await first_cluster(
             self._peer_urls,
             self._network,

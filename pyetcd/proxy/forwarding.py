@@ -55,8 +55,7 @@ BUFFER_CHECK_SECONDS: Final = 0.02
 
 # The v2 API's watch parameter, in every spelling that Go parses as true
 _WAITS: Final = re.compile(rb"(?:^|&)wait=(?:1|t|T|true|True|TRUE)(?:&|$)")
-# Other requests that wait for events or do heavy work, and are cancelled when the client
-# disconnects
+# Other requests that are cancelled on disconnect, because they wait for events or do heavy work
 _CANCELED: Final = re.compile(
     rb"/ui/live|/v3(?:beta)?/(?:watch|lock/lock|election/(?:campaign|observe)|auth/authenticate)"
 )
@@ -119,8 +118,7 @@ class Relay:
     def start(self, request: Request, answering: Coroutine[None, None, None]) -> asyncio.Task[None]:
         """Handle a request in a task that is cancelled if the client disconnects.
 
-        A client that has half-closed its connection still gets responses that don't wait for an
-        event.
+        A client that only half-closes still gets its response, unless the request waits for events.
         """
         task = asyncio.get_running_loop().create_task(answering)
         self._tasks.add(task)
@@ -288,7 +286,6 @@ def _reschedule(limit: asyncio.Timeout, when: float | None) -> None:
 
 
 def _named_by_connection(headers: Iterable[tuple[bytes, bytes]]) -> frozenset[bytes]:
-    """Return the names of the headers that `Connection` lists."""
     return frozenset(
         word.strip().lower()
         for name, value in headers

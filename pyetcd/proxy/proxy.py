@@ -352,8 +352,7 @@ def _passed(request: Request) -> list[str]:
 def _target(request: Request) -> str:
     """Return the path and query exactly as the client sent them.
 
-    Clients that treat this as a forward proxy send an absolute URL, whose scheme and host are
-    removed.
+    If a client sends an absolute URL, as it would to a forward proxy, strip the scheme and host.
     """
     target = request.target.decode("ascii", "replace")
     if request.path == HEALTH_PATH:

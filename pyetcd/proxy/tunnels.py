@@ -21,7 +21,7 @@ log = logging.getLogger(__name__)
 PIECE_BYTES: Final[StepSize] = 64 << 10
 
 Connection: TypeAlias = tuple[StreamReader, StreamWriter]
-# Connects to an endpoint. Raises OSError, or TlsError if no endpoint can be used.
+# Connects to an endpoint. Raises OSError if it is unreachable, or TlsError if our TLS setup fails.
 Connect: TypeAlias = Callable[[Endpoint], Awaitable[Connection]]
 
 
@@ -102,7 +102,6 @@ class Tunnels:
 
 
 async def _copy(reader: StreamReader, writer: StreamWriter) -> None:
-    """Copy data until the reader reaches EOF."""
     while piece := await reader.read(PIECE_BYTES):
         writer.write(piece)
         await writer.drain()

@@ -39,7 +39,6 @@ class Live:
         self._steps: list[dict[str, object]] = []
 
     def on_envelopes(self, envelopes: list[Envelope]) -> None:
-        """Count received messages, and record votes."""
         for envelope in envelopes:
             message = envelope.message
             self._messages[envelope.sender, type(message).__name__] += 1

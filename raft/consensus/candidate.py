@@ -52,8 +52,7 @@ class Candidate:
 
     Invariants:
       1. `votes` holds only responses to this attempt, at most one per server.
-      2. The election is still undecided, because the server changes role as soon as it wins or
-         loses.
+      2. The election is undecided, because the server changes role as soon as it wins or loses.
     """
 
     state: State
@@ -61,8 +60,7 @@ class Candidate:
     timeout_ticks: int
     elapsed_ticks: int = 0
     votes: dict[int, bool] = field(default_factory=dict)  # True for a granted vote
-    # The level for progress messages. It is lowered when a pre-vote is retried, because there can
-    # be thousands of retries.
+    # The level for progress messages. Lowered for pre-vote retries, which can number thousands.
     log_level: int = INFO
 
     def request_votes(self, *, transfer: bool) -> Transition | None:
@@ -125,15 +123,12 @@ class Candidate:
         return None
 
     def propose(self, _data: bytes) -> None:
-        """Raise ProposalDropped, because there is no leader."""
         raise ProposalDropped(NO_LEADER)
 
     def propose_config(self, _data: bytes) -> None:
-        """Raise ProposalDropped, because there is no leader."""
         raise ProposalDropped(NO_LEADER)
 
     def read_index(self, _context: int) -> None:
-        """Raise ProposalDropped, because there is no leader."""
         raise ProposalDropped(NO_LEADER)
 
     def _count(self, voter: int, *, granted: bool) -> Transition | None:

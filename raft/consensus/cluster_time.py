@@ -14,8 +14,7 @@ class ClusterTime:
     """A leader's clock for cluster time.
 
     Invariants:
-      1. It never decreases, even if the underlying clock does, and never runs faster than that
-         clock.
+      1. It never decreases, even if `clock` does, and never runs faster than `clock`.
     """
 
     __slots__ = ("_clock", "_longest_step", "_now", "_read_at")

@@ -9,8 +9,8 @@ class CoreConfig:
 
     Times are in ticks, and sizes are in bytes. All servers in a cluster should use the same values.
 
-    For example, with a tick of 100 ms, 10 election ticks and 1 heartbeat tick, the leader sends a
-    heartbeat every 100 ms, and another server starts an election 1 to 2 seconds after it fails.
+    For example, with a tick of 100 ms, 10 election ticks and 1 heartbeat tick, heartbeats are sent
+    every 100 ms, and an election starts 1 to 2 seconds after the leader fails.
     """
 
     server_id: int
@@ -21,9 +21,8 @@ class CoreConfig:
     # healthy leaders are deposed and writes stall during each election.
     election_ticks: int
 
-    # The leader's heartbeat interval, which must be less than election_ticks. A tenth of
-    # election_ticks is a good choice, because a few lost heartbeats then do not trigger an
-    # election.
+    # The leader's heartbeat interval, which must be less than election_ticks. Use about a tenth of
+    # election_ticks, so that a few lost heartbeats do not trigger an election.
     heartbeat_ticks: int
 
     # The interval, in seconds, at which the program calls `Core.tick`.

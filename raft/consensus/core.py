@@ -412,7 +412,7 @@ class Core:
             try:
                 state.configuration = apply_change(state.configuration, change)
             except ImpossibleChange as error:
-                # A correct leader never appends an impossible change. All servers ignore it alike.
+                # Only a faulty leader appends such a change. Every server ignores it.
                 state.logger.error("ignored the configuration change %d: %s", entry.index, error)
         state.logger.info("%x switched to configuration %s", self.server_id, state.configuration)
         if isinstance(self._elections.role, Leader):
@@ -463,7 +463,7 @@ class Core:
 
     @property
     def needs_snapshot(self) -> bool:
-        """Whether a follower is waiting for a new snapshot because it lacks evicted entries."""
+        """Whether a follower needs a new snapshot, because the entries it lacks were evicted."""
         role, base_index = self._elections.role, self.log.base.index
         if base_index <= self.snapshot_index or not isinstance(role, Leader):
             return False
@@ -507,8 +507,8 @@ class Core:
             or state.term != hard_state.term
             or state.vote != hard_state.vote
             or state.unwritten_snapshot is not None
-            # The commit of a configuration change must be written, though. A server that forgot it
-            # would request votes from removed servers, which may no longer be running.
+            # The commit of a configuration change must be written, though. Otherwise, a restarted
+            # server would request votes from removed servers, which may no longer be running.
             or min(self._config_index, log.writing_index) > hard_state.commit
         )
 

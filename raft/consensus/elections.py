@@ -57,7 +57,6 @@ class Elections:
     __slots__ = ("_log", "_server_id", "_state", "role")
 
     def __init__(self, state: State) -> None:
-        """Start as a follower."""
         self._state = state
         self._server_id = state.config.server_id
         self._log = state.log
@@ -79,11 +78,9 @@ class Elections:
     # ----------------------------------------------------------------------------------- inputs
 
     def tick(self) -> None:
-        """Advance the clock by one tick."""
         self._change_role(self.role.tick())
 
     def step(self, envelope: Envelope) -> None:
-        """Handle a message for this server."""
         state, message = self._state, envelope.message
         # Rejected proposals and commit indexes are valid regardless of the message's term.
         if isinstance(message, ProposeReject):
@@ -116,7 +113,7 @@ class Elections:
         If this server won, it would be unable to write its no-op after those entries.
         """
         if isinstance(self.role, Candidate) and self._log.last_index > self._log.writable_index:
-            # Drop the pending vote requests, which claim those entries.
+            # Drop the pending vote requests, which advertise the unwritten entries.
             self._state.messages_after_write.clear()
             self._change_role(StepDown("its disk has no space for its log"))
 
@@ -213,7 +210,7 @@ class Elections:
         )
         if isinstance(self.role, Candidate):
             # The newly committed entries may change the configuration, in which case the votes so
-            # far were counted against an outdated one.
+            # far were counted against the wrong set of voters.
             reason = state.reason_not_to_campaign()
             self._change_role(StepDown(reason) if reason else None)
 

@@ -86,12 +86,10 @@ class Moment(NamedTuple):
 
     @property
     def last_id(self) -> EntryID:
-        """The last entry of the log."""
         return EntryID(self.last_index, self.last_term)
 
     @property
     def commit_id(self) -> EntryID:
-        """The last entry known to be committed."""
         return EntryID(self.commit_index, self.commit_term)
 
 

@@ -130,7 +130,6 @@ class Leader:
         self._lacks_room = False
 
     def cluster_time(self) -> int:
-        """Return the current cluster time."""
         return self._time.advance()
 
     # ------------------------------------------------------------------------------- inputs
@@ -270,7 +269,6 @@ class Leader:
         ]
 
     def snapshot_reported(self, server_id: int, *, delivered: bool) -> None:
-        """Handle the result of sending a snapshot to the given server."""
         progress = self.progress.get(server_id)
         if progress is not None:
             progress.snapshot_reported(delivered=delivered)
@@ -290,7 +288,6 @@ class Leader:
                 self.needs_flush = True
 
     def configured(self) -> None:
-        """Handle a configuration change."""
         state = self.state
         known = self.progress
         self.progress = {}
@@ -312,7 +309,6 @@ class Leader:
     # ------------------------------------------------------------------------------ outputs
 
     def describe_followers(self) -> dict[int, FollowerStatus]:
-        """Return the progress of all other servers for monitoring."""
         return {
             server_id: self._describe(it)
             for server_id, it in self.progress.items()
@@ -498,11 +494,11 @@ class Leader:
             raise ProposalDropped(MOVING)
 
     def _is_blocked(self) -> bool:
-        """Return whether full disks block this leader's no-op, but would not block another's.
+        """Return whether full disks block this leader's no-op, but would not block a successor's.
 
-        The no-op is blocked if too many voters lack space for the entries before it, in which case
-        those entries are uncommitted. A server without those entries can take over, provided that
-        it can win an election and that a quorum already stores its whole log.
+        The no-op is blocked if too many voters lack space for the uncommitted entries before it. A
+        server without those entries could make progress instead, provided that it can win an
+        election and that a quorum already stores its whole log.
         """
         configuration, servers = self.state.configuration, self.progress.items()
         if self.state.log.commit_index >= self.noop_index:

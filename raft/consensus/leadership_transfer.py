@@ -79,7 +79,6 @@ class LeadershipTransfer:
             state.send(server_id, TimeoutNow())
 
     def configured(self) -> None:
-        """Handle a configuration change."""
         state = self.state
         if not state.is_voter and not self.leaving:
             # The leader must not step down before it has a successor. The remaining voters may not

@@ -48,7 +48,6 @@ class ReadQueue:
 
     @property
     def pending(self) -> bool:
-        """Whether any read is waiting."""
         return bool(self._reads)
 
     @property
@@ -67,7 +66,6 @@ class ReadQueue:
         return self.round
 
     def acknowledged(self, server: int, read_round: int) -> None:
-        """Record that `server` has responded to a heartbeat from `read_round`."""
         # Ignore rounds that have not begun, because no real heartbeat carried them.
         if self._answered.get(server, 0) < read_round <= self.round:
             self._answered[server] = read_round

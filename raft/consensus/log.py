@@ -104,7 +104,6 @@ class Log:
 
     @property
     def commit_id(self) -> EntryID:
-        """The last committed entry."""
         return EntryID(self.commit_index, self.term(self.commit_index))
 
     def term(self, raft_index: int) -> int:
@@ -277,8 +276,7 @@ class Log:
 
         The entries stay in memory until space is available.
         """
-        # Never go below `stable_index`, since a snapshot may have replaced the log during the
-        # write.
+        # Never go below `stable_index`: a snapshot may have replaced the log during the write.
         self.writing_index = max(self.stable_index, min(self.writing_index, first_index - 1))
         if self.disk_full:
             self.room_index = self.writing_index
@@ -299,9 +297,9 @@ class Log:
 
     def mark_stable(self, raft_index: int, term: int) -> None:
         """Record that the entries up to raft_index are durable."""
-        # A new leader may have replaced the entry during the write, so check its term. If the entry
-        # was replaced and then appended again, it is past `writing_index`, and must wait for its
-        # second write because the disk may hold the replacement.
+        # A new leader may have replaced the entry during the write, so check its term. If the same
+        # entry has since been appended again, the term matches, but the disk may still hold the
+        # replacement. Such an entry is past `writing_index`, so it waits for its own write.
         if self.stable_index < raft_index <= self.writing_index:
             # A compacted entry was committed, so it is never replaced.
             if raft_index <= self.base.index or self.matches(raft_index, term):
@@ -325,7 +323,6 @@ class Log:
         return self._slice(self.applied_index + 1, self.applicable_index, max_bytes)
 
     def applied_to(self, raft_index: int) -> None:
-        """Record that the entries up to raft_index are applied."""
         assert raft_index <= self.commit_index, f"applied {raft_index}, commit {self.commit_index}"
         self.applied_index = max(self.applied_index, raft_index)
 

@@ -63,8 +63,7 @@ class Progress:
     # How long entries take to reach the follower's disk.
     lag: Lag = field(default_factory=Lag)
     pending_snapshot_index: int = 0
-    # Whether the follower has been sent a snapshot and has not caught up since. The leader clears
-    # this flag.
+    # Whether the follower is still catching up after a snapshot. Cleared by the leader.
     is_catching_up: bool = False
     # The highest commit index sent to the follower and not known to be lost. Set by the leader.
     sent_commit: int = 0
@@ -88,12 +87,10 @@ class Progress:
         return self.match_index if self.state is ProgressState.REPLICATE else self.next_index - 1
 
     def heard(self) -> None:
-        """Record that the leader has heard from the follower."""
         self.recent_active = True
         self._silent_ticks = 0
 
     def tick(self, election_ticks: int) -> None:
-        """Advance the clock by one tick."""
         self._silent_ticks += 1
         if self._silent_ticks > election_ticks:
             self.recent_active = False
@@ -156,9 +153,9 @@ class Progress:
         hint_next is the entry after the last one that may match, according to the follower's hint
         and the leader's log. Each rejection decreases next_index, so the search terminates.
         """
-        # Ignore a rejection of acknowledged entries. Either it is stale, or the follower has lost
-        # them. Simply resending lost entries would be unsafe, because the acknowledgement may have
-        # counted towards their commit.
+        # Ignore a rejection of acknowledged entries: either it is stale, or the follower has lost
+        # the entries. Resending them would be unsafe, because the follower's acknowledgement may
+        # have counted towards their commit.
         if rejected_index <= self.match_index:
             return False
         if self.state is ProgressState.SNAPSHOT:

@@ -11,8 +11,6 @@ from raft.types import Configuration
 
 
 class VoteResult(Enum):
-    """The state of an election."""
-
     PENDING = "pending"  # the outcome depends on the outstanding votes
     LOST = "lost"  # the outstanding votes are too few to win
     WON = "won"
@@ -51,7 +49,6 @@ def vote_result(configuration: Configuration, votes: Mapping[int, bool]) -> Vote
 
 
 def has_quorum(configuration: Configuration, servers: Collection[int]) -> bool:
-    """Return whether `servers` includes a quorum of `configuration`."""
     if not _has_majority(configuration.voters, servers):
         return False
     outgoing = configuration.voters_outgoing

@@ -9,8 +9,6 @@ from raft.messages import Append, CommitTo, Heartbeat, InstallSnapshot
 
 
 class Replicator:
-    """Sends the leader's log to its followers."""
-
     __slots__ = ("_state",)
 
     def __init__(self, state: State) -> None:
@@ -36,7 +34,7 @@ class Replicator:
                 return
             is_due = False
             if progress.inflight_full:
-                # The messages in flight may all have been lost. An empty Append reveals that.
+                # An empty Append reveals whether all the messages in flight were lost.
                 append = self._make_append(next_index, with_entries=False)
             else:
                 found = shared.get(next_index)
@@ -67,8 +65,7 @@ class Replicator:
     def _send_commit(self, server_id: int, progress: Progress) -> None:
         """Send the commit index to a follower that needs no entries.
 
-        If the follower has not acknowledged the committed entries yet, nothing is sent until it
-        does, unless its disk is full or slow.
+        This waits for the follower to acknowledge the entries, unless its disk is full or slow.
         """
         commit_index = self._state.log.commit_index
         if progress.sent_commit >= commit_index:

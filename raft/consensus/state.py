@@ -125,8 +125,7 @@ class State:
     def acknowledge(self, leader: int, match_index: int) -> None:
         """Send an AppendResponse once the entries are on disk.
 
-        The new response replaces one that is still queued, because the leader only needs the
-        highest index.
+        It replaces a response that is still queued, because only the highest index matters.
         """
         self.log_is_complete = True
         waiting = self.messages_after_write
@@ -212,7 +211,7 @@ class State:
         if self.restoring is not None:
             return "it is restoring a snapshot"
         if self.log.commit_index > self.log.writable_index:
-            # This server could not win anyway, because a majority has those entries on disk.
+            # This server could not win anyway: a majority has the entries that it cannot write.
             return "its disk has no space for committed entries"
         # Committed configuration changes must be applied first, because counting votes against an
         # outdated configuration could elect a second leader.

@@ -36,7 +36,6 @@ class Paper:
         )
 
     def paint(self, text: str, colour: str) -> str:
-        """Wrap text in a colour code, if the output supports colour."""
         return f"\x1b[{colour}m{text}\x1b[0m" if self.is_coloured and text.strip() else text
 
 

@@ -15,7 +15,6 @@ _SCRIPTS: Final = files("raft.lab") / "scripts"
 
 
 def names() -> list[str]:
-    """Return the names of all scripts."""
     return sorted(it.name.removesuffix(".txt") for it in _SCRIPTS.iterdir())
 
 

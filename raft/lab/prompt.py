@@ -42,8 +42,7 @@ def main(arguments: list[str]) -> int:
     except KeyboardInterrupt:
         return 130
     except BrokenPipeError:
-        # The reader, such as `head`, has closed the pipe. Redirect stdout, or the flush at exit
-        # would fail too.
+        # A reader such as `head` closed the pipe. Redirect stdout, or the flush at exit would fail.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         return 0
     finally:

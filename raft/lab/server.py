@@ -58,7 +58,6 @@ class Disk:
         self.hard_state = write.hard_state
 
     def save(self, meta: SnapshotMeta, state: State) -> None:
-        """Replace the snapshot."""
         self.snapshot, self.snapshot_state = meta, state
 
     def recovered(self) -> Recovered:
@@ -150,15 +149,12 @@ class LabServer:
 
     @property
     def id(self) -> int:
-        """The ID of this server."""
         return self.config.server_id
 
     def check(self) -> None:
-        """Run the checks on this server's current state."""
         self.checks.changed(self)
 
     def tick(self, count: int = 1) -> list[Envelope]:
-        """Advance the clock by `count` ticks."""
         sent: list[Envelope] = []
         for _ in range(count):
             self.now += round(self.config.tick_seconds * 1e9)
@@ -168,7 +164,6 @@ class LabServer:
         return sent
 
     def step(self, envelope: Envelope) -> list[Envelope]:
-        """Receive a message."""
         return self.do(lambda core: core.step(envelope))
 
     def do(self, action: Callable[[Core], None]) -> list[Envelope]:
@@ -209,7 +204,6 @@ class LabServer:
         return sent + self.run()
 
     def save_snapshot(self) -> SnapshotMeta:
-        """Save a snapshot of the state machine."""
         meta = self.core.make_snapshot_meta()
         self.disk.save(meta, tuple(self.state))
         self.core.snapshot_saved(meta)
@@ -217,7 +211,6 @@ class LabServer:
         return meta
 
     def compact(self, raft_index: int) -> None:
-        """Remove the entries up to `raft_index` from the log."""
         self.core.compact(raft_index)
         self.check()
 

@@ -26,8 +26,7 @@ from raft.lab.server import Checks, Invariants, MakeCore
 from raft.lab.words import LabError, require_words, suggest
 
 SKELETON: Final = files("raft.lab") / "exercise" / "skeleton.txt"
-# How much CPU time `simulate` spends looking for a failure, with a rule disabled and with all rules
-# in place.
+# How much CPU time `simulate` spends looking for a failure, with and without a disabled rule.
 _SECONDS: Final = 120
 _SECONDS_WITH_ALL_RULES: Final = 3
 # How many trace lines `simulate` shows before a failure.
@@ -86,8 +85,7 @@ class Session:
                 if name == "cluster":
                     options = [word for word in words if word.startswith((_WITHOUT, _CORE))]
                     words = [word for word in words if word not in options]
-                    # Try the command on a scratch cluster first, so that a typo does not destroy
-                    # the current one.
+                    # Try a scratch cluster first, so that a typo does not destroy the current one.
                     LabCluster().execute(" ".join([name, *words]))
                     self._begin(options)
                 yield from self._command(" ".join([name, *words]))

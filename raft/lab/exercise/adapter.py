@@ -80,7 +80,6 @@ class LogView:
 
     @property
     def commit_index(self) -> int:
-        """The index of the last entry that the core knows to be committed."""
         commit_index: int = self._core.commit_index
         return commit_index
 
@@ -92,7 +91,6 @@ class LogView:
 
     @property
     def first_index(self) -> int:
-        """The index of the first entry after the snapshot."""
         return self.base.index + 1
 
     @property
@@ -102,7 +100,6 @@ class LogView:
         return EntryID(entries[-1].index, entries[-1].term) if entries else self.base
 
     def slice(self, first_index: int, _max_bytes: int) -> list[Entry]:
-        """Return the entries from `first_index` onward."""
         if first_index == self.first_index:
             return self.entries
         return [entry for entry in self.entries if entry.index >= first_index]
@@ -134,8 +131,8 @@ class Adapter:
         self._waiting: list[Entry] = []
         # The most recently written snapshot, which the state machine must restore.
         self._written_snapshot: SnapshotMeta | None = None
-        # For each follower, the `prev` index that it rejected, and a counter of the rounds since.
-        # The counter becomes odd on a rejection, and even on an Append that ignores the rejection.
+        # For each follower, the `prev` index that it last rejected, and a count of the steps since.
+        # A rejection makes the count odd, and an Append that ignores the rejection makes it even.
         self._rejected: dict[int, tuple[int, int]] = {}
         # The highest index that each follower has acknowledged.
         self._acknowledged: dict[int, int] = {}
@@ -155,7 +152,6 @@ class Adapter:
 
     @property
     def role(self) -> str:
-        """The role of the reader's core."""
         role: str = self.get("role")
         if role not in _ROLES:
             raise Mistake(f"role is {role!r}, not one of {', '.join(_ROLES)}")
@@ -163,7 +159,6 @@ class Adapter:
 
     @property
     def snapshot(self) -> SnapshotMeta | None:
-        """The newest snapshot of the reader's core."""
         snapshot: SnapshotMeta | None = self.get("snapshot")
         return snapshot
 
@@ -171,11 +166,9 @@ class Adapter:
 
     @property
     def snapshot_index(self) -> int:
-        """The index of the last entry in the newest snapshot."""
         return self.log.base.index
 
     def status(self) -> Status:
-        """Return the state of the server."""
         log = self.log
         return Status(
             self.server_id,
@@ -192,7 +185,6 @@ class Adapter:
     # ----------------------------------------------------------------------------------- inputs
 
     def tick(self) -> None:
-        """Advance the clock by one tick."""
         self._call("tick")
 
     def campaign(self) -> None:
@@ -211,7 +203,6 @@ class Adapter:
         )
 
     def step(self, envelope: Envelope) -> None:
-        """Handle a message."""
         before, state = self.term, self._state()
         may_vote = self._may_vote(envelope)
         self._note_answer(envelope)
@@ -340,7 +331,6 @@ class Adapter:
                 )
 
     def propose(self, data: bytes) -> None:
-        """Propose an entry."""
         if self.role != "leader":
             raise ProposalDropped("not the leader")
         self._call("propose", data)
@@ -358,14 +348,12 @@ class Adapter:
     # ------------------------------------------------------------------------------- the driver
 
     def has_ready(self) -> bool:
-        """Return whether `ready` may return any work."""
         is_ready = bool(self._call("has_ready"))
         if not is_ready:
             self._ready_calls = 0
         return is_ready
 
     def ready(self) -> Ready:
-        """Return what the driver must do now."""
         self._ready_calls += 1
         ready = self._call("ready")
         if self._ready_calls > _MAX_READY:
@@ -410,13 +398,11 @@ class Adapter:
         return ready
 
     def written(self, write: Write) -> None:
-        """Report that a write is durable."""
         self._writing = False
         self._written_snapshot = write.snapshot or self._written_snapshot
         self._call("written", write)
 
     def applied(self, raft_index: int) -> None:
-        """Report that the state machine has applied the entries up to `raft_index`."""
         self.applied_index = raft_index
         self._call("applied", raft_index)
 
@@ -425,13 +411,11 @@ class Adapter:
         return self.configuration
 
     def make_snapshot_meta(self) -> SnapshotMeta:
-        """Return the metadata for a snapshot of the state machine."""
         index = self.applied_index
         term = next(entry.term for entry in self.log.entries if entry.index == index)
         return SnapshotMeta(index, term, self.configuration)
 
     def snapshot_saved(self, meta: SnapshotMeta) -> None:
-        """Report that a snapshot is durable."""
         self._call("snapshot_saved", meta)
 
     def compact(self, _raft_index: int) -> None:

@@ -34,7 +34,6 @@ class Seen(NamedTuple):
 
     @property
     def last_index(self) -> int:
-        """The index of the last entry."""
         return self.base_index + len(self.entries)
 
 
@@ -57,7 +56,7 @@ class Judge(Checks):
         # For each server and term, the index of the last entry that the server received in the term
         # in which it was created, whether or not it is durable yet.
         self._received: dict[tuple[int, int], int] = {}
-        # The same, keyed by term and then server, but only for entries that have reached the disk.
+        # Like `_received`, but only for durable entries, and keyed by term and then by server.
         self._accepted: dict[int, dict[int, int]] = {}
         # For each committed index, the entry's term and the term in which it was committed. Index 0
         # is a placeholder.
@@ -66,7 +65,6 @@ class Judge(Checks):
     # ---------------------------------------------------------------------------------- checks
 
     def changed(self, server: LabServer) -> None:
-        """Check a server after an input."""
         core, log = server.core, server.core.log
         base = log.base
         entries = tuple(log.slice(log.first_index, 1 << 62))
@@ -108,7 +106,6 @@ class Judge(Checks):
         self._check_commit(server.id, after)
 
     def sent(self, server: LabServer, envelope: Envelope) -> None:
-        """Check a message that a server sends."""
         sender, term, message = server.id, envelope.term, envelope.message
         hard_state = server.disk.hard_state
         match message:
@@ -134,7 +131,6 @@ class Judge(Checks):
                 self._check_acknowledgement(server, envelope, match_index)
 
     def applies(self, server: LabServer, entry: Entry) -> None:
-        """Check an entry before the state machine applies it."""
         if not self._checks_logs:
             return
         last_index = max([server.core.applied_index, *(it.index for it in server.applied[-1:])])

@@ -61,7 +61,7 @@ def attempt(
 
 
 def execute(cluster: LabCluster, command: str) -> None:
-    """Run a command. Raises Mistake, or LabError if the command does not apply."""
+    """Run a command. Raises LabError if it does not apply, and Mistake if the core misbehaves."""
     try:
         cluster.execute(command)
     except Unexpected as error:
@@ -111,7 +111,7 @@ def _remove(step: Step, make_cluster: MakeCluster, commands: list[str], mistake:
 def settle(step: Step, cluster: LabCluster) -> None:
     """Clear all faults, and require a leader and a committed proposal. Raises Mistake.
 
-    If a majority is running, it must first achieve that without the crashed servers.
+    If a majority is running, it must pass this check before the crashed servers are restarted.
     """
     commands: list[str] = []
 

@@ -6,8 +6,6 @@ from typing import Final
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """One step of the exercise."""
-
     name: str
     # The methods that the reader implements in this step.
     methods: str

@@ -13,7 +13,6 @@ from raft.lab.mutants.mutant import Mutant
 
 
 def find_mutants(module: ModuleType) -> dict[str, Mutant]:
-    """Return a module's mutants, keyed by name."""
     return {name: it for name, it in vars(module).items() if isinstance(it, Mutant)}
 
 

@@ -28,7 +28,6 @@ class Replacements:
         setattr(target, name, value)
 
     def undo(self) -> None:
-        """Restore the original attributes."""
         while self._originals:
             setattr(*self._originals.pop())
 

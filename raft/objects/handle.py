@@ -112,7 +112,7 @@ class Handle(Generic[S_co]):
                 problem = error
                 deadline = min(deadline, began_at + _REPEAT_SECONDS)
             except ProposalDropped as error:
-                problem = problem or error  # Keep OutcomeUnknown: that attempt may yet apply.
+                problem = problem or error  # An earlier OutcomeUnknown takes precedence.
             if clock() + _RETRY_PAUSE_SECONDS >= deadline:
                 raise problem
             await asyncio.sleep(_RETRY_PAUSE_SECONDS)

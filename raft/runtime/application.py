@@ -29,9 +29,7 @@ R_co = TypeVar("R_co", covariant=True)
 
 
 class _Place(NamedTuple):
-    # The command's position in the log, which increases with every command
     index: int  # type: ignore[assignment]
-    # The cluster time of the proposal, which only advances while there is a leader
     seconds: float
 
 
@@ -43,8 +41,7 @@ class Context(_Place):
     servers supported when the command entered the log.
     """
 
-    # The lowest `version` among the servers when the command entered the log; it never decreases.
-    # It is not a tuple field, so that programs can still unpack a context into two values.
+    # Never decreases. Not a tuple field, so that programs can unpack a context into two values.
     version = 1
 
 
@@ -230,8 +227,8 @@ class _Use:
         self.first_state: list[bytes] | None = None
 
 
-# The use of each application, keyed by `id` because applications may be unhashable. An application
-# that does not support weak references is kept alive, so that its `id` cannot be reused.
+# The `_Use` of each application, keyed by `id` because applications may be unhashable. One that
+# does not support weak references is kept alive, so that its `id` cannot be reused.
 _uses: dict[int, tuple[_Use, object]] = {}
 
 

@@ -20,7 +20,7 @@ _PIECE_BYTES: Final[StepSize] = 1024 * 1024
 def copy_newest_snapshot(files: Files, directory: Path, target: Path) -> None:
     """Atomically copy the newest snapshot to `target`.
 
-    Raises OSError, or InvalidRequest if there is no snapshot.
+    Raises InvalidRequest if there is no snapshot, and OSError if the copy fails.
     """
     paths = Snapshots(files, directory).list_files()
     if not paths:
@@ -49,7 +49,7 @@ def _create(path: Path) -> BinaryIO:
 def find_checksum(backup: Path) -> str:
     """Read a whole backup, and return a checksum that identifies it.
 
-    Raises OSError, CorruptRecord, or InvalidRequest if it was not written by a `Server`.
+    Raises InvalidRequest if no `Server` wrote it, and CorruptRecord or OSError if it is unreadable.
     """
     _, chunks = read_snapshot(backup)
     try:

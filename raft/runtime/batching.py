@@ -22,7 +22,6 @@ class Batcher:
 
     def __init__(self) -> None:
         self._count = 0
-        # The size of the last batch.
         self._last_count = 0
         # The size of this batch one iteration ago.
         self._seen = 0
@@ -30,7 +29,6 @@ class Batcher:
         self._iterations = 0
 
     def add(self) -> None:
-        """Count a proposal."""
         self._count += 1
 
     def wait(self) -> bool:

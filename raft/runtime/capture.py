@@ -8,8 +8,7 @@ from typing import Final, Self
 from raft.errors import CaptureFailed
 from raft.types import StepSize
 
-# How much one step reads. Between steps, the event loop does other work, such as sending
-# heartbeats.
+# How much one step reads before the event loop does other work, such as sending heartbeats.
 _STEP_BYTES: Final[StepSize] = 256 * 1024
 _STEP_CHUNKS: Final[StepSize] = 1_000
 

@@ -107,8 +107,7 @@ class ConsistencyCheck:
         self._on_block = on_block
         self._is_current = is_current
         self._ask_for_states = compare_states
-        # Once result digests differ, they differ forever, so a state comparison is requested only
-        # once.
+        # Result digests never converge again, so a state comparison is requested only once.
         self._has_asked_for_states = False
         self._pack = msgpack.Packer(default=lambda _: None, unicode_errors="surrogatepass").pack
         self._count = 0
@@ -153,7 +152,7 @@ class ConsistencyCheck:
         try:
             summary = self._application.state_digest()
         except Exception as error:
-            # Letting the error propagate would crash all servers, and again after each restart.
+            # Propagating the error would crash every server, now and after each restart.
             self._warn(f"state_digest raised {error!r}, so its value is not compared")
             summary = None
         return first, crc32(self._encode(summary), second)
@@ -229,7 +228,7 @@ class ConsistencyCheck:
             if self._server_id not in self._answers.get(question, {}):
                 self._propose(CHECK_KEY + pack(answer))
 
-        # Defer the proposal, because during replay this answer may be among the next entries.
+        # Defer the proposal, because during replay the log may already contain this answer.
         asyncio.get_running_loop().call_soon(send)
 
     def _encode(self, value: object) -> bytes:

@@ -34,7 +34,7 @@ ROOM_SECONDS = 1.0
 COMPLAINT_SECONDS = 30.0
 # How often an idle server checks that its files are still in place.
 IDLE_CHECK_SECONDS = 1.0
-# The minimum interval at which writes run the same check, which costs four system calls.
+# The minimum interval between file checks after log writes. Each costs four system calls.
 WRITE_CHECK_SECONDS = 0.05
 
 log = logging.getLogger(__name__)
@@ -73,14 +73,12 @@ class DiskThread:
         self._is_started = False
 
     def submit(self, job: Job, done: Job) -> None:
-        """Run `job` in the thread, then `done` in the loop."""
         if not self._is_started:
             self._is_started = True
             self._worker.start()
         self._jobs.put((job, done))
 
     def stop(self) -> None:
-        """Finish the submitted jobs and shut down, blocking until that is done."""
         if self._is_started:
             self._jobs.put(None)
             self._worker.join()
@@ -102,7 +100,7 @@ class DiskThread:
 class ThreadedStorage:
     """Adapts a blocking `DiskStorage` to the callbacks of `raft.interfaces.Storage`."""
 
-    # Must be set before `start`. The driver depends on the storage, so it is created afterwards.
+    # Must be set before `start`. The driver is created later, because it needs this storage.
     driver: Driver
 
     def __init__(

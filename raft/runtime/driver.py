@@ -30,8 +30,8 @@ from raft.types import CONFIG, Entry, SnapshotMeta, StepSize
 CATCH_UP_ENTRIES = 5_000
 CATCH_UP_BYTES = 16 * 1024 * 1024
 # For a follower that is catching up from a snapshot, the leader retains older entries, up to the
-# size of the snapshot plus this many bytes. That is enough if the network is faster than the write
-# rate. Beyond this limit, sending another snapshot is cheaper than sending the entries.
+# size of the snapshot plus this many bytes. That suffices if the follower receives data faster than
+# clients write it. Beyond this limit, another snapshot is cheaper than the entries.
 EXTRA_RETAINED_BYTES = 64 * 1024 * 1024
 # Entries are evicted in batches of this size, because freeing tens of thousands at once would block
 # the event loop.
@@ -82,9 +82,8 @@ class Driver:
         self.run_soon: Callable[[Step], object] | None = None
         # Whether a call to `pump` is already scheduled
         self._will_pump = False
-        # The unapplied remainder of the core's last batch of committed entries. Restoring a
-        # snapshot from the leader discards these entries, because the snapshot already includes
-        # them.
+        # The unapplied remainder of the core's last batch of committed entries. It is discarded
+        # when a snapshot from the leader is restored, because the snapshot includes it.
         self._unapplied: list[Entry] = []
         # Reads that have not been sent to a leader yet.
         self._new_reads: list[ReadDone] = []
@@ -107,13 +106,11 @@ class Driver:
     # ------------------------------------------------------------------------------- inputs
 
     def tick(self) -> None:
-        """Tell the core that one tick has passed."""
         self.core.tick()
         if self._asked_reads:
             self._age_reads()
 
     def step(self, envelopes: list[Envelope]) -> None:
-        """Pass messages from the network to the core."""
         step = self.core.step
         for envelope in envelopes:
             step(envelope)

@@ -47,8 +47,8 @@ from raft.transport.handshake import Hello
 
 # A handshake starts with free text, which is either an invitation to join a cluster or an
 # introduction. An introduction contains the server's directory ID and, if its log goes back that
-# far, the cluster's initial servers. It begins with `_RELEASE`, because release 1.0 shows the first
-# 32 characters as the version of a server that it rejects.
+# far, the cluster's initial servers. It begins with `_RELEASE`, because release 1.0 displays the
+# first 32 characters as the peer's version when it rejects a connection.
 _RELEASE: Final = "later than 1.0, with raft.Server"
 _CURRENT: Final = f"release {Release.CURRENT.value}"
 _DIRECTORY: Final = "directory "
@@ -169,8 +169,7 @@ class Members:
                     f"server {server_id} is already a voter: remove it, and add a server with a"
                     " new ID"
                 )
-            # For an existing voter, only the URL can change. If the voter is running, check first
-            # that it responds at the new URL.
+            # For a voter, only the URL can change. If it is running, check that the new URL works.
             if self._transport.is_connected(server_id) and self._state.urls[server_id] != url:
                 await self._ask(server_id, url, timeout)
             await self._change(Change(ADD_VOTER, server_id), {server_id: url}, timeout)

@@ -220,8 +220,7 @@ class Node:
         """Handle messages from other servers.
 
         Calls `on_failure` if the messages reveal that this server has lost part of its log.
-        Responses are sent immediately, or together with the pending batch of proposals if there is
-        one.
+        Responses are sent with the pending batch of proposals, or immediately if there is none.
         """
         if self._stopped:
             return

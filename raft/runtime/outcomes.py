@@ -18,7 +18,7 @@ from typing import Final, cast
 from raft.codec import pack, unpack
 from raft.types import Entry
 
-# The 16-byte key that marks an entry as a report. Commands have random keys, so none matches it.
+# The 16-byte key that marks an entry as a report. Commands have random keys, so they never match.
 REPORT_KEY: Final = b"raft.Server:fail"
 # How often a report is resent until it is committed. A leader change can drop it.
 _RETRY_SECONDS: Final = 0.5
@@ -100,7 +100,7 @@ class Outcomes:
         if self._server_id not in outcome:
             outcome.add(self._server_id)
             self._unreported[command_index] = has_raised
-            # Defer sending, because during replay this report may be among the next entries.
+            # Defer sending, because during replay the log may already contain this report.
             self._call_later(0, lambda: self._send(command_index))
 
     def send_all(self) -> None:
@@ -143,7 +143,6 @@ class Outcomes:
         return ""
 
     def close(self) -> None:
-        """Stop sending reports."""
         self._unreported.clear()
 
     def _remember(self, command_index: int) -> None:

@@ -14,11 +14,9 @@ from raft.types import Entry
 
 # Each entry starts with a key of this size, which matches the result to its proposal.
 KEY_BYTES: Final = 16
-# The prefix of an entry that holds a part. Other entries start with a random key, so none matches
-# it.
+# The prefix of an entry that holds a part. Commands start with a random key, so they never match.
 PART_KEY: Final = b"raft.Server:part"
-# The prefix of the entry after which all servers must run `Release.CURRENT`. Servers of earlier
-# releases stop when they reach that entry.
+# The prefix of an entry that requires `Release.CURRENT`. Earlier releases stop when they reach it.
 RELEASE_KEY: Final = b"raft.Server:rel3"
 PART_BYTES: Final = 2 * 1024 * 1024
 # How long the parts of an incomplete command are kept, in nanoseconds of cluster time. A server
@@ -43,7 +41,7 @@ def find_key(data: bytes) -> bytes:
 
 
 class Parts:
-    """The parts of incomplete commands. All servers derive the same ones from the log."""
+    """The parts of incomplete commands, which are derived from the log and equal on all servers."""
 
     def __init__(self) -> None:
         # For each command, the time of its latest part, and its parts by number.

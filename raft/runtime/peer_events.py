@@ -12,8 +12,7 @@ log = logging.getLogger(__name__)
 class PeerEvents:
     """Forwards a transport's events to a `Node`. Implements `raft.transport.Events`."""
 
-    # Must be set before the transport starts. The node depends on the transport, so it is created
-    # afterwards.
+    # Must be set before the transport starts. Creating the node requires the transport.
     node: Node
 
     def on_envelopes(self, envelopes: list[Envelope]) -> None:

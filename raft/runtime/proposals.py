@@ -13,8 +13,7 @@ from raft.runtime.window import Window
 from raft.transport import Transport
 
 _RETRY_SECONDS: Final = 0.05
-# The limit on a command's size while any server may be running an earlier release, which cannot
-# reassemble parts.
+# The size limit for commands while a server may run an earlier release, which cannot join parts.
 _MAX_WHOLE_BYTES: Final = 64 * 1024 * 1024
 
 

@@ -44,7 +44,7 @@ _LATER_RELEASE: Final = b"install the release of pyetcd that the other servers r
 _CURRENT_RELEASE: Final = b"install the release of pyetcd that the other servers run \xfe"
 # The key that marks the configuration changes written by `force_new_cluster`.
 FORCED_KEY: Final = b"raft.Server:lost"
-# The key prefix of the library's internal entries. Commands have random keys, so none matches it.
+# The key prefix of the library's internal entries. Commands have random keys, so they never match.
 _OWN_KEYS: Final = b"raft.Server:"
 
 log = logging.getLogger(__name__)
@@ -95,7 +95,7 @@ class ReplicatedState:
         self.repaired = repaired
         # The version of new commands, or 0 while a server may be running an earlier release.
         self.version = 0
-        # The index at which that version took effect, or 0 if it predates the initial snapshot.
+        # The index at which `version` took effect, or 0 if it predates the initial snapshot.
         self.version_index = 0
         # Whether the log may contain commands that only `Release.CURRENT` understands.
         self.needs_current_release = False
@@ -113,7 +113,6 @@ class ReplicatedState:
         self._on_applied = on_applied
         self._on_members = on_members
         self._on_failure = on_failure
-        # The capture in progress, if any.
         self._capture: Capture | None = None
         # Why the last capture failed, or "".
         self.capture_problem = ""
@@ -150,7 +149,7 @@ class ReplicatedState:
     def apply_config(self, entry: Entry, change: ConfigChange) -> bool:
         for kind, server_id in change.changes:
             if kind != REMOVE and server_id in self.removed:
-                # Its connections would be rejected, so it would be a member that never responds.
+                # A removed server's connections are rejected, so it could never respond.
                 self._fail(change.context, InvalidRequest(explain_removed(server_id)))
                 return False
             if kind == REMOVE:
@@ -360,7 +359,7 @@ class ReplicatedState:
     def _is_confirmed(self, command_index: int, failure: Exception) -> bool:
         """Return whether a majority has confirmed the failure.
 
-        Raises RaftError if the command succeeded on too many voters for that to happen.
+        Raises RaftError if the command succeeded on so many voters that no majority can confirm it.
         """
         have_raised = self._outcomes.have_raised(command_index)
         if have_raised is False:
@@ -389,7 +388,6 @@ class ReplicatedState:
 
 
 def explain_removed(server_id: int) -> str:
-    """Return the error message for an attempt to add a removed server."""
     return (
         f"server {server_id} was removed, and its ID cannot be used again: choose a new ID and an "
         "empty directory"

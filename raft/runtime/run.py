@@ -91,8 +91,7 @@ class Run:
     ) -> None:
         """Recover the state from disk. Raises OSError or RaftError.
 
-        `repaired` holds the commands to skip, as found by earlier runs. This run adds any others
-        that it finds.
+        `repaired` holds the commands to skip. Each run adds any new ones that it finds.
         """
         self._settings = settings
         self._application = application
@@ -408,8 +407,7 @@ class Run:
     def _on_members(self) -> None:
         for server_id, url in self.state.urls.items():
             if server_id != self._settings.server_id:
-                # Also try the URL that the server announced and the one in `founders`, in case it
-                # has moved.
+                # The server may have moved, so also try its announced URL and its `founders` URL.
                 others = self._moved.get(server_id), self._settings.founders.get(server_id)
                 self.transport.add_peer(server_id, [*dict.fromkeys([url, *filter(None, others)])])
         self.transport.mark_removed(self.state.removed)
@@ -469,8 +467,8 @@ class _Events(PeerEvents):
         super().on_rejected(peer_id, error)
         self.refusal = str(error)
         # A server that has lost its directory stops, so that it does not bootstrap a second
-        # cluster. If it has already committed entries, it keeps running, because its cluster may be
-        # the right one.
+        # cluster. If it has committed entries, however, it keeps running, because its own cluster
+        # may be the legitimate one.
         if isinstance(error, MemberRemoved) or (
             LOST in self.refusal and self.node.core.log.commit_index <= 1
         ):

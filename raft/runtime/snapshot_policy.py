@@ -45,7 +45,6 @@ class SnapshotPolicy(ABC):
         self._timer = self._loop.call_later(RETRY_SECONDS, self._look)
 
     def stop(self) -> None:
-        """Stop saving snapshots."""
         if self._timer is not None:
             self._timer.cancel()
         self._is_stopped = True

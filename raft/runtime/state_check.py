@@ -1,7 +1,7 @@
 """Periodically compares the whole states of all servers, including learners.
 
 1. The leader proposes a question entry. So does a server that has just started, and any server
-   whose leader runs a release that does not ask.
+   whose leader runs an earlier release that never proposes one.
 2. Each server captures its state at that entry, and computes its digests in a thread.
 3. The answers are also log entries, so all servers see them, and log an error if they differ.
 

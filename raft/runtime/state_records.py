@@ -66,8 +66,7 @@ class RecordDigester:
                 count, total = self._shapes.get(shape, (0, 0))
                 self._shapes[shape] = count + 1, (total + label * content) % _PRIME
             if is_record and len(fields) == len(items) + len(pairs):
-                # Let the order of the field types count: unlike the items of a set, the fields of a
-                # record are always in the same order.
+                # Include the order of the field types, which is fixed in a record but not in a set.
                 division = hash_value(types) + keys
         self._content += content
         self._ambiguous += strings

@@ -15,7 +15,6 @@ log = logging.getLogger(__name__)
 
 
 def check_id(value: int, owner: str = "server") -> int:
-    """Return a server or cluster ID, or raise InvalidRequest if it is invalid."""
     # Check the exact type, because `isinstance` would accept a bool.
     if type(value) is not int or not 1 <= value <= _MAX_ID:
         raise InvalidRequest(f"{value!r} is not a valid {owner} ID: use a positive integer")

@@ -54,7 +54,6 @@ class Window:
         self._ticked_at = 0.0
 
     def open(self) -> None:
-        """Start admitting proposals."""
         self._is_open = True
         self._admit_next()
 
@@ -90,7 +89,6 @@ class Window:
         self._admit_next()
 
     def refuse_all(self, error: Exception) -> None:
-        """Fail all queued proposals with `error`."""
         while self._waiting:
             admission, _ = self._waiting.popleft()
             if not admission.done():

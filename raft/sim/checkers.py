@@ -271,7 +271,7 @@ class Facts:
         hard_state = recovered.hard_state
         if hard_state.commit <= base.index:
             # This commit index may come from the snapshot alone. If the snapshot is corrupted
-            # later, the server will recover a lower one from its log.
+            # later, the server will recover a lower commit index from its log.
             known = min(hard_state.commit, durable.image.hard_state.commit)
             hard_state = hard_state._replace(commit=known)
         durable.image = LogImage(
@@ -304,7 +304,6 @@ class Facts:
             raise Unsafe(f"{server_id:x} applies {entry}, another server has {seen[0]}")
 
     def configured(self, raft_index: int, configuration: Configuration) -> None:
-        """Record the newest configuration."""
         if raft_index > self.configuration_index:
             self.configuration_index = raft_index
             self.configuration = configuration

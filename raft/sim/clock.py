@@ -29,7 +29,6 @@ class Clock:
         heapq.heappush(self._queue, (self.now + delay, self._count, action))
 
     def run_until(self, time: int) -> None:
-        """Run all actions up to `time`."""
         queue, pop = self._queue, heapq.heappop
         while queue and queue[0][0] <= time:
             self.now, _, action = pop(queue)

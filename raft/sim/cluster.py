@@ -29,7 +29,6 @@ class SimulatedCluster:
             self._add(server_id, first_entries(voters))
 
     def find(self, server_id: int) -> Process | None:
-        """Return the running process of a server, or None."""
         server = self.servers.get(server_id)
         return server.process if server is not None else None
 
@@ -89,7 +88,6 @@ class SimulatedCluster:
         )
 
     def transfer(self, process: Process, transferee: int) -> None:
-        """Ask a process to transfer leadership."""
         try:
             process.core.transfer_leadership(transferee)
         except (NotLeader, ProposalDropped):

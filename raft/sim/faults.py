@@ -42,7 +42,6 @@ class FaultInjector:
                 self._plan(seconds, fault)
 
     def stop(self) -> None:
-        """Stop injecting faults."""
         self._is_over = True
 
     def _plan(self, seconds: float, fault: Callable[[], None]) -> None:

@@ -46,7 +46,6 @@ class Network:
                 self._transmit(envelope)
 
     def heal(self) -> None:
-        """Clear all partitions and clogged links."""
         self.blocked.clear()
         self.clogged.clear()
 
@@ -54,8 +53,7 @@ class Network:
 
     def _transmit(self, envelope: Envelope) -> None:
         world, link = self._world, _link(envelope)
-        # Use the oldest protocol on some links, to check that correctness does not depend on newer
-        # messages.
+        # Use the oldest protocol on some links, to check that newer messages are optional.
         is_old = world.options.mixed_versions and any(it % 2 for it in link)
         version = OLDEST_VERSION if is_old else NEWEST_VERSION
         frame = encode_envelopes([envelope], version)

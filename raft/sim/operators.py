@@ -23,7 +23,6 @@ class Operators:
         self._spares = [last_id + 1 + i for i in range(world.options.spares)]
 
     def change(self, process: Process, rng: random.Random) -> None:
-        """Ask a process to make a random membership change."""
         configuration = process.core.configuration
         changes = [self._draw(configuration.servers, rng)]
         if rng.random() < 0.3:
@@ -36,7 +35,6 @@ class Operators:
             self._propose(process, *changes)
 
     def remove(self, process: Process, server_id: int) -> None:
-        """Ask a process to remove a server."""
         self._propose(process, Change(REMOVE, server_id))
 
     def _draw(self, servers: tuple[int, ...], rng: random.Random) -> Change:

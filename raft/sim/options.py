@@ -89,7 +89,6 @@ class Options:
 
     @property
     def fault_us(self) -> int:
-        """How long faults are injected, in microseconds."""
         return self.fault_seconds * SECOND
 
     @property
@@ -99,11 +98,9 @@ class Options:
 
     @property
     def heal_us(self) -> int:
-        """How long the cluster has to recover, in microseconds."""
         return self.heal_seconds * SECOND
 
     def __str__(self) -> str:
-        """Return all values that differ from the defaults."""
         return show(self)
 
 

@@ -55,7 +55,6 @@ class Process:
         machine: Callable[["Process"], Machine],
         server: "SimulatedServer",
     ) -> None:
-        """Start a process from the state recovered from its disk."""
         self.server_id = config.server_id
         self.ended = False
         # The time at which the latest pause ends.
@@ -79,10 +78,8 @@ class Process:
         self._led_configuration = Configuration()
         # Called after each driver step, which is when `raft.runtime.node` checks for a new leader.
         self.on_step: Action = _do_nothing
-        # Called when the process exits.
         self.on_end: Action = _do_nothing
-        # Returns whether the process can send to a server. A real transport may not know the
-        # server's address.
+        # Returns whether the process knows a server's address, which a real transport may not.
         self.knows: Callable[[int], bool] = _knows_all
         self.later(0, self.pump)
         self.storage = TimedStorage(disk, self)
@@ -126,7 +123,6 @@ class Process:
         self.arm()
 
     def campaign(self) -> None:
-        """Start an election now."""
         self.core.campaign()
         self.arm()
 
@@ -136,7 +132,6 @@ class Process:
         self.arm()
 
     def receive(self, frame: bytes) -> None:
-        """Handle a frame from the network."""
         self.later(0, partial(self._receive, decode_envelopes(frame)))
 
     def arm(self) -> None:
@@ -171,12 +166,10 @@ class Process:
         self.paused_until = self._clock.now + delay
 
     def resume(self) -> None:
-        """Resume a paused process."""
         self.paused_until = min(self.paused_until, self._clock.now)
         self._clock.after(0, self._wake)
 
     def end(self) -> None:
-        """Terminate the process."""
         self.ended = True
         self.on_end()
 

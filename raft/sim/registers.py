@@ -89,7 +89,6 @@ class Registers:
             self._rejected(decode(rejected.data).request_id)
 
     def fingerprint(self) -> int:
-        """Return a checksum of the state."""
         return zlib.crc32(repr((sorted(self.values.items()), len(self.seen))).encode())
 
     def _apply(self, entry: Entry) -> None:
@@ -104,6 +103,5 @@ class Registers:
 
 
 def decode(data: bytes) -> RegisterWrite:
-    """Decode a request from an entry's data."""
     row: tuple[int, int, int, int, int, bytes] = msgpack.unpackb(data, use_list=False)
     return RegisterWrite(*row)

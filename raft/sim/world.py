@@ -20,8 +20,6 @@ Say = Callable[[str], None]
 
 
 class World:
-    """The shared state of one simulation."""
-
     def __init__(self, options: Options, say: Say | None = None) -> None:
         """Create the state for a run. `say` receives each line of the trace."""
         self.options = options
@@ -60,12 +58,10 @@ class World:
             self._say(f"{self.clock.now / SECOND:10.6f} {line}")
 
     def count(self, what: str) -> None:
-        """Count an event."""
         self.counts[what] += 1
 
     @property
     def trace_hash(self) -> str:
-        """The hash of all events."""
         return self._hash.hexdigest()
 
 

@@ -351,7 +351,7 @@ def check_format(files: Files, config: StorageConfig) -> None:
     elif any(head[8:11] == _ETCD for head in heads):
         raise UnknownFormat(f"{config.wal_path} holds the log of etcd: use another directory")
     else:
-        # Report on a file that this program wrote, if any, because the error is more helpful.
+        # Prefer a file that this program wrote, because it gives a more helpful error.
         magic = max(magics, key=lambda magic: magic[:-1] == MAGIC[:-1])
         error = UnknownFormat if magic[:-1] == MAGIC[:-1] else UnrecognizedLog
         raise error(f"the log in {config.wal_path} {describe_format(magic, MAGIC)}")

@@ -59,7 +59,7 @@ class Files(Protocol):
     def may_be_new(self, path: Path) -> bool:
         """Return whether this program could have created the directory.
 
-        It cannot have if the directory is a mount point or its parent is not readable.
+        This is false for a mount point, and for a directory whose parent is not readable.
         """
 
     def is_same(self, path: Path, other: Path) -> bool:

@@ -58,15 +58,14 @@ class Inspection:
     recovered: Recovered | None = None
     # The bytes that the program passed when it created the storage, if they are readable.
     metadata: bytes = b""
-    # Whether the log is known to lack acknowledged entries, which prevents the server from
-    # starting.
+    # Whether the log is known to lack acknowledged entries, so that the server cannot start.
     is_outdated: bool = False
 
 
 def inspect_storage(config: StorageConfig) -> Inspection:
     """Check all of a server's files without changing them.
 
-    Raises UnknownFormat, or FileNotFoundError if a running server removes a file meanwhile.
+    Raises UnknownFormat for foreign files, and FileNotFoundError if a running server removes one.
     """
     files = DiskFiles()
     check_format(files, config)
@@ -122,7 +121,7 @@ def truncate_log(config: StorageConfig, damage: CorruptRecord, backup: Path) -> 
     """Truncate the log just before the corruption. Call this inside `lock_storage`.
 
     The corrupt file and all later ones are first copied to `backup`, a new directory, and the
-    copies are returned. Raises OSError, or CorruptRecord if nothing would be left of the log.
+    copies are returned. Raises CorruptRecord if no log would be left, and OSError if I/O fails.
     """
     files = DiskFiles()
     segments = list_segments(files, config.wal_path)

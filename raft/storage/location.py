@@ -29,7 +29,6 @@ class Location:
         _check(self._snapshot_directory, self._snapshots)
 
     def close(self) -> None:
-        """Close the snapshot directory."""
         os.close(self._snapshots)
 
 

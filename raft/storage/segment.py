@@ -66,7 +66,6 @@ class Head:
 
 
 def encode_head(head: Head) -> bytes:
-    """Encode a segment header."""
     payload = pack(
         (
             head.number,
@@ -144,7 +143,6 @@ def encode_record(salt: int, sequence: int, payload: bytes) -> bytes:
 
 
 def record_bytes(payload_bytes: int) -> int:
-    """Return the size of a record with a payload of this size."""
     return _RECORD.size + payload_bytes + ALIGNMENT - payload_bytes % ALIGNMENT
 
 

@@ -101,7 +101,7 @@ class Snapshots:
         return [path for _, _, path in sorted(named, reverse=True)]
 
     def purge(self, up_to: SnapshotMeta, keep: int, max_old_bytes: int = 0) -> None:
-        """Remove old snapshots, except for the newest `keep`, `up_to`, and any newer than `up_to`.
+        """Remove old snapshots. Keep the newest `keep`, as well as `up_to` and all later ones.
 
         A nonzero `max_old_bytes` also limits the total size of the snapshots older than `up_to`.
         """
@@ -117,7 +117,6 @@ class Snapshots:
             self._files.flush_directory(self._directory)
 
     def path(self, meta: SnapshotMeta) -> Path:
-        """Return the path of a snapshot's file."""
         return self._directory / _name(meta)
 
     def _size(self, path: Path) -> int:
@@ -237,8 +236,7 @@ class _NewFile:
         self._descriptor = files.create(path)
         self.offset = 0
         self._flushed = 0
-        # Whether the file's state on disk is unknown. Set during each operation, and left set if
-        # the operation fails.
+        # Whether the file's state on disk is unknown, because an operation is running or failed.
         self._is_unsure = False
 
     def write(self, data: bytes) -> None:

@@ -112,8 +112,7 @@ class Wal:
         self._spare = -1
         # The size of the file that the last write failed to allocate, or 0.
         self._missing_bytes = 0
-        # Whether the log's state on disk is unknown. Set during each write, and left set if the
-        # write fails.
+        # Whether the log's state on disk is unknown, because a write is running or has failed.
         self._is_unsure = False
 
     @classmethod
@@ -137,8 +136,8 @@ class Wal:
     ) -> tuple["Wal", LogImage, bytes]:
         """Open an existing log, and return it along with its contents and metadata.
 
-        Skips the segments covered by a snapshot at `snapshot_index`. Raises CorruptRecord, or
-        BlockingIOError if another process has the log open.
+        Skips the segments covered by a snapshot at `snapshot_index`. Raises CorruptRecord if the
+        log is corrupt, and BlockingIOError if another process has it open.
         """
         wal = cls(files, directory, segment_bytes)
         wal._segments = list_segments(files, directory)
@@ -293,7 +292,7 @@ class Wal:
         self._offset = len(data)
 
     def _allocate(self, path: Path, size: int) -> int:
-        """Create a file of `size` zeros. Raises OSError, or NoRoom after removing the file."""
+        """Create a file of `size` zeros. On a full disk, remove it and raise NoRoom."""
         descriptor = -1
         try:
             descriptor = self._files.create(path)

@@ -30,7 +30,7 @@ class Disturbed(Runner[Any]):
         make_application: Callable[[], Any],
         mistakes: list[str],
     ) -> None:
-        """Wrap `application`, and record in `mistakes` if the chunks of a `Frozen` change."""
+        """Wrap `application`. If the chunks of a `Frozen` change, add a message to `mistakes`."""
         super().__init__(application)
         self._mistakes = mistakes
         self._server_id = server_id
@@ -70,8 +70,7 @@ class Disturbed(Runner[Any]):
 def _reorder_sets(values: Iterable[object], factor: int, depth: int = 2) -> None:
     for value in islice(values, _MOST_VALUES):
         if type(value) is set and len(value) <= _MOST_VALUES:
-            # Grow the set and shrink it again, because its iteration order depends on the largest
-            # size that it has ever had.
+            # Grow and shrink the set, because its iteration order depends on its peak size.
             others = [object() for _ in range(len(value) * factor)]
             value.update(others)
             value.difference_update(others)

@@ -35,7 +35,6 @@ class MemoryNetwork:
             end.deliver()
 
     def is_blocked(self, source: int, target: int) -> bool:
-        """Return whether the partition separates two servers."""
         return self._group(source) != self._group(target)
 
     def disconnect(self, server_id: int, *, silently: bool) -> None:
@@ -61,11 +60,9 @@ class MemoryNetwork:
         return self._random[link].uniform(*self.delay_seconds)
 
     def open(self, port: "_Port") -> None:
-        """Start accepting connections on a port."""
         self._ports[port.getsockname()] = port
 
     def close(self, port: "_Port") -> None:
-        """Stop accepting connections on a port."""
         if self._ports.get(port.getsockname()) is port:
             del self._ports[port.getsockname()]
 
@@ -74,11 +71,9 @@ class MemoryNetwork:
         return self._ports.get((host, port))
 
     def add(self, end: "_End") -> None:
-        """Register one end of an open connection."""
         self._ends.append(end)
 
     def remove(self, end: "_End") -> None:
-        """Unregister one end of a closed connection."""
         if end in self._ends:
             self._ends.remove(end)
 

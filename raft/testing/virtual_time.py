@@ -11,8 +11,7 @@ P = ParamSpec("P")
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
 
-# A test that exceeds this much virtual time is assumed to be stuck. With three servers, reaching
-# the limit takes about 20 seconds of real time.
+# A test counts as stuck after this much virtual time. Three servers reach it in about 20 s.
 LIMIT_SECONDS: Final = 3600.0
 
 

@@ -53,8 +53,8 @@ class Channel:
         self._events = local.events
         self._max_buffer_bytes = local.tuning.max_buffer_bytes
         self._max_frame_bytes = local.tuning.max_frame_bytes
-        # The size limit for frames with several messages. It allows for a peer that does not know
-        # this member yet, and therefore accepts only smaller frames.
+        # The size limit for frames with several messages. It is low enough for a peer that does not
+        # know this member yet, and therefore accepts only small frames.
         self._max_batch_bytes = min(self._max_frame_bytes, local.tuning.max_unknown_frame_bytes)
         self._is_stopped = False
         self._has_reported_unreachable = False
@@ -66,7 +66,6 @@ class Channel:
         self.incoming = None
 
     def begin_sending(self, stream: PeerStream, version: int) -> None:
-        """Start sending on `stream`, using the given protocol version."""
         assert self.outgoing is None, f"a second stream to {show_id(self._peer_id)}"
         self.outgoing = stream
         self.version = version
@@ -79,7 +78,6 @@ class Channel:
             self.send([Envelope(self._member_id, self._peer_id, 1, message)])
 
     def begin_receiving(self, stream: PeerStream) -> None:
-        """Start receiving on `stream`."""
         self.incoming = stream
         self.command_version = 0
 

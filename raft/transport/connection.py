@@ -86,7 +86,6 @@ class Connection(asyncio.Protocol):
             self._transport.write(data)
 
     def write_frame(self, payload: bytes) -> None:
-        """Send one frame."""
         self.write(len(payload).to_bytes(HEADER_BYTES, "big") + payload)
 
     def write_answer(self, answer: int = ACCEPTED, text: str = "") -> None:

@@ -89,8 +89,8 @@ async def step_timeout(seconds: float, target: str) -> AsyncIterator[None]:
         raise StepTimeout(target, steps.current, seconds) from None
     finally:
         _steps.reset(token)
-        # A connection keeps a copy of this context, and the timeout refers to the task that returns
-        # the connection. That cycle would keep the connection's buffers long after it is closed.
+        # Break a cycle that would keep a closed connection's buffers alive: the connection holds a
+        # copy of this context, whose timeout refers to the task that returns the connection.
         steps.timeout = None
     steps.log_if_slow()
 
@@ -140,9 +140,9 @@ async def race(
 ) -> T:
     """Start the attempts in order, staggered by a short delay, and return the first result.
 
-    As long as any attempt hangs, those that failed are retried. With `overlap`, hanging attempts
-    are repeated too. If all attempts fail, the first one's error is raised. Surplus results are
-    passed to `discard`.
+    While any attempt hangs, the failed attempts are retried. With `overlap`, hanging attempts are
+    repeated too. If all fail, the first attempt's error is raised. Surplus results are passed to
+    `discard`.
     """
     tasks: list[asyncio.Task[T]] = []
     latest: dict[int, asyncio.Task[T]] = {}
@@ -231,7 +231,7 @@ def _start_lookup(host: str) -> Future[list[Any]]:
     slow name would pile up and delay all other names, so each name gets its own thread.
     """
     new: Future[list[Any]] = Future()
-    new.set_running_or_notify_cancel()  # stops one caller from cancelling it for all of them
+    new.set_running_or_notify_cancel()  # stops one caller from cancelling a shared lookup
 
     def look_up() -> None:
         try:

@@ -38,7 +38,7 @@ class MemberRemoved(PeerRejected):
 
 
 class Refusal(PeerRejected):
-    """This server rejects a connection, and sends the dialer the code `answer` and the message."""
+    """A rejection of an incoming connection. The dialer receives `answer` and the message."""
 
     def __init__(self, text: str, answer: int = REJECTED) -> None:
         super().__init__(text)
@@ -123,7 +123,7 @@ def check_hello(
 def accept_version(hello: Hello) -> str:
     """Return the response text for a message connection: the newest common protocol version.
 
-    The text is empty for servers that only support version 2, because they do not expect any.
+    The text is empty for servers that only support version 2, because they expect no text.
     """
     version = min(hello.newest, NEWEST_VERSION)
     return str(version) if version > OLDEST_VERSION else ""

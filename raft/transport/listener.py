@@ -22,8 +22,7 @@ log = logging.getLogger(__name__)
 
 _MAX_LOGGED_REFUSALS: Final = 64
 # The limit on connections that have sent nothing yet, and separately on unfinished handshakes. At
-# the limit, the oldest connection is closed, so that an attacker cannot exhaust the process's file
-# descriptors.
+# the limit, the oldest is closed, so that an attacker cannot exhaust the file descriptors.
 _MAX_STRANGERS: Final = 32
 
 ProtocolFactory: TypeAlias = Callable[[], asyncio.Protocol]
@@ -148,7 +147,7 @@ class PeerListener:
         except Refusal as refusal:
             text = f"refused a {what} from {connection.remote_host}: {refusal}"
             if what == "snapshot" and refusal.__cause__ is not None:
-                # Log even a repeated failure, because the start of every attempt is logged.
+                # Log repeated failures too, or the log would show attempts that never finish.
                 log.warning("%s", text)
             else:
                 self._log_refusal(text)

@@ -71,7 +71,6 @@ class Peer:
         return self._urls[0] if self._urls else None
 
     def start(self) -> None:
-        """Start dialing the peer."""
         assert self._task is None, f"{show_id(self.peer_id)} is dialed already"
         self._task = self._local.spawn(self._run())
 
@@ -80,7 +79,7 @@ class Peer:
         for task in (self._task, self._snapshot_task):
             if task is not None:
                 task.cancel()
-        # A cancelled task keeps its frames, which refer to this peer and to its last connection.
+        # Drop the tasks, whose frames would keep this peer and its last connection alive.
         self._task = self._snapshot_task = None
         channel = self.channel
         for stream in (channel.outgoing, channel.incoming):
@@ -112,7 +111,6 @@ class Peer:
                 stream.close("its release is too old")
 
     def join(self, urls: list[str]) -> None:
-        """Mark the peer as a member with the given URLs."""
         if not self.is_member:
             self.is_member = True
             self._last_failure = ""

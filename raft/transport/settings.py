@@ -56,10 +56,10 @@ class SnapshotReceiver(Protocol):
     """
 
     def write(self, data: bytes) -> None:
-        """Append data. Raises OSError, or CorruptRecord as soon as the data fails validation."""
+        """Append data. Raises CorruptRecord on invalid data, and OSError if the disk fails."""
 
     def commit(self) -> None:
-        """Make the snapshot durable. Raises CorruptRecord if it is incomplete, or OSError."""
+        """Make the snapshot durable. Raises CorruptRecord if incomplete, OSError if I/O fails."""
 
     def abort(self) -> None:
         """Remove the incomplete snapshot."""
@@ -125,8 +125,7 @@ class Local:
     cluster_id: int
     # The URLs at which other members can dial this one.
     peer_urls: tuple[str, ...]
-    # This member's description of itself: its release, or the result of
-    # `raft.runtime.members.introduce`.
+    # How this member describes itself: its release, or the text from `members.introduce`.
     introduction: str
     command_version: int
     # Called with a peer's ID after the peer has announced its command version.

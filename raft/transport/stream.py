@@ -178,7 +178,6 @@ class PeerStream(asyncio.Protocol):
         self._has_written = False
 
     def data_received(self, data: bytes) -> None:
-        """Deliver the frames that these bytes complete."""
         if self._is_closing:
             return
         self._silent_ticks = 0
@@ -193,7 +192,6 @@ class PeerStream(asyncio.Protocol):
             self._on_partial_frame()
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """Report the loss of the connection to `on_lost`."""
         self._streams.discard(self)
         if not self.lost.done():
             self.lost.set_result(None)

@@ -97,9 +97,9 @@ def encode_envelopes(envelopes: list[Envelope], version: int = OLDEST_VERSION) -
 
 
 def decode_envelopes(data: bytes) -> list[Envelope]:
-    """Decode a frame, and ignore the messages and fields that only later releases know.
+    """Decode a frame, skipping unknown message types and fields from newer releases.
 
-    Raises DecodeError if any other message is malformed.
+    Raises DecodeError if the frame or a known message is malformed.
     """
     if len(data) > MAX_FRAME_BYTES:
         raise DecodeError(f"a frame of {len(data)} bytes; at most {MAX_FRAME_BYTES} are taken")
@@ -134,8 +134,7 @@ def _envelope(row: object) -> Envelope | None:
     if len(fields) < required:
         name = layout.kind.__name__
         raise DecodeError(f"{name} has {len(fields)} fields, not {required}")
-    # The number of fields may differ: later releases add fields, and earlier releases omit those
-    # that have defaults.
+    # The field count varies: newer releases add fields, and older ones omit those with defaults.
     message = layout.kind(*[check(it) for check, it in zip(layout.checks, fields, strict=False)])
     envelope = Envelope(_positive(row[1]), _positive(row[2]), _positive(row[3]), message)
     if layout.check_all is not None:
@@ -390,7 +389,6 @@ _Known: TypeAlias = dict[type[Any], tuple[int, list[str]]]
 
 
 def _find_known(version: int) -> _Known:
-    """Return the messages and fields that exist in the given protocol version."""
     known: _Known = {}
     for layout in _LAYOUTS:
         if layout.since <= version:

@@ -30,7 +30,6 @@ class Durations:
         self.total_seconds = 0.0
 
     def add(self, seconds: float) -> None:
-        """Add a measurement."""
         self.counts[bisect_left(self.bounds, seconds)] += 1
         self.total_seconds += seconds
 
@@ -51,7 +50,6 @@ class DiskDurations:
     _latest_writes: deque[float] = field(default_factory=deque)
 
     def add_write(self, seconds: float) -> None:
-        """Record the latency of a log write."""
         self.writes.add(seconds)
         self._latest_writes.append(seconds)
         if len(self._latest_writes) > _LATEST_WRITES:

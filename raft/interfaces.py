@@ -56,8 +56,7 @@ class Ready:
     messages: list[Envelope]
     reads: list[ReadState]
     rejected: list[Rejected]
-    # Make this write durable, then call `Core.written`. It is None while an earlier write is still
-    # in progress.
+    # Make this durable, then call `Core.written`. None while an earlier write is in progress.
     write: Write | None = None
     # Apply these committed entries in order, then call `Core.applied`. They are already durable on
     # this server, unless its disk is full or slow.
@@ -84,7 +83,7 @@ class Recovered:
 
 
 class Storage(Protocol):
-    """The interface to the disk. A method never invokes its callbacks before it has returned."""
+    """The interface to the disk. Callbacks are never invoked before the method has returned."""
 
     def write(self, write: Write, done: Callable[[], None]) -> None:
         """Make `write` durable, then call `done`.

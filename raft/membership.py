@@ -126,8 +126,7 @@ def _change_servers(configuration: Configuration, change: ConfigChange) -> Confi
         if kind == ADD_VOTER:
             voters.add(server_id)
         elif kind == ADD_LEARNER:
-            # An outgoing voter keeps its vote until the cluster leaves the joint configuration, so
-            # it cannot become a learner before then.
+            # An outgoing voter becomes a learner only when the joint configuration ends.
             (learners_next if server_id in outgoing else learners).add(server_id)
     return Configuration(
         voters=tuple(sorted(voters)),

@@ -142,7 +142,7 @@ class AppendReject:
 
 # A follower sends this while a large message is holding up heartbeats. Every log contains entry 0,
 # so leaders of every release ignore the rejection and only note that the follower is alive. A
-# `HeartbeatResponse` would make them resend the large message.
+# `HeartbeatResponse` would make the leader resend the large message.
 STILL_RECEIVING: Final = AppendReject(0, 0, 0)
 
 

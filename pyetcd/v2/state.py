@@ -53,15 +53,14 @@ class V2State:
         try:
             return _COMMANDS[type(command)].apply(self, command, now, user)
         except (EtcdError, AuthError) as error:
-            # Drop the traceback, which would form a reference cycle with the callers that hold the
-            # result.
+            # Drop the traceback, which would form a reference cycle through the callers' frames.
             return error.with_traceback(None)
 
     def outcome(self, result: object) -> tuple[int, str]:
         """Return the values that the consistency check digests for this result.
 
-        The values cover the store's index and the replaced value or error code. They are equal on
-        members with equal state. Increment DIGEST_VERSION if you change them.
+        They cover the store's index and the replaced value or error code, and are equal on members
+        with equal state. Increment DIGEST_VERSION if you change how they are computed.
         """
         index = self.store.index
         if type(result) is Event:
@@ -96,10 +95,7 @@ class V2State:
         return chain(self.auth.capture(), self.store.capture().encode())
 
     def restore_in_steps(self, chunks: Iterator[bytes]) -> Steps[Callable[[], None]]:
-        """Decode the chunks of a capture; return a function that replaces the state.
-
-        Raises ValueError.
-        """
+        """Decode a capture, and return a function that installs it. Raises ValueError."""
         try:
             chunk = next(filter(None, chunks), b"")
             value = msgpack.unpackb(chunk, unicode_errors="surrogateescape")
@@ -110,7 +106,7 @@ class V2State:
 
         def install() -> None:
             self.auth.install(auth)
-            # Install the store last, because that sends watchers the events they missed.
+            # Install the store last, because installing it sends watchers the events they missed.
             self.store.install(store)
 
         return install

@@ -29,8 +29,7 @@ class KeyRequests:
     refused: dict[tuple[str, int], int] = field(default_factory=dict)
 
     def count_refused(self, method: bytes, status: int) -> None:
-        """Count a request that failed with the given status."""
-        # The router accepts known methods only, so clients cannot fill this dictionary.
+        # The router accepts only known methods, so clients cannot grow this dict without bound.
         key = method.decode(), status
         self.refused[key] = self.refused.get(key, 0) + 1
 

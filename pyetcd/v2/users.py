@@ -3,9 +3,9 @@
 Replicated commands call the mutating methods and pass only password hashes. Hashing and verifying
 passwords is left to the API.
 
-etcd 2 stores users and roles in hidden keys, which has effects that clients can observe. To match
-it, each change advances the store's index (`on_key`), the first change advances it by four more,
-and listings omit names that begin with "_".
+etcd 2 stores users and roles in hidden keys. We reproduce the visible side effects: each change
+advances the store's index (`on_key`), the first change advances it by four more, and listings omit
+names that begin with "_".
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -22,8 +22,7 @@ ROOT: Final = "root"
 GUEST: Final = "guest"
 
 _EVERYTHING: Final[Permissions] = (("/*",), ("/*",))
-# The number of hidden keys that etcd creates first: three directories, and the key that stores
-# whether auth is enabled
+# The hidden keys that etcd creates before the first change: three directories and the enabled flag
 _KEYS_AT_FIRST: Final = 4
 # The memory overhead of a name or pattern, excluding its characters
 _STRING_BYTES: Final = 150
@@ -43,8 +42,6 @@ class BadAuth(ValueError):
 
 @dataclass(frozen=True, slots=True)
 class User:
-    """A user with a password."""
-
     name: str
     # A bcrypt hash, which includes the salt and cost
     password_hash: str = field(repr=False)
@@ -66,7 +63,6 @@ class Role(NamedTuple):
     revoke: Permissions | None = None
 
     def document(self) -> dict[str, object]:
-        """Return the JSON object of the role."""
         fields: dict[str, object] = {
             "role": self.name,
             "permissions": _permissions_document(self.permissions),
@@ -130,7 +126,7 @@ class V2Auth:
         self.size = 0
         self.revision = 0
         self.revision_in_force = 0
-        # Whether etcd would have created its directories.
+        # Whether etcd would have created its initial hidden keys by now; see `_prepare`
         self._is_prepared = False
         self._on_key = on_key
 
@@ -144,7 +140,6 @@ class V2Auth:
         return _with_root_role(user)
 
     def role(self, name: str) -> Role:
-        """Look up a role, or raise AuthError."""
         if name == ROOT:
             return Role(ROOT, _EVERYTHING)
         role = self.roles.get(name)
@@ -277,7 +272,6 @@ class V2Auth:
         self._write_key()
 
     def _store(self, subjects: dict[str, S], subject: S) -> None:
-        """Add or replace a user or a role."""
         self.size += size_of(subject) - size_of(subjects.get(subject.name))
         subjects[subject.name] = subject
 
@@ -322,7 +316,7 @@ class V2Auth:
                 raise BadAuth(f"not a state of auth: {type(value).__name__}")
 
     def install(self, other: "V2Auth") -> None:
-        """Copy another state into this object, which the API keeps references to."""
+        """Replace the state in place, because the API holds references to this object."""
         self.enabled = other.enabled
         self.users = other.users
         self.roles = other.roles

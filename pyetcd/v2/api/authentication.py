@@ -38,7 +38,6 @@ class Guard:
 
     @property
     def checks_v3(self) -> bool:
-        """Whether authentication is enabled for the v3 API."""
         return self._administrators.users.enabled
 
     def admits(
@@ -66,7 +65,7 @@ class Guard:
             recursive = False
         if access.allows(key, write=request.method not in _READING, recursive=recursive):
             return True
-        # Omit the key, because keys can be secret and anyone can change the log level.
+        # Omit the key: it may be secret, and anyone can change the log level.
         log.debug("auth: access to a key refused")
         refuse(request)
         return False
@@ -74,8 +73,8 @@ class Guard:
     def admits_root(self, request: Request, again: Handler) -> bool:
         """Return whether the sender has the root role or authentication is disabled.
 
-        False means that the request has been rejected, or that its password is being checked. In
-        that case, `again` is called if the password is correct.
+        False means that the request has been rejected, or that its password is still being checked
+        and `again` will be called if it is correct.
         """
         sessions: Sessions[Rights] = self.sessions
         if self.checks_v3:

@@ -27,15 +27,12 @@ _HEAD: Final = (
 
 
 class Backups:
-    """Streams backups."""
-
     def __init__(self, server: MemberServer, store: Store) -> None:
         self._server = server
         self._store = store
         self._running = 0
 
     def snapshot(self, request: Request) -> None:
-        """Handle `/v2/admin/snapshot`."""
 
         def confirmed(refused: EtcdError | None) -> None:
             if refused is None:
@@ -50,8 +47,7 @@ class Backups:
         server = self._server
         core, applier = server.node.core, server.applier
         raft_index = applier.raft_index
-        # While a snapshot is being installed, the state does not match the log and cannot be
-        # captured.
+        # The state cannot be captured during a snapshot install, when it does not match the log.
         if self._running >= MAX_BACKUPS or core.restoring or core.applied_index != raft_index:
             answer_message(request, 503, "the member is busy with snapshots, try again later")
             return
@@ -64,7 +60,7 @@ class Backups:
         answer_in_pieces(server.scheduler, request, 200, head, pieces, sources)
 
     def _count(self, pieces: Iterator[bytes]) -> Iterator[bytes]:
-        """Yield the pieces. The backup counts as running until they are exhausted or dropped."""
+        """Yield the pieces, counting the backup as running until the generator finishes."""
         self._running += 1
         try:
             yield from pieces

@@ -49,8 +49,7 @@ from pyetcd.v2.store import Event, Store
 PREFIX: Final = "/v2/keys"
 _PREFIX_BYTES: Final = len(PREFIX)
 _SLASH: Final = 0x2F
-# Requests with a larger body go through the scheduler, as each takes several tenths of a
-# millisecond.
+# Requests with a larger body take several tenths of a millisecond, so they use the scheduler.
 _LARGE_BYTES: Final[StepSize] = 64 << 10
 
 
@@ -202,7 +201,6 @@ class Keys:
     # --------------------------------------------------------------------------------- reading
 
     def _get(self, request: Request, path: str, wanted: Parameters) -> None:
-        """Read or watch a key if it is permitted."""
         if self._auth.enabled:
             again = partial(self._get, path=path, wanted=wanted)
             if not self._is_permitted(request, wanted, again):
@@ -253,7 +251,7 @@ class Keys:
             self._read(request, path, recursive=wanted.recursive, sort=wanted.sort)
 
     def _read_if_permitted(self, request: Request, path: str, wanted: Parameters) -> None:
-        """Check the permission again, because permissions changed while a read was waiting."""
+        """Read a key after rechecking permissions, which changed while the read was waiting."""
         again = partial(self._read_if_permitted, path=path, wanted=wanted)
         if not self._auth.enabled or self._is_permitted(request, wanted, again):
             self._read(request, path, recursive=wanted.recursive, sort=wanted.sort)

@@ -36,8 +36,8 @@ def send_pieces(
 ) -> None:
     """Send the pieces in later time slices, and then finish the response.
 
-    Each of `sources` registers the response as a reader of a store whose data it keeps in memory.
-    Under memory pressure, that store can abort the response.
+    Each function in `sources` registers the response as a reader of one store. That store can abort
+    the response if the data that the response retains causes memory pressure.
     """
     readers: list[PastReader] = []
     rest = _then_release(pieces, readers)
@@ -48,7 +48,7 @@ def send_pieces(
         if not must_give_way(seconds, is_stalled=stream.is_stalled):
             return
         stream.give_up(reason)
-        # Free the data now, because many new responses can begin before this one's next time slice.
+        # Free the data now, as many new responses can start before this one runs again.
         if (it := find_rest()) is not None:
             it.close()
 

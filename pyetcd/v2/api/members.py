@@ -156,5 +156,4 @@ class Members:
 
 
 def _rest_of(request: Request) -> bytes:
-    """Return the path after `/v2/members/`."""
     return request.path.removeprefix(PREFIX).removeprefix(b"/")

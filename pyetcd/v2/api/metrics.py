@@ -22,7 +22,6 @@ _WRITES: Final = {
 
 
 def v2_metrics(store: Store, requests: KeyRequests) -> Iterator[Metric]:
-    """Yield the metrics of a store and of the requests that use it."""
     stats = store.stats.as_dict(watchers=store.watcher_count)
     for name, text, actions, suffix in (
         ("reads_total", "Reads", _READS, "Success"),

@@ -25,7 +25,7 @@ _BOOLEANS: Final[Mapping[bytes, bool]] = {
     **dict.fromkeys((b"0", b"f", b"F", b"FALSE", b"false", b"False"), False),
 }
 _UINT64_MAX: Final = (1 << 64) - 1
-# These are ints, because `in` is ten times slower with a one-byte string.
+# Byte values as ints, because `in` is ten times slower with a one-byte string
 _PERCENT: Final = 0x25
 _AMPERSAND: Final = 0x26
 _PLUS: Final = 0x2B
@@ -119,7 +119,6 @@ def read_parameters(request: Request) -> Parameters:
 
 
 def _read_lifetime(fields: Fields, found: Parameters) -> None:
-    """Read ttl, prevExist and refresh. Raises EtcdError."""
     if fields.get(b"ttl", [b""])[0]:
         ttl = _number(fields[b"ttl"][0])
         if ttl is None:

@@ -69,18 +69,16 @@ class V2Api:
         return GUESTS_ARE_ADMITTED if self._auth.admits_guests else ""
 
     def activity(self) -> Activity:
-        """Return the usage counters of this API."""
         requests = self._keys.requests
         reads = requests.gets + requests.quorum_gets
         return Activity(self._store.index, reads, self._store.watcher_count)
 
     def metrics(self) -> Iterator[Metric]:
-        """Yield the metrics of the store and of key requests."""
         return v2_metrics(self._store, self._keys.requests)
 
 
 def _after_start(server: MemberServer, *routes: Route) -> list[Route]:
-    """Wrap the handlers of these routes so that they wait until the member has caught up."""
+    """Wrap the handlers so that requests wait until the member has caught up after startup."""
 
     def wait(handler: Handler) -> Handler:
         def handle(request: Request) -> None:

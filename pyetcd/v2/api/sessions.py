@@ -19,8 +19,7 @@ from pyetcd.http import Handler, Request
 
 log = logging.getLogger(__name__)
 
-# The maximum number of sessions, which take a few megabytes. Beyond it, the oldest session is
-# evicted, and its client has to wait for bcrypt again.
+# The maximum number of sessions (a few megabytes in total). An evicted client must wait for bcrypt.
 MAX_SESSIONS: Final = 10_000
 
 _SCHEME: Final = b"basic "
@@ -70,7 +69,7 @@ class Sessions(Generic[A_co]):
         self._mac = blake2b(key=secrets.token_bytes(32), digest_size=32)
         # Keyed by the digest of the Authorization header, oldest first
         self._sessions: dict[bytes, _Session[A_co]] = {}
-        # Keyed by that digest and the stored hash that the password is checked against
+        # Keyed by the header's digest and the stored hash that the password is checked against
         self._checks: dict[tuple[bytes, str], _Check] = {}
 
     def access(
@@ -117,7 +116,7 @@ class Sessions(Generic[A_co]):
         request.on_disconnect = partial(self._leave, key, request)
 
     def _leave(self, key: tuple[bytes, str], request: Request) -> None:
-        """Cancel the check for a disconnected client, unless other requests wait for it."""
+        """Stop waiting for a check, and cancel the check if no other request waits for it."""
         check = self._checks[key]
         del check.waiting[request]
         if not check.waiting:
@@ -160,8 +159,6 @@ class _Session(Generic[A_co]):
 
 
 class _Check:
-    """A password check, and the requests that wait for it."""
-
     __slots__ = ("cancel", "waiting")
 
     def __init__(self) -> None:

@@ -13,7 +13,6 @@ class Statistics:
     """The handlers of the statistics endpoints, one for each path."""
 
     def __init__(self, server: MemberServer, store: Store, loop_time: Callable[[], float]) -> None:
-        """Create the handlers. `loop_time` is the event loop's clock."""
         self._server = server
         self._store = store
         self._loop_time = loop_time

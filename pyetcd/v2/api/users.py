@@ -253,7 +253,7 @@ class Accounts:
             log.warning("auth: %s", V3_IS_OPEN)
 
     def _has_form(self, request: Request) -> bool:
-        """Return whether the form is valid, and reject it if not. As in etcd, no field is used."""
+        """Return whether the form parses, and reject the request if not, as etcd does."""
         try:
             read_form(request)
         except FormError:
@@ -293,8 +293,6 @@ def _list_in_pieces(name: str, documents: Iterator[dict[str, object]]) -> Iterat
 
 @dataclass(slots=True)
 class _UserBody:
-    """The body of a request that changes a user."""
-
     name: str
     password: str = field(repr=False)
     roles: Names
@@ -303,7 +301,6 @@ class _UserBody:
 
 
 def _read_user(body: bytes) -> _UserBody:
-    """Parse the body of a user request. Raises BadBody."""
     fields = fields_of(
         read_value(body, whole=False), "user", "password", "roles", "grant", "revoke"
     )
@@ -318,7 +315,6 @@ def _read_user(body: bytes) -> _UserBody:
 
 
 def _read_role(body: bytes) -> CreateRole:
-    """Parse the body of a role request. Raises BadBody."""
     fields = fields_of(read_value(body, whole=False), "role", "permissions", "grant", "revoke")
     name, permissions, grant, revoke = fields
     return CreateRole(
@@ -330,7 +326,6 @@ def _read_role(body: bytes) -> CreateRole:
 
 
 def _to_permissions(value: object) -> Permissions:
-    """Convert a JSON value to permissions. Raises BadBody."""
     (keys,) = fields_of(value, "kv")
     read, write = fields_of(keys, "read", "write")
     return (

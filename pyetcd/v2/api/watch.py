@@ -56,8 +56,8 @@ class Watches:
         # The last event and its chunk. The next watcher is likely to receive the same event.
         self._framed_event: Event | None = None
         self._framed = b""
-        # The last event with large values, and its pieces. They are cached for only one event-loop
-        # iteration, because they can take a hundred megabytes.
+        # The last large event and its pieces. The pieces can take a hundred megabytes, so they are
+        # cached for only one event-loop iteration.
         self._long_event: Event | None = None
         self._pieces: Iterator[bytes] = iter(())
 
@@ -105,7 +105,7 @@ class Watches:
             stream.finish_with(self.frame(event) + LAST_CHUNK)
 
     def pieces(self, event: Event) -> Iterator[bytes]:
-        """Return the JSON of an event in pieces."""
+        """Return the JSON of an event in pieces, which are encoded once for all watchers."""
         if event is not self._long_event:
             self._long_event = event
             self._pieces = event.chunks()
@@ -184,8 +184,7 @@ class _Poll:
             elif self._stream is None:
                 self._stream = request.start_stream(200, self._head, self.leave)
         except Exception as bug:
-            # Fail only this request. An exception during a write to the store would stop the
-            # member.
+            # Fail only this request: raising during a write to the store would stop the member.
             request.crash(bug)
 
     def leave(self) -> None:
@@ -226,8 +225,7 @@ class _Stream:
         self.is_due = False
         self._waiting: list[bytes] = []
         self.waiting_bytes = 0
-        # The size and pieces of a large event and of all later events. They are sent after
-        # `_waiting`.
+        # Events to send after `_waiting`, as (size, pieces): a large one and all that follow it
         self._long: deque[tuple[int, Iterator[bytes]]] = deque()
         self._long_size = 0
         # The part of `_long_size` that has been charged to the client
@@ -239,7 +237,6 @@ class _Stream:
         self._stream.patience_seconds = FOREVER
 
     def on_event(self, event: Event) -> None:
-        """Queue an event for sending."""
         try:
             self._add(event)
         except Exception as bug:
@@ -273,7 +270,7 @@ class _Stream:
     def _charge(self) -> bool:
         """Charge the client for the events in `_long`. Return False if that exceeds its budget.
 
-        Only a stalled client is charged, because all other clients share the same few events.
+        Only a stalled client is charged, because clients that keep up share the same few events.
         """
         if self._stream.is_backlogged:
             if not self._stream.hold(self._long_size - self._held_size):

@@ -48,7 +48,7 @@ class Event:
     prev_node: KeyNode | None
     # The cluster time of the change, which determines the TTL that clients see
     now: int
-    # Whether the change only refreshed the TTL. It is then recorded but not sent to watchers.
+    # Whether the change only refreshed the TTL. Refreshes are recorded but not sent to watchers.
     refresh: bool
     _body: bytes | None
 
@@ -126,7 +126,6 @@ class Event:
         return f'{text},"prevNode":{self.prev_node.text(self.now)}}}\n'
 
     def _removed_text(self) -> str:
-        """Return the JSON of the removed node."""
         prev_node = self.prev_node
         assert prev_node is not None, f"{self.action} of {self.key} removed nothing"
         # In etcd 2.3, a deleted directory has the `dir` field, but an expired one does not.

@@ -1,7 +1,7 @@
 """The last 1000 events, for watchers that resume from an earlier index.
 
-Every index of the store has an entry, even if the change is invisible to users. The position of an
-index can therefore be computed, and the oldest index is the same on every member.
+Every store index has an entry, even if its change is invisible to users. An entry's position
+therefore follows from its index, and the oldest retained index is the same on every member.
 """
 
 from collections.abc import Iterator

@@ -101,7 +101,7 @@ class Listing:
         yield "}\n"
 
     def _visible(self, path: str) -> Iterator[KeyNode]:
-        """Yield the visible children of a directory."""
+        """Yield the children of a directory, except those whose names begin with "_"."""
         name_start = len(path) + 1 if path != "/" else 1
         for node in self._children.get(path, {}).values():
             if not node.path.startswith("_", name_start):
@@ -125,7 +125,7 @@ class _Level:
 
     directory: KeyNode
     children: Iterator[KeyNode] | None = None
-    # The text before the next child. It opens `nodes`, which an empty directory omits.
+    # The text before the next child. The initial value opens `nodes`, which empty directories omit.
     separator: str = ',"nodes":['
 
 

@@ -70,7 +70,6 @@ class KeyNode:
         return NODE_BYTES + text_size(self.path) + text_size(self.value or "")
 
     def escaped_path(self) -> str:
-        """Return the path, escaped for JSON."""
         path = self.path
         if self._has_plain_path:
             return path
@@ -132,5 +131,4 @@ def lifetime_text(expiration: Expiration | None, now: int) -> str:
 
 
 def parent_path(path: str) -> str:
-    """Return the path of the parent directory."""
     return path[: path.rindex("/")] or "/"

@@ -1,8 +1,8 @@
 """Limits the memory that clients retain while they read a past state of the store.
 
-Until its client has read it, a large response refers to the nodes that existed when it began. The
-store does not know which of the nodes that it has replaced or removed since then belong to the
-response. It therefore assumes that all of them do, up to the total size of the response's nodes.
+A large response keeps its nodes in memory until the client has read it, even if the store replaces
+or removes them. The store does not track which nodes a response holds, so it assumes that the
+response retains every node displaced since it began, up to the response's total size.
 """
 
 import math
@@ -13,7 +13,7 @@ from pyetcd.server.readers import KEEPS_HISTORY, Interrupt
 
 
 class _Entry(NamedTuple):
-    # `Readers.displaced_size` when the reader began, and the size of its nodes
+    # `Readers.displaced_size` when the reader began, and the total size of the nodes that it reads
     displaced_size: int
     size: int
     interrupt: Interrupt

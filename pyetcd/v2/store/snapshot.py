@@ -56,7 +56,6 @@ class Capture:
     counters: tuple[int, ...]
 
     def encode(self) -> Iterator[bytes]:
-        """Yield the snapshot in chunks."""
         pack = msgpack.Packer(unicode_errors="surrogateescape").pack
         yield pack(("store", self.index, self.counters))
         nodes: list[KeyNode] = []

@@ -38,7 +38,6 @@ class StoreStats:
         return json.dumps(self.as_dict(watchers=watchers), separators=(",", ":")).encode()
 
     def writes(self) -> tuple[int, ...]:
-        """Return the write counters."""
         counters: tuple[int, ...] = astuple(self)
         return counters[_READS:]
 

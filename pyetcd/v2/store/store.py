@@ -3,11 +3,11 @@
 Applying the same operations in the same order yields the same state on every member. `now` is
 cluster time in nanoseconds, a signed 64-bit number.
 
-Paths are normalized: "/" or "/part/part". Strings may contain bytes that are not valid UTF-8 (see
-`go_json.py`). A rejected operation raises an EtcdError and changes only the statistics. The
-statistics match those of etcd 2.3.8, which counts some rejections as successes: `update`,
-`compare_and_swap` and `delete` of the root, an `update` that gives a value to a directory, and
-every rejected `compare_and_delete` of an existing key.
+Paths are normalized: "/" or "/part/part". Strings may contain invalid UTF-8 as surrogate escapes. A
+rejected operation raises an EtcdError and changes only the statistics. The statistics match those
+of etcd 2.3.8, which counts some rejections as successes: `update`, `compare_and_swap` and `delete`
+of the root, an `update` that gives a value to a directory, and every rejected `compare_and_delete`
+of an existing key.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -65,7 +65,6 @@ class Store:
     __slots__ = ("_hub", "_tree", "index", "stats")
 
     def __init__(self) -> None:
-        """Start with an empty root at index 0."""
         self.index = 0
         self.stats = StoreStats()
         self._hub = WatcherHub()
@@ -74,7 +73,7 @@ class Store:
     # -- reading
 
     def is_long(self, path: str) -> bool:
-        """Return whether a path is a directory or a large value, whose response can be large."""
+        """Return whether reading `path` can be slow, because it is a directory or a large value."""
         node = self._tree.find(path)
         return node is not None and (node.value is None or len(node.value) > _LONG_CHARACTERS)
 
@@ -133,7 +132,6 @@ class Store:
 
     @property
     def watchers(self) -> list[PathWatcher]:
-        """The registered watchers."""
         return list(self._hub)
 
     @property
@@ -143,7 +141,6 @@ class Store:
 
     @property
     def watcher_count(self) -> int:
-        """The number of registered watchers."""
         return self._hub.count
 
     @property
@@ -165,7 +162,7 @@ class Store:
         return self._tree.nodes()
 
     def history(self, since_index: int) -> Iterator[Event | None]:
-        """Yield the events from this index on. An invisible change yields None."""
+        """Yield the events from `since_index` on. An invisible change yields None."""
         history = self._hub.history
         return history.events(max(since_index, history.first_index))
 
@@ -470,7 +467,7 @@ class Store:
             raise
 
     def _compared(self, path: str, prev_value: str, prev_index: int) -> KeyNode:
-        """Return the key at this path if it matches. Raises EtcdError."""
+        """Return the key at `path` if it matches `prev_value` and `prev_index`, or raise."""
         node = self._tree.find(path)
         if node is None:
             raise self._missing(path)
@@ -487,7 +484,6 @@ class Store:
         return node
 
     def _missing(self, path: str) -> EtcdError:
-        """Return the error for a path that does not exist."""
         return self._tree.obstacle(path, self.index) or KeyNotFound(path, self.index)
 
     def _root_read_only(self) -> EtcdError:

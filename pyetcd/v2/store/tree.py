@@ -19,8 +19,8 @@ from pyetcd.v2.store.readers import Readers
 # The maximum depth of a key. Each directory stores its whole path, so memory grows with the square
 # of the depth.
 MAX_DEPTH: Final = 256
-# If a removed directory has this many times more children than the tree has directories, its
-# subdirectories are found by set intersection.
+# A removed directory's subdirectories are found by set intersection if its children outnumber the
+# tree's directories by this factor.
 _FILES_PER_DIRECTORY: Final = 8
 # The number of nodes that `free_removed` frees per call, which is more than one command can add.
 # Freeing a large directory all at once would block the event loop.
@@ -68,7 +68,7 @@ class Tree:
         self._copied: set[str] = set()
         self.readers = Readers()
         # Removed nodes that have yet to be freed. Dicts with more than `_FREED_NODES` entries are
-        # emptied gradually, so they are never shared with a loan.
+        # emptied in place, so they must not be shared with a loan.
         self._removed: list[dict[str, KeyNode]] = []
 
     def __len__(self) -> int:
@@ -81,7 +81,6 @@ class Tree:
         return chain((self.root,), chain.from_iterable(groups))
 
     def find(self, path: str) -> KeyNode | None:
-        """Return the node at this path, or None."""
         siblings = self.children.get(path[: path.rindex("/")] or "/")
         if siblings is not None:
             node = siblings.get(path)
@@ -90,7 +89,6 @@ class Tree:
         return self.root if path == "/" else None
 
     def is_empty(self, directory: str) -> bool:
-        """Return whether a directory has no children."""
         return directory not in self.children
 
     def obstacle(self, path: str, index: int) -> EtcdError | None:
@@ -184,9 +182,8 @@ class Tree:
         while level:
             paths: Iterable[str] = chain.from_iterable(level)
             if len(level) == 1 and _FILES_PER_DIRECTORY * len(children) < len(level[0]):
-                # Most children are files, which an intersection skips. Do this only for a level
-                # with a single directory, because each intersection also scans the slots of removed
-                # directories.
+                # Most children are files, which an intersection skips. Each intersection also scans
+                # the dict slots of removed directories, so use it only on single-directory levels.
                 paths = sorted(children.keys() & level[0].keys())
             directories = list(filter(children.__contains__, paths))
             self.size -= sum(map(self._sizes.pop, directories))

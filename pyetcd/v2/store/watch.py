@@ -21,7 +21,7 @@ from itertools import chain
 from pyetcd.v2.store.event import Event
 from pyetcd.v2.store.history import EventHistory
 
-# The `since_index` of a removed watcher. It exceeds every index, so no separate check is needed.
+# The `since_index` of a removed watcher. It exceeds every index, so the watcher matches no event.
 _NEVER = 1 << 64
 
 
@@ -41,8 +41,8 @@ class PathWatcher:
     # Called if installing a snapshot has skipped events that are no longer in the history
     on_lost: Callable[[], None]
     hub: "WatcherHub"
-    # A matching event from the history, if any, in which case the watcher is not registered. This
-    # also applies to streams, because etcd sends them that one event and nothing more.
+    # A matching event from the history, if any. A watcher that has one is never registered, even if
+    # it is a stream, because etcd sends a stream that one event and nothing more.
     history_event: Event | None
 
     # Written by hand, because mypyc does not compile the `__init__` that `dataclass` generates.
@@ -130,7 +130,6 @@ class WatcherHub:
                     _tell(groups.get(path, {}), event)
 
     def _notify_upward(self, event: Event) -> None:
-        """Notify the watchers of the event's key and of the key's ancestors."""
         path = event.key
         group = self._exact.get(path)
         if group is not None:
@@ -166,8 +165,8 @@ class WatcherHub:
             if event is None or event.refresh:
                 continue
             if event.removes_directory:
-                # Notify every watcher below the directory, since it is unknown which of their nodes
-                # existed. An extra notification is harmless.
+                # Notify every watcher below the directory, because the event does not say which of
+                # the watched paths existed. An extra notification is harmless.
                 start = bisect_left(watched, event.key + "/")
                 end = bisect_left(watched, event.key + "0", start)  # "0" follows "/"
                 self.notify_removed([watched[start:end]], event)

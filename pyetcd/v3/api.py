@@ -28,7 +28,7 @@ MAX_DOUBLED_BYTES: Final = 32 << 20
 
 
 def _make_room(server: MemberServer, state: V3State) -> None:
-    """Free the old keys before a restore if they are large or the member is not yet serving."""
+    """Free the old keys before a restore if the store is large or the member is not serving yet."""
     store = state.store
     if not server.ready.is_set() or store.size + store.history_size > MAX_DOUBLED_BYTES:
         store.drop_keys()
@@ -85,7 +85,6 @@ class V3Api:
         server.applier.before_restore = partial(_make_room, server, state)
 
     def activity(self) -> Activity:
-        """Return the usage counters of this API."""
         store = self._store
         return Activity(store.revision, self._range_counts.started, store.watcher_count)
 

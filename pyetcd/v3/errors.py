@@ -104,7 +104,7 @@ TRANSFER_TIMED_OUT: Final = (
 NO_LEADER: Final = (UNAVAILABLE, "etcdserver: no leader")
 RESTORING: Final = (UNAVAILABLE, "etcdserver: the member is restoring a snapshot from the leader")
 TIMED_OUT: Final = (UNAVAILABLE, "etcdserver: request timed out")
-# Use this only for writes that can never be applied, because etcd's Go client retries a write on
+# Use this only for writes that are certain never to be applied. etcd's Go client retries a write on
 # this message, as well as on any error with the code DEADLINE_EXCEEDED or CANCELED.
 NOT_SENT: Final = (UNAVAILABLE, "there is no connection available")
 PROPOSAL_TIMED_OUT: Final = (DEADLINE_EXCEEDED, "context deadline exceeded")
@@ -126,6 +126,5 @@ def unavailable(error: EtcdError) -> V3Error:
 
 
 def has_timed_out(error: EtcdError) -> bool:
-    """Return whether an error is a request timeout."""
-    # The message may be followed by a reason.
+    # Compare only the prefix, because a reason may follow the message.
     return error.cause.startswith(TIMED_OUT[1])

@@ -47,8 +47,7 @@ class LeaderClock:
     def check(self) -> None:
         """Propose `SetClock` if it is needed and all members support it."""
         server = self._server
-        # A new leader must wait for `_begin`, or it would change the timestamps of earlier
-        # revisions.
+        # Wait for `_begin`, or a new leader would change the timestamps of earlier revisions.
         if self._is_waiting or not server.is_leader or server.term != self._term:
             return
         if server.cluster.command_version < _COMMAND_VERSION:

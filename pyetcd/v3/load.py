@@ -32,8 +32,7 @@ class Load:
 
     def __init__(self) -> None:
         self.sampler = Sampler(self._record)
-        # Returns the user of a call. It runs while commands are applied, so it must have no side
-        # effects.
+        # Returns a call's user. Must have no side effects, as it runs while commands are applied.
         self.user_of: Callable[[Call], str] = lambda call: ""
         # For each second, newest last: the estimated requests, received bytes and sent bytes
         self.seconds: deque[dict[Source, tuple[float, float, float]]] = deque(maxlen=WINDOW_SECONDS)

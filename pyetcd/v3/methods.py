@@ -238,6 +238,5 @@ METHODS: Final = by_name(
 )
 # fmt: on
 
-# Includes `WatchCreateRequest`, because permissions are checked for each watch that a stream
-# creates.
+# Includes `WatchCreateRequest`, because each watch on a stream gets its own permission check.
 BY_REQUEST: Final = by_request(METHODS.values()) | {rpc.WatchCreateRequest: METHODS["Watch.Watch"]}

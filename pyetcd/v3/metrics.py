@@ -37,8 +37,7 @@ _CODES: Final = (
 )
 
 
-# The feature gates of etcd 3.6 with their stage, and whether pyetcd always behaves as if they were
-# enabled
+# etcd 3.6's feature gates with their stages, and whether pyetcd behaves as if each were enabled
 _FEATURES: Final = {
     ("AllAlpha", "ALPHA"): 0,
     ("AllBeta", "BETA"): 0,

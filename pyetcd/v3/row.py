@@ -44,8 +44,8 @@ class Unchecked(Enum):
 class Touches(Enum):
     """What a method reads or changes.
 
-    As in etcd, only NEITHER methods accept a signed token from before a password change, so that
-    leases do not expire while their holder logs in again.
+    As in etcd, a signed token from before a password change is accepted only by methods marked
+    NEITHER. That exception keeps leases from expiring while their holder logs in again.
     """
 
     # Key names or values
@@ -106,7 +106,6 @@ class Row(NamedTuple):
         return _DEFINED[self.name]
 
     def only_reads(self, request: Message) -> bool:
-        """Return whether this request changes nothing."""
         effect = self.effect
         return effect is Effect.READS if isinstance(effect, Effect) else effect(request)
 

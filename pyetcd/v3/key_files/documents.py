@@ -198,8 +198,7 @@ class _Yaml:
             value = yield from self._node(next(self._events), depth)
             plain = event.value if isinstance(event, yaml.ScalarEvent) and not event.style else ""
             if plain.startswith("\N{NO-BREAK SPACE}"):
-                # These are common in text copied from the web, and YAML treats them as part of the
-                # name.
+                # YAML would treat these spaces, common in text from the web, as part of the name.
                 raise InvalidFile("the line is indented with no-break spaces", name.line)
             if plain == "<<" and isinstance(value.content, dict | list):
                 merged += value.content if isinstance(value.content, list) else [value]

@@ -20,7 +20,6 @@ _MAX_PLAIN_NAME: Final = 250
 
 
 def to_text(kvs: Iterable[KeyValue], *, as_yaml: bool) -> str:
-    """Serialize keys as YAML or JSON."""
     described = [(kv, *_describe(kv)) for kv in kvs]
     taken = {name for kv, name, _ in described if _text(kv.key) is not None}
     content = {}

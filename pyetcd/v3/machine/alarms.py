@@ -14,8 +14,6 @@ from pyetcd.v3.messages.maintenance import AlarmType
 
 
 class Alarm(NamedTuple):
-    """An active alarm."""
-
     member_id: int
     kind: AlarmType
 

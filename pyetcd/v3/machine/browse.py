@@ -87,7 +87,6 @@ class Usage:
     """Incrementally measures the size of a folder and its children."""
 
     def __init__(self, readable: KeyRanges, folder: bytes) -> None:
-        """Prepare to measure the keys in `folder`, counting only those that are `readable`."""
         # A stack of the ranges that are left to measure
         self._ranges = readable.within(folder, end_of_prefix(folder))[::-1]
         # Child names are never empty; see `_children`.
@@ -164,9 +163,9 @@ class Search:
         self._deleted = deleted
         self._values = values
         self._has_lease = has_lease
-        # The first matches in key order or, for deleted keys, the latest deletions, newest first.
-        # Deleted keys whose lease is gone carry the lease's ID and sort last, because expired locks
-        # leave many of them behind.
+        # The first matches in key order or, for deleted keys, the latest deletions, newest first. A
+        # deleted key whose lease no longer exists has `lease` set and sorts last, because expired
+        # locks leave many such keys behind.
         self.found: list[KeyValue] = []
 
     def step(self, keys: Keys, compact_revision: int) -> bool:

@@ -1,8 +1,8 @@
 """The wall clocks of successive leaders, and which of them can be trusted.
 
-Cluster time never runs faster than real time, so the offset between the two can only grow. If a
-clock has a smaller offset than an earlier clock, one of them is wrong, and the log cannot tell
-which. Revisions written under an untrusted clock get no timestamp rather than a possibly wrong one.
+Cluster time never runs faster than real time, so a correct clock's offset from it can only grow. If
+a clock has a smaller offset than an earlier one, one of the two is wrong, and the log cannot tell
+which. Revisions under an untrusted clock get no timestamp rather than a possibly wrong one.
 """
 
 from collections.abc import Sequence
@@ -21,8 +21,7 @@ class Clock(NamedTuple):
     revision: int
     # Unix time minus cluster time, in nanoseconds
     offset: int
-    # The Unix time of `revision`. Used as a lower bound, so that timestamps stay monotonic despite
-    # small skew.
+    # The Unix time of `revision`: a lower bound that keeps timestamps monotonic despite small skew
     earliest: int
 
     def unix_time(self, cluster_second: int) -> int:
@@ -34,9 +33,8 @@ class Clock(NamedTuple):
 def trusted(clocks: Sequence[Clock]) -> list[bool]:
     """Return whether each clock's timestamps can be trusted. Clocks are ordered oldest first.
 
-    The current clock is the reference, because users compare timestamps with it, so any clock that
-    is ahead of it counts as wrong. If two of the remaining clocks contradict each other, neither is
-    trusted.
+    Users compare timestamps with the current clock, so any clock ahead of that one is untrusted. If
+    two of the remaining clocks contradict each other, neither is trusted.
     """
     limit = clocks[-1].offset + _MAX_SKEW if clocks else 0
     result = [clock.offset <= limit for clock in clocks]

@@ -35,7 +35,7 @@ MAX_BYTES: Final = 2 << 20
 
 
 def count_examined(store: Store, key: bytes, range_end: bytes, revision: int) -> int:
-    """Return how many changes or keys `changed_keys` looks at."""
+    """Return how many changes or keys `changed_keys` examines."""
     if not range_end:
         return 1
     in_range = store.keys.count(key, range_end) + store.keys.deleted_count
@@ -97,7 +97,6 @@ class Changes:
         self.more = False
 
     def steps(self) -> Iterator[None]:
-        """Find the changes, yielding between steps."""
         # Stop at the compacted revision. An older change is known only if it was still the key's
         # current version at that revision.
         oldest = self._store.compact_revision
@@ -164,7 +163,6 @@ class Comparison:
         self.count = 0
 
     def steps(self) -> Iterator[None]:
-        """Find the differences, yielding between steps."""
         key, range_end = self._request.key, self._request.range_end
         first = min(self._from, self._to)
         return examine_changed(self._store, key, range_end, first, self._compare)
@@ -221,7 +219,6 @@ class Reversion:
         return len(self._puts) + len(self._deleted)
 
     def steps(self) -> Iterator[None]:
-        """Compute the changes, yielding between steps."""
         key, range_end = self._command[:2]
         return examine_changed(self._store, key, range_end, self._revision, self._examine)
 

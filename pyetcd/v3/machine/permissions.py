@@ -139,8 +139,7 @@ def may_put(access: Access, request: PutRequest, leases: Leases) -> bool:
     return (
         access.writable.contain(request.key)
         and (not request.prev_kv or access.readable.contain(request.key))
-        # Without this check, a user could attach a key to a lease that they cannot revoke, and
-        # thereby interfere with it.
+        # Attaching a key can interfere with a lease, so require the permission to revoke it.
         and (not request.lease or _owns_lease(access, request.lease, leases))
     )
 

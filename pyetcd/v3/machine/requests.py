@@ -77,7 +77,6 @@ def _count_fields(
 
 
 def check_range(request: RangeRequest) -> None:
-    """Raise V3Error if the request is invalid."""
     if not request.key:
         raise V3Error(*KEY_NOT_PROVIDED)
     if not (0 <= request.sort_order <= _LAST_ORDER and 0 <= request.sort_target <= _LAST_TARGET):
@@ -88,7 +87,6 @@ def check_range(request: RangeRequest) -> None:
 
 
 def check_put(request: PutRequest) -> None:
-    """Raise V3Error if the request is invalid."""
     if not request.key:
         raise V3Error(*KEY_NOT_PROVIDED)
     if request.ignore_value and request.value:
@@ -98,7 +96,6 @@ def check_put(request: PutRequest) -> None:
 
 
 def check_delete_range(request: DeleteRangeRequest) -> None:
-    """Raise V3Error if the request is invalid."""
     if not request.key:
         raise V3Error(*KEY_NOT_PROVIDED)
 
@@ -126,8 +123,7 @@ def check_txn(request: TxnRequest, max_operations: int) -> TxnContent:
     Otherwise a single request could stall all others for seconds.
     """
     content = TxnContent()
-    # The cost of a range read, low enough that a transaction without nesting can consist entirely
-    # of range reads
+    # The cost of a range read, low enough that a flat transaction can consist of range reads only
     range_cost = max_operations // 8 + 1
     _check_operations(request, max_operations, range_cost, content)
     if content.cost > _max_cost(max_operations):
@@ -141,7 +137,6 @@ def check_txn(request: TxnRequest, max_operations: int) -> TxnContent:
 
 
 def put_bytes(request: PutRequest) -> int:
-    """Return the size of the key and the value."""
     return len(request.key) + len(request.value)
 
 
@@ -161,7 +156,7 @@ def _branch_bytes(operations: list[RequestOp]) -> int:
 
 
 def count_operations(request: TxnRequest) -> int:
-    """Return the length of a transaction's longest list, plus the counts of nested transactions."""
+    """Sum the length of the longest list in this transaction and in each nested one."""
     nested = [it.request_txn for it in (*request.success, *request.failure)]
     longest = max(len(request.compare), len(request.success), len(request.failure))
     return longest + sum([count_operations(it) for it in nested if it is not None])

@@ -1,8 +1,8 @@
 """Plans a revert so that it never removes the only copy of a renamed value.
 
 The `Revert` and `Undo` commands treat each key independently, so they delete a renamed key's new
-name even if they cannot restore the old one. Their behavior cannot change, because members of
-earlier releases apply them too. If a value would be lost that way, the plan is executed as an
+name even if they cannot restore the old one. The commands cannot be changed, because members of
+earlier releases apply them too. If a command would lose a value, the plan is executed as an
 ordinary transaction instead.
 """
 
@@ -36,10 +36,10 @@ class RevertPlan(Reversion):
     def __init__(
         self, store: Store, command: Revert | Undo, writable: KeyRanges, readable: KeyRanges
     ) -> None:
-        """Prepare a plan. Old names must be `readable`, so that it leaks no other values."""
+        """Prepare a plan. Only `readable` keys count as old names, so no other values leak."""
         super().__init__(store, command, writable)
         self._readable = readable
-        # The existing keys that the plan changes, as they were when it examined them
+        # The existing keys that the plan changes, with the version that each had when examined
         self._examined: dict[bytes, Version] = {}
         self.reverses_rename = False
         # The renamed keys that are left in place, by their new name
@@ -48,7 +48,6 @@ class RevertPlan(Reversion):
         self.searched = 0
 
     def steps(self) -> Iterator[None]:
-        """Compute the changes, yielding between steps."""
         yield from super().steps()
         if not self._examined:
             return
@@ -130,7 +129,7 @@ class RevertPlan(Reversion):
             result = restored.get(name) or self._store.keys.get(name)
             if not copies or (result is not None and result.value == copies[0].value):
                 continue
-            # Several old names may share this list, in which case the first one drains it.
+            # Several old names may share `copies`, in which case the first name drains the list.
             while copies:
                 copy = copies.pop()
                 now = self._examined.get(copy.key)

@@ -16,11 +16,9 @@ from pyetcd.v3.machine.runs import Runs
 
 # How many timestamps of compacted revisions are kept, so that old keys and locks can show their age
 MAX_OLD_TIMES: Final = 10_000
-# How many clocks are kept. Each leader adds one, and revisions older than the oldest retained clock
-# have no timestamp.
+# How many clocks are kept (each leader adds one). Revisions before the oldest have no timestamp.
 _MAX_CLOCKS: Final = 1000
-# Once there are more users than this, compaction drops those who wrote none of the retained
-# revisions.
+# With more users than this, compaction drops those who wrote none of the retained revisions.
 _MAX_USERS: Final = 1000
 _LAST_SECOND: Final = 2**32 - 1
 
@@ -60,7 +58,6 @@ class RevisionTimes:
         self.install(RevisionTimes())
 
     def install(self, other: "RevisionTimes") -> None:
-        """Replace the contents with those of `other`."""
         self._seconds, self._writers = other._seconds, other._writers
         self._users, self._places = other._users, other._places
         self._set_clocks(other._clocks)
@@ -104,8 +101,8 @@ class RevisionTimes:
         since = max(min(since, newest), first.revision)
         earliest = self.time_of(since)
         if since == first.revision:
-            # No earlier change has a timestamp, so if the new clock is behind the first one, assume
-            # that the first was wrong all along.
+            # No earlier change has a timestamp, so if the new clock is behind the first clock,
+            # assume that the first clock was wrong all along.
             second = self._seconds.at(since) or 0
             earliest = min(first.earliest, second + offset // SECOND)
         kept = [it for it in clocks[1 - _MAX_CLOCKS :] if it.revision < since]
@@ -122,8 +119,7 @@ class RevisionTimes:
     def drop_sampled_times(self, compact_revision: int) -> None:
         """Drop old timestamps if they came from a release 1.1 snapshot, which stores only a sample.
 
-        Sampled timestamps look like exact ones, but a sample can be recognized by its size, which
-        always exceeds `MAX_OLD_TIMES`.
+        A sample is recognizable only by its size, which always exceeds `MAX_OLD_TIMES`.
         """
         if self._seconds.count_before(compact_revision) > MAX_OLD_TIMES:
             self._seconds.drop_before(compact_revision, keep=0)

@@ -22,8 +22,7 @@ class Runs:
 
     Invariants:
       1. Revisions increase, and adjacent runs have different numbers.
-      2. The arrays are append-only. Any other change replaces them, so existing captures stay
-         valid.
+      2. The arrays are only appended to or replaced, so existing captures stay valid.
     """
 
     __slots__ = ("_first", "_numbers", "_revisions", "last")
@@ -52,7 +51,6 @@ class Runs:
         self.last = number
 
     def _forget_half(self) -> None:
-        """Drop the older half of the runs."""
         start = (len(self._revisions) + 1) // 2
         kept = [self._first + distance for distance in self._revisions[start:]]
         self._first = kept[0] if kept else self._first + MAX_DISTANCE

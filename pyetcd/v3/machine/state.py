@@ -37,8 +37,8 @@ from pyetcd.v3.store.leases import LEASE_BYTES, MAX_TTL
 
 log = logging.getLogger(__name__)
 
-# How many compacted versions are freed per step. A command frees this many more versions than it
-# adds, so that freeing outpaces writes.
+# How many compacted versions are freed per step. After a command, the step also frees one for each
+# version that the command added, so that freeing outpaces writes.
 _DISCARDED_VERSIONS: Final[StepSize] = 200
 # How many bytes of a replaced value the consistency check covers
 _COMPARED_BYTES: Final = 1000
@@ -78,8 +78,8 @@ class V3State:
     def history_size(self) -> int:
         """The bytes that count towards the history budget.
 
-        The versions replaced by the latest revision cannot be freed until the next write, so they
-        must not block that write.
+        A fully compacted history counts as empty. Its remaining versions cannot be freed until the
+        next write, so they must not block that write.
         """
         store = self.store
         can_shrink = store.compact_revision < store.revision or store.is_discarding
@@ -94,8 +94,7 @@ class V3State:
                 check_alarms(self.alarms, row, command)
             return row.apply(self, command, now, user)
         except V3Error as error:
-            # Drop the traceback, which would form a reference cycle with the callers that hold the
-            # result.
+            # Drop the traceback, which would form a reference cycle through the callers' frames.
             return error.with_traceback(None)
         finally:
             if store.revision != before:
@@ -126,8 +125,8 @@ class V3State:
     def outcome(self, result: object) -> tuple[int, str]:
         """Return the values that the consistency check digests for this result.
 
-        The values cover the revisions, the content that the last change replaced, and the error.
-        They are equal on members with equal state. Increment DIGEST_VERSION if you change them.
+        They cover the revisions, the value that the last change replaced, and the error. Members
+        with equal state agree on them. Increment DIGEST_VERSION if you change the computation.
         """
         revisions = self.store.revision + self.auth.revision
         if isinstance(result, V3Error):
@@ -160,10 +159,7 @@ class V3State:
         return chain(times, self.auth.capture(), alarms, self.store.capture())
 
     def restore_in_steps(self, chunks: Iterator[bytes]) -> Steps[Callable[[], None]]:
-        """Decode the chunks of a capture; return a function that replaces the state.
-
-        Raises ValueError.
-        """
+        """Decode a capture, and return a function that installs it. Raises ValueError."""
         times = RevisionTimes()
         try:
             while times.take(value := _unpack(next(filter(None, chunks), b""))):
@@ -180,7 +176,7 @@ class V3State:
             self.alarms.clear()
             self.alarms.update(alarms)
             self.revision_times.install(times)
-            # Install the store last, because that sends watchers the events they missed.
+            # Install the store last, because doing so tells the watchers to catch up.
             self.store.install(store)
 
         return install
@@ -228,7 +224,7 @@ def _renew_leases(state: V3State, command: commands.RenewLeases, now: int, user:
 
 
 def _set_alarm(state: V3State, command: commands.SetAlarm, now: int, user: str) -> bool:
-    """Set or clear an alarm, and return whether it was active before or is now."""
+    """Set or clear an alarm. Return True unless it was inactive and remains so."""
     alarm = Alarm(command.member_id, AlarmType(command.kind))
     was_active = alarm in state.alarms
     if command.is_active:
@@ -268,7 +264,6 @@ def _renew_token(state: V3State, command: commands.RenewToken, now: int, user: s
 
 
 def _valid(condition: Callable[[Any], bool]) -> Callable[[Any], None]:
-    """Return a check that rejects a command unless it meets a condition."""
 
     def check(command: Any) -> None:
         if not condition(command):
@@ -282,7 +277,7 @@ _COMMANDS: Final = declare(
     # Number, class, command version, handler, check, space, blocking alarms
     CommandRow(40, PutRequest, 1, _put, check_put, put_bytes, ANY_ALARM),
     CommandRow(41, DeleteRangeRequest, 1, _delete, check_delete_range, None, CORRUPT),
-    # No limit on operations applies here, because the proposing member has checked its own limit.
+    # The operation limit is not checked here, because the proposing member has enforced its own.
     CommandRow(42, TxnRequest, 1, _txn,
         lambda it: check_txn(it, sys.maxsize), txn_bytes, ANY_ALARM),
     CommandRow(43, commands.Compact, 1, _compact, None, None, CORRUPT),

@@ -32,7 +32,7 @@ from pyetcd.v3.store.leases import NANOSECONDS
 
 # The name of both the user that must exist to enable auth and the role with all permissions
 ROOT: Final = "root"
-# The maximum number of tokens, which take a few megabytes. Beyond it, the oldest token is evicted
+# The maximum number of tokens (a few megabytes in total). Beyond that, the oldest token is evicted
 # and its client logs in again. All members must evict the same tokens, so changing this limit
 # requires a new command.
 MAX_TOKENS: Final = 10_000
@@ -40,8 +40,8 @@ MAX_TOKENS: Final = 10_000
 MAX_NAME_BYTES: Final = 4096
 # The memory overhead of a user, role, role grant or permission, excluding its strings
 _ITEM_BYTES: Final = 300
-# The size limit of the merged-permission cache, which holds a copy of a role's permissions for each
-# combination of roles that includes it
+# The size limit of the `_ranges` cache, which copies a role's permissions into every combination of
+# roles that includes the role
 _MAX_MERGED_BYTES: Final = 64 << 20
 
 
@@ -50,8 +50,6 @@ class BadAuth(ValueError):
 
 
 class User(NamedTuple):
-    """A user's password hash and roles."""
-
     # A bcrypt hash. "" never matches, and None marks a user who needs a client certificate.
     password_hash: str | None
     # In sorted order
@@ -114,9 +112,8 @@ class V3Auth:
     def accepts_token_of(self, user: str, revision: int) -> bool:
         """Return whether a user's account and password are unchanged since a login at `revision`.
 
-        A member cannot tell this for logins before the last snapshot that it restored, so it
-        rejects them. Changes to permissions are irrelevant, because every request is checked
-        against the current ones.
+        Returns False for logins that predate the last restored snapshot, which does not record when
+        passwords changed. Permission changes are ignored, as every request is checked anyway.
         """
         return revision >= self._valid_from.get(user, self._all_valid_from)
 
@@ -125,8 +122,7 @@ class V3Auth:
         access = self._accesses.get(user)
         if access is None:
             access = self._compile(user)
-            # Cache only known users, because certificates and signed tokens can name any number of
-            # unknown ones.
+            # Cache only known users: certificates and JWTs can name any number of unknown ones.
             if user in self.users:
                 self._accesses[user] = access
         return access
@@ -299,13 +295,11 @@ class V3Auth:
 
     def next_expiration(self) -> int | None:
         """Return the cluster time at which the oldest token expires, or None if there is none."""
-        # If members use different TTLs, a later token may expire first, but the only effect is that
-        # it is freed late.
+        # If members use different TTLs, a later token may expire first. It is then just freed late.
         token = next(iter(self.tokens.values()), None)
         return None if token is None else token.expiration
 
     def expire(self, now: int) -> None:
-        """Drop tokens that have expired."""
         while (expiration := self.next_expiration()) is not None and expiration <= now:
             self._drop_first_token()
 
@@ -342,7 +336,7 @@ class V3Auth:
                 raise BadAuth(f"not a state of auth: {type(value).__name__}")
 
     def install(self, other: "V3Auth") -> None:
-        """Copy another state into this object, which the services keep references to."""
+        """Replace the state in place, because the services hold references to this object."""
         self.enabled = other.enabled
         self.users = other.users
         self.roles = other.roles

@@ -36,8 +36,7 @@ class ChildrenResponse(RareMessage):
 class OutlineResponse(RareMessage):
     """An index of a folder's pages, so that the scroll bar can jump to any child."""
 
-    # The first child of each page. Every page but the last has as many children as a full
-    # `ChildrenResponse`.
+    # The first child of each page, where a page is one `ChildrenResponse`
     starts: list[bytes] = field(1, [bytes])
     count: int = field(2, INT64)  # the total number of children
 

@@ -111,8 +111,7 @@ class Reverted(RareMessage):
 
     key: bytes = field(1, bytes)
     outcome: int = field(2, Outcome)
-    # If set, the key was renamed from this name. The old name cannot be restored, so the key is
-    # kept to preserve the value.
+    # The key's former name, if the key is kept because its value cannot be restored to that name
     renamed_from: bytes = field(3, bytes)
 
 

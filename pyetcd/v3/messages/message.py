@@ -89,7 +89,6 @@ class Message:
         return ()
 
     def to_json(self) -> str:
-        """Return the JSON form as a string."""
         return _to_text(_to_json(self, None))
 
     def json_pieces(self) -> Iterator[bytes]:
@@ -169,7 +168,6 @@ def add_message(parts: list[bytes], tag: bytes, message: Message) -> int:
 
 
 def prefixed(data: bytes) -> bytes:
-    """Return an encoded message with the gRPC prefix prepended."""
     return len(data).to_bytes(PREFIX_BYTES, "big") + data
 
 

@@ -21,8 +21,8 @@ _BYTES: Final = 2
 _FIXED_SIZES: Final = {1: 8, 5: 4}
 _WIRE_TYPES: Final = {_VARINT, _BYTES, *_FIXED_SIZES}
 _ONE_BYTE: Final = [bytes([number]) for number in range(256)]
-# Lookup tables with the varints below `SHORT_LIMIT` and the first two bytes of larger ones. They
-# take 2 MB, and halve the time that an uncompiled member needs to encode a list of keys.
+# Lookup tables for the varints below `SHORT_LIMIT`, and for the first two bytes of larger ones. The
+# tables take 2 MB, and halve the time that an uncompiled member needs to encode a list of keys.
 SHORT_LIMIT: Final = 1 << 14
 SHORT: Final = _ONE_BYTE[:128] + [a + b for b in _ONE_BYTE[1:128] for a in _ONE_BYTE[128:]]
 _LOW_BITS: Final = [a + b for b in _ONE_BYTE[128:] for a in _ONE_BYTE[128:]]
@@ -150,7 +150,6 @@ def _read_long_varint(data: bytes, at: int) -> tuple[int, int]:
 
 
 def read_packed(data: bytes) -> list[int]:
-    """Read a packed list of integers."""
     if len(data) > MAX_PACKED:
         raise DecodeError(f"a packed list has more than {MAX_PACKED} bytes")
     numbers = []

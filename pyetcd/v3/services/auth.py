@@ -75,8 +75,7 @@ COMMANDS: Final[Mapping[type[Message], Callable[[Any], Command]]] = {
     api.AuthRoleGrantPermissionRequest: _grant_permission,
     api.AuthRoleRevokePermissionRequest: lambda it: RevokePermission(it.role, it.key, it.range_end),
 }
-# The log format for each command, filled in with the command's leading fields. Keys are not logged,
-# because they may be secret.
+# Log formats, filled in with each command's leading fields. Keys may be secret and are not logged.
 _NOTICES: Final[Mapping[type[Command], str]] = {
     EnableAuth: "auth: enabled auth",
     DisableAuth: "auth: disabled auth",
@@ -93,8 +92,6 @@ _NOTICES: Final[Mapping[type[Command], str]] = {
 
 
 class AuthService(WaitingService):
-    """Implements the methods of the Auth service."""
-
     def __init__(
         self,
         server: MemberServer,
@@ -156,7 +153,6 @@ class AuthService(WaitingService):
         return await self._apply_change(request, call, COMMANDS[type(request)](request))
 
     async def user_add(self, request: api.AuthUserAddRequest, call: Call) -> Message:
-        """Create a user."""
         if (size := len(request.name.encode())) > MAX_NAME_BYTES:
             text = "refused a user name of %d bytes from %s, because the limit is %d"
             self.server.budget.refusals.warning(text, size, call.remote_address, MAX_NAME_BYTES)
@@ -218,7 +214,6 @@ class AuthService(WaitingService):
         return api.AuthUserGetResponse(self.header(), [*user.roles])
 
     async def user_list(self, request: api.AuthUserListRequest, call: Call) -> Message:
-        """List the users by name."""
         await self.catch_up(request, call)
         return api.AuthUserListResponse(self.header(), sorted(self._auth.users))
 
@@ -235,6 +230,5 @@ class AuthService(WaitingService):
         )
 
     async def role_list(self, request: api.AuthRoleListRequest, call: Call) -> Message:
-        """List the roles by name."""
         await self.catch_up(request, call)
         return api.AuthRoleListResponse(self.header(), sorted(self._auth.roles))

@@ -20,8 +20,6 @@ from pyetcd.v3.transport.call import Call
 
 
 class BrowseService(WaitingService):
-    """Implements the methods of the Browse service."""
-
     async def children(self, request: ChildrenRequest, call: Call) -> Message:
         """Return the first page of a folder's children."""
         response = browse.children(self.store.keys, request, self.guard.readable(call))

@@ -7,8 +7,7 @@ from pyetcd.step_size import StepSize
 from pyetcd.v3.store import Store
 from pyetcd.v3.store.keys import is_between
 
-# A queue is reloaded from the store once the changes to replay outnumber its candidates by this
-# many, because reloading is then faster.
+# Reloading a queue is faster than replaying changes once they outnumber its keys by this many.
 _CHANGES: StepSize = 1000
 # Together, the queues may cache this many more keys than the store holds. Only nested names such as
 # "a" and "a/b" can reach the limit, because their queues contain the same keys.

@@ -40,8 +40,7 @@ def checked(
 
     def checked(request: Message, call: Call) -> None:
         if is_endless:
-            # Mark the call as cancellable, so that its deadline applies and shutdown does not wait
-            # for it.
+            # Mark the call cancellable, so that its deadline applies and it cannot delay shutdown.
             call.on_cancel(_do_nothing)
         if not server.is_ready and waits_for_start:
             server.wait_ready(partial(_go_on, row, checked, request, call))

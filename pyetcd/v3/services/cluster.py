@@ -44,7 +44,6 @@ class ClusterService(WaitingService):
     """Implements the Cluster service on the membership logic that both APIs share."""
 
     async def member_list(self, request: api.MemberListRequest, call: Call) -> Message:
-        """List the members."""
         if request.linearizable:
             await self.catch_up(request, call)
         return api.MemberListResponse(self._header(), self._members())
@@ -103,7 +102,6 @@ def _message(member: membership.Member) -> api.Member:
 
 
 def _read_urls(texts: list[str]) -> Urls:
-    """Parse and validate peer URLs. Raises V3Error."""
     try:
         return parse_urls(texts, allow_unix=True)
     except UrlError:

@@ -65,7 +65,7 @@ class Contention:
 
         Returns None if the key was deleted in the meantime.
         """
-        # Get the queue before the first wait. It stays cached only while something refers to it.
+        # Get the queue before the first wait, because only a reference keeps the queue cached.
         queue = self.queues.get(name)
         lease = await self.lease_for(lease, call)
         key = b"%b/%x" % (name, lease)
@@ -120,8 +120,8 @@ class Contention:
         """Delete the key of a disconnected client, even if the client has lost its permission.
 
         If the client's token is no longer valid, the key stays until its lease expires. A failed
-        deletion is not retried, because a late attempt could take the lock away from the client,
-        which may by then be waiting on another member with the same key.
+        deletion is not retried: the client may have reconnected to another member with the same
+        key, and a late attempt would take away its lock.
         """
         inner = _InnerCall(call, lambda _: None, None, is_cleanup=True)
         inner.invoke(self.kv.txn, removal(key, create_revision))
@@ -146,7 +146,7 @@ def oldest_key(name: bytes) -> RangeRequest:
 
 
 def is_created_at(key: bytes, revision: int) -> Compare:
-    """Return the condition that a key was created at `revision`, or does not exist if that is 0."""
+    """Return a comparison of the key's create revision. 0 matches a key that does not exist."""
     return Compare(target=CompareTarget.CREATE, key=key, create_revision=revision)
 
 

@@ -24,8 +24,6 @@ NO_ELECTED_LEADER: Final = (UNKNOWN, "election: no leader")
 
 
 class ElectionService(Contention):
-    """Implements the methods of the Election service."""
-
     async def campaign(self, request: api.CampaignRequest, call: Call) -> api.CampaignResponse:
         """Wait to win the election, and return the leader key that `proclaim` needs."""
         winner = await self.contend(request.name, request.value, request.lease, call)

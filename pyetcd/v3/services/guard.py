@@ -85,10 +85,10 @@ class Guard:
         fail: Callable[[V3Error], None],
         unconfirmed: EtcdError | None = None,
     ) -> None:
-        """Like `admit`, but do not check a second time, because auth is already up to date.
+        """Like `admit`, but check only once, because the caller has just caught up.
 
-        `unconfirmed` is the error of a failed read index. The client must then retry on another
-        member.
+        If catching up failed, pass the read index error as `unconfirmed`. The call then fails with
+        UNAVAILABLE, so that the client retries on another member.
         """
         if unconfirmed is not None:
             fail(unavailable(unconfirmed))
@@ -119,8 +119,7 @@ class Guard:
         if self.auth.enabled and _token_of(call):
             user, revision = self._identify(call)
             return Login(user, revision, self.auth.password_hash(user))
-        # Fall back to the certificate, which also identifies streams opened before auth was
-        # enabled.
+        # Fall back to the certificate, which also identifies streams that predate enabling auth.
         return Login(call.common_name, None, None) if call.common_name else _ANONYMOUS
 
     def check_login(self, request: Message, login: Login) -> None:
@@ -161,8 +160,7 @@ class Guard:
             token = token.removeprefix("Bearer ")
             identity = self._tokens.identify(token)
             if self._tokens.expire_unused:
-                # Keep the token valid while the connection is open, because many clients cannot log
-                # in again after being idle.
+                # Renew the token while connected, as many clients cannot log in again after idling.
                 call.remind(token, self._renewal_seconds, self._renew)
             return identity
         return Identity(call.common_name, self.auth.revision)
@@ -170,7 +168,6 @@ class Guard:
     # ----------------------------------------------------------------- connections and streams
 
     def _renew(self, token: str) -> None:
-        """Renew a token whose connection is still open."""
         # Use the scheduler, as thousands of renewals can be due in one event-loop iteration.
         self._server.scheduler.call(self._renew_now, token, None)
 
@@ -187,7 +184,6 @@ class Guard:
             self._schedule()
 
     def remove_stream(self, call: Call) -> None:
-        """Stop renewing the token of a closed stream."""
         self._streams.discard(call)
 
     def _schedule(self) -> None:

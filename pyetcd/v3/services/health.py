@@ -25,7 +25,6 @@ class HealthService:
         self._has_timer = False
 
     async def check(self, request: HealthCheckRequest, call: Call) -> HealthCheckResponse:
-        """Return the current status."""
         if request.service:
             raise V3Error(*UNKNOWN_SERVICE)
         return HealthCheckResponse(self.status())

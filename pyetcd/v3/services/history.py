@@ -44,8 +44,7 @@ from pyetcd.v3.services.waiting import WaitingService
 from pyetcd.v3.store import Store
 from pyetcd.v3.transport.call import Call, charge_work
 
-# The maximum number of keys per revert. A revert of this size blocks the member for about half a
-# second.
+# The maximum number of keys per revert. That many block the member for about half a second.
 MAX_REVERTED: Final = 100_000
 # The maximum number of changes that a revert examines, unless the range has fewer keys
 MAX_EXAMINED: Final = 500_000
@@ -58,8 +57,6 @@ _ATTEMPTS: Final = 5
 
 
 class HistoryService(WaitingService):
-    """Implements the methods of the History service."""
-
     def __init__(self, server: MemberServer, store: Store, config: Config, guard: Guard) -> None:
         super().__init__(server, store, config, guard)
         self._times = guard.state.revision_times
@@ -68,8 +65,7 @@ class HistoryService(WaitingService):
         """Return the revision that was current at a given time."""
         if not request.serializable:
             if not self.server.is_leader:
-                # Commit an entry, because an idle follower has no recent entry from which to tell
-                # the leader's time.
+                # An idle follower has no recent entry that shows the leader's time, so commit one.
                 result = await until(partial(self.server.propose, Sync(1)))
                 if isinstance(result, EtcdError):
                     raise unavailable(result)
@@ -190,8 +186,8 @@ def _command_for(request: RevertRequest) -> Revert | Undo:
 def _needs_transaction(plan: RevertPlan, command: Revert | Undo) -> bool:
     """Return whether to revert with a transaction, because `command` could lose a renamed value.
 
-    An undo that is safe now can still lose one, if a client writes to the old name before the undo
-    is applied. Raises V3Error if a value must be kept but the transaction would be too large.
+    Even an undo that is safe now can lose a value if a client writes to the old name before the
+    undo is applied. Raises V3Error if a value must be kept but the transaction would be too large.
     """
     if not (plan.kept or (plan.reverses_rename and isinstance(command, Undo))):
         return False

@@ -122,7 +122,6 @@ class KeepAlive:
         self._service.leader_check.remove(self._call)
 
     def answer(self, response: LeaseKeepAliveResponse) -> None:
-        """Send the response to one request."""
         self._waiting -= 1
         self._service.note_holder(response.ID, self._user, self._address)
         if self._is_open:

@@ -25,8 +25,6 @@ _VALUE_BYTES: Final = 250
 
 
 class KeyFileService(WaitingService):
-    """Implements the KeyFile service."""
-
     async def parse(self, request: ParseFileRequest, call: Call) -> Message:
         """Return the keys in a file. This neither reads nor changes the store."""
         # Imported here, so that a member starts faster.

@@ -50,8 +50,6 @@ _COPY_BYTES: Final = 120
 
 
 class KVService(Service):
-    """Implements the methods of the KV service."""
-
     def range(self, request: RangeRequest, call: Call) -> None:
         """Read a key or a range."""
         check_range(request)
@@ -61,7 +59,7 @@ class KVService(Service):
             self.read(request, call, self._range)
 
     def _charge_for(self, request: RangeRequest, call: Call) -> None:
-        """Charge the client for a range that is read inside a write, and thus collected at once."""
+        """Charge the client for a range inside a write transaction, which is read all at once."""
         count = self.store.keys.count(request.key, request.range_end)
         count = min(count, request.limit) if request.limit > 0 else count
         charge(call, count * (_COPY_BYTES if request.keys_only else REFERENCE_BYTES))
@@ -98,13 +96,11 @@ class KVService(Service):
         return RangeStreamResponse(cast(RangeResponse, response))
 
     def put(self, request: PutRequest, call: Call) -> None:
-        """Set a key."""
         check_put(request)
         self._check_size(put_bytes(request), call)
         self.write(request, call, request, self._written)
 
     def delete_range(self, request: DeleteRangeRequest, call: Call) -> None:
-        """Delete a key or a range."""
         check_delete_range(request)
         self.write(request, call, request, self._written)
 
@@ -173,12 +169,10 @@ class KVService(Service):
         return txn_with(TxnResponse(header, branch.succeeded), results, PAGE_BYTES)
 
     def _written(self, response: PutResponse | DeleteRangeResponse | TxnResponse) -> Message:
-        """Add the header to the store's response."""
         response.header = self.header()
         return response
 
     def _check_size(self, size: int, call: Call) -> None:
-        """Raise V3Error if a write of `size` bytes is too large."""
         if size > self.config.max_request_bytes:
             self.server.budget.refusals.warning(
                 "refused a write of %d bytes from %s, because --max-request-bytes is %d",
@@ -192,8 +186,8 @@ class KVService(Service):
 def _streamed(response: Parts) -> Iterator[Message | None]:
     """Turn the parts of a range into the messages of a stream.
 
-    The header, `count` and `more` travel with the last keys, because Kubernetes stops reading as
-    soon as it has a full page. So each page is held back until the next one exists.
+    Kubernetes stops reading as soon as it has all the keys that it asked for, so the header,
+    `count` and `more` must be sent with the last keys. Each page is therefore held until the next.
     """
     first: RangeResponse | None = None
     kvs: list[KeyValue] = []

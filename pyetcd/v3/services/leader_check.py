@@ -41,7 +41,6 @@ class LeaderCheck:
             self._schedule()
 
     def remove(self, call: Call) -> None:
-        """Stop tracking a closed stream."""
         self._streams.pop(call, None)
 
     def _schedule(self) -> None:

@@ -38,8 +38,6 @@ _LISTED_BYTES = 120
 
 
 class LeaseService(WaitingService):
-    """Implements the methods of the Lease service."""
-
     def __init__(
         self,
         server: MemberServer,
@@ -83,10 +81,10 @@ class LeaseService(WaitingService):
         lease = self.store.leases.get(request.ID)
         left = -1 if lease is None else lease.expiration - self.server.cluster_time()
         if lease is None or left < 0:
-            # A lease that has expired but has not been revoked yet is reported as missing, too.
+            # An expired lease counts as missing even if it has not been revoked yet.
             return LeaseTimeToLiveResponse(self.header(), request.ID, -1)
         keys = list(lease.keys) if request.keys else []
-        # Report less than the full TTL, to match etcd, where some time has always passed.
+        # Never report the full TTL, because in etcd some time has always passed since the renewal.
         seconds = max(0, left - 1) // NANOSECONDS
         response = LeaseTimeToLiveResponse(self.header(), request.ID, seconds, lease.ttl)
         if len(keys) <= PAGE_KEYS and sum(map(len, keys)) <= PAGE_BYTES:

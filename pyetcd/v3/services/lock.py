@@ -12,8 +12,6 @@ SESSION_EXPIRED: Final = (UNKNOWN, "mutex: session is expired")
 
 
 class LockService(Contention):
-    """Implements the methods of the Lock service."""
-
     async def lock(self, request: LockRequest, call: Call) -> LockResponse:
         """Wait until the lease owns the lock, and return the key that `unlock` needs."""
         owner = await self.contend(request.name, b"", request.lease, call)

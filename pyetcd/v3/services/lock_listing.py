@@ -32,8 +32,6 @@ _STEP_KEYS: Final[StepSize] = 2000
 
 
 class CandidatesService(WaitingService):
-    """Implements the Candidates service."""
-
     def __init__(
         self,
         server: MemberServer,
@@ -69,7 +67,7 @@ class CandidatesService(WaitingService):
                 if version.create_revision <= newest.get(name, 0):
                     found[name, key] = self._describe(name, version)
             if count % _STEP_KEYS == 0:
-                # Trim as we go: names can be nested, so one key can block thousands of locks.
+                # Trim `found` as we go: with nested names, one key can block thousands of locks.
                 for it in _oldest_first(found)[MAX_CANDIDATES:]:
                     del found[it.name, it.key]
                 yield None

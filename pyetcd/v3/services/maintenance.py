@@ -34,14 +34,12 @@ _VERSION: Final = r"\d+\.\d+(\.\d+([-+].*)?)?"
 
 # The size reported for an empty store, because clients treat a size of 0 as unknown
 _EMPTY_BYTES: Final = 4096
-# The maximum number of active alarms. Clients can raise alarms for any member ID, and every write
-# scans them all.
+# The maximum number of active alarms. A limit is needed because clients can raise alarms for any
+# member ID, and every write scans all alarms.
 MAX_ALARMS: Final = 1000
 
 
 class MaintenanceService(WaitingService):
-    """Implements the methods of the Maintenance service."""
-
     async def status(self, request: api.StatusRequest, call: Call) -> Message:
         """Return this member's status, without contacting the other members."""
         server = self.server
@@ -74,8 +72,8 @@ class MaintenanceService(WaitingService):
         alarms = []
         if request.action == api.AlarmAction.GET:
             await self.catch_up(request, call)
-            # Fail if writes cannot commit. etcd sends this request through Raft, and `endpoint
-            # health` relies on that to test writes.
+            # Fail if writes cannot commit, because `endpoint health` uses this request to test
+            # writes (etcd sends it through Raft).
             if not self.server.node.core.can_commit:
                 raise V3Error(*TIMED_OUT)
             alarms = [

@@ -96,7 +96,7 @@ def paged_listing(
     size: Callable[[T], int],
     make: Callable[[list[T]], Message],
 ) -> Parts:
-    """Like `listing`, for items that are found in steps. `pages` must be iterable repeatedly."""
+    """Like `listing`, for items that are found in steps. `pages` is iterated more than once."""
 
     def draw() -> Iterator[Message | None]:
         yield first

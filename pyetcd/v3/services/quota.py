@@ -1,9 +1,8 @@
 """Raises and clears the NOSPACE alarm.
 
 The first write that exceeds the quota raises the alarm. All members then reject writes that need
-space, until enough keys are deleted or a user disarms the alarm. A member also raises the alarm if
-the data exceeds its own memory limit, because it has to apply every write that other members
-accept.
+space, until enough keys are deleted or a user disarms the alarm. A member also raises the alarm
+when the data outgrows that member's memory, because it must apply every write that others accept.
 """
 
 import logging
@@ -85,7 +84,7 @@ class Quota:
         )
 
     def _is_exhausted(self) -> bool:
-        """Return whether the data exceeds this member's memory limit, unknown to other members."""
+        """Return whether the data exceeds this member's memory limit, which peers can't see."""
         budget = self._budget
         return budget.quota < min(budget.size, budget.configured_quota)
 

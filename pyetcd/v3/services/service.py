@@ -51,8 +51,6 @@ class _Header(ResponseHeader):
 
 @mypyc_attr(allow_interpreted_subclasses=True)  # Only the busiest services are compiled.
 class Service:
-    """The base class of the v3 services."""
-
     def __init__(self, server: MemberServer, store: Store, config: Config, guard: Guard) -> None:
         self.server = server
         self.store = store
@@ -80,7 +78,7 @@ class Service:
         call.answer(response)
 
     def crash_later(self, call: Call, error: Exception) -> None:
-        """Fail a call whose watcher raised an exception, after the store's current write."""
+        """Fail a call whose watcher raised an exception, once the current store write finishes."""
         self.scheduler.call_later(0.0, partial(call.crash, error))
 
     def write(
@@ -110,7 +108,7 @@ class Service:
             return V3Error(*(PROPOSAL_TIMED_OUT if has_timed_out(result) else NOT_SENT))
         if isinstance(result, OverBudget) or NO_ROOM in result.cause:
             return V3Error(RESOURCE_EXHAUSTED, result.cause)
-        # The command may still be applied, so use an error after which clients do not retry writes.
+        # The command may still be applied, so return an error that clients do not retry.
         return V3Error(UNAVAILABLE, result.cause)
 
     def read(self, request: R, call: Call, respond: Callable[[R], Message]) -> None:

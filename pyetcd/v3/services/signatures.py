@@ -29,7 +29,7 @@ class Signatures:
     """Creates and verifies signatures with a shared secret or a key pair."""
 
     def __init__(self, config: JwtConfig) -> None:
-        """Read the keys. Raises TlsError, or OSError for a file that cannot be read."""
+        """Load the keys. Raises TlsError if a key is invalid, and OSError if it is unreadable."""
         self._algorithm = jwt.get_algorithm_by_name(config.algorithm)
         # None if this member issues no tokens.
         self._private: Any = None
@@ -68,7 +68,6 @@ class Signatures:
         return self._algorithm.sign(content, self._private)
 
     def verify(self, content: bytes, signature: bytes) -> bool:
-        """Return whether `signature` is valid for `content`."""
         return self._algorithm.verify(content, self._public, signature)
 
     def _read(self, option: str, config: JwtConfig) -> Any:

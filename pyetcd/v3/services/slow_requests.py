@@ -13,8 +13,6 @@ from pyetcd.v3.transport.call import Call
 
 
 class SlowRequestsService(Service):
-    """Implements the SlowRequests service."""
-
     async def list(self, request: SlowRequestsRequest, call: Call) -> SlowRequestsResponse:
         """Handle GET or POST `/v3/maintenance/slow`. Requires root if auth is enabled.
 

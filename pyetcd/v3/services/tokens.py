@@ -15,8 +15,7 @@ from pyetcd.v3.machine.commands import AddToken, RenewToken
 from pyetcd.v3.machine.users import V3Auth
 from pyetcd.v3.store.leases import MAX_TTL, NANOSECONDS
 
-# A token is renewed only after this fraction of its TTL has passed, so that few requests cause a
-# write to the Raft log.
+# A token is renewed only after this fraction of its TTL, so that few requests write to the log.
 _RENEWED_AFTER: Final = 0.1
 # How many verified tokens are cached. Verifying a signature takes longer than serving a request.
 _MAX_VERIFIED: Final = 10_000
@@ -106,7 +105,7 @@ class JsonWebTokens:
     expire_unused: Final = False
 
     def __init__(self, server: MemberServer, auth: V3Auth, config: JwtConfig) -> None:
-        """Load the keys. Raises TlsError if one is blank or unusable, or OSError if unreadable."""
+        """Load the keys. Raises TlsError if a key is invalid, and OSError if it is unreadable."""
         # Import lazily, because the JWT libraries load slowly and few members need them.
         from pyetcd.v3.services.signatures import Signatures
 

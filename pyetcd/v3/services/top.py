@@ -30,8 +30,6 @@ _ONE_LEASE: Final = (0, 0, 0, 0, 1)
 
 
 class TopService(WaitingService):
-    """Implements the Load service."""
-
     def __init__(
         self,
         server: MemberServer,
@@ -77,7 +75,7 @@ class TopService(WaitingService):
             response.prefixes.append(_row("", "", prefix, prefixes[prefix]))
 
     def _items(self) -> Iterator[tuple[Source, Sequence[float]]]:
-        """Yield each source with its `FIGURES`. Iterates over copies, as traffic continues."""
+        """Yield each source with its `FIGURES`, from copies because traffic continues meanwhile."""
         for second in [*self._load.seconds]:
             yield from [*second.items()]
         for stream in [*self._watch.streams]:

@@ -19,8 +19,7 @@ from pyetcd.v3.services.service import Service
 from pyetcd.v3.transport.call import Call, charge_work
 
 _END: Final = object()
-# The bytes charged to the client's budget by `in_steps`, enough for a page of keys and 1,000
-# results
+# The bytes that `in_steps` charges to the client: enough for a page of keys and 1,000 results
 STEPS_BYTES: Final = 200_000
 
 
@@ -76,8 +75,8 @@ class WaitingService(Service):
         finished = until_or_cancel(start, is_finite=True)
         if (error := await self.wait(request, call, finished)) is not None:
             raise error
-        # An `any_user` method filters its results by the permissions that the user had at the
-        # start, so fail if any of those have been revoked.
+        # An `any_user` method filters its results by the keys that the user could read at the
+        # start, so fail if the user has since lost access to any of those keys.
         is_filtered = BY_REQUEST[type(request)].permission is any_user
         if is_filtered and not self.guard.readable(call).contain_all(readable):
             raise V3Error(*PERMISSION_REFUSED)

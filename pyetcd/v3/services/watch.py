@@ -61,8 +61,6 @@ _CODES: Final = {
 
 
 class WatchService(Service):
-    """Implements the Watch service."""
-
     def __init__(
         self,
         server: MemberServer,
@@ -79,7 +77,6 @@ class WatchService(Service):
         self.streams: dict[WatchStream, None] = {}
 
     def watch(self, call: Call) -> "WatchStream":
-        """Open a watch stream."""
         charge(call, STREAM_BYTES)
         return WatchStream(self, call)
 
@@ -99,8 +96,8 @@ class WatchStream:
         self._progress = 0
         # The last watch found to be behind, which is checked first next time
         self._behind: OneWatch | None = None
-        # Whether a permission check is in progress. Later requests must wait for it, because a
-        # rejection has no watch ID and clients therefore match responses to requests by order.
+        # Whether a permission check is in progress. Later requests wait for the check, because a
+        # rejection has no watch ID, so clients match responses to requests by their order.
         self._is_admitting = False
         self._waiting: deque[WatchRequest] | None = None
         call.patience_seconds = FOREVER
@@ -109,7 +106,6 @@ class WatchStream:
         service.streams[self] = None
 
     def watches(self) -> "list[OneWatch]":
-        """Return the current watches."""
         return list(self._watches.values())
 
     def on_message(self, request: WatchRequest) -> None:
@@ -187,8 +183,8 @@ class WatchStream:
         if guard.auth.enabled or not self.call.metadata("token"):
             guard.admit(request, self.call, self._create, refuse)
             return
-        # The client has a token, so auth may be enabled without this member knowing yet. Catch up
-        # first, or the watch would be created without a user and cancelled later.
+        # The token suggests that auth was enabled and this member has not applied that yet. Catch
+        # up first, or the watch would be created without a user and cancelled later.
         admit = partial(guard.admit_now, request, self.call, self._create, refuse)
         service.server.read_index(admit)
 

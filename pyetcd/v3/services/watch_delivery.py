@@ -76,7 +76,6 @@ class Delivery:
         self._reservation: Reservation | None = None
 
     def close(self) -> None:
-        """Stop sending events."""
         self.is_open = False
         self._late.clear()
         self._reservation = None
@@ -93,8 +92,7 @@ class Delivery:
         if not self.is_open:
             return True
         if self.call.is_backlogged or (self._is_sending and not self.call.has_room):
-            # Unpin the history, so that a client that stalls indefinitely cannot hold up
-            # compaction.
+            # Unpin the history, so that a stalled client cannot hold up compaction forever.
             self._history = None
             return False
         return not self._is_sending and (self._reservation is None or self._reservation.has_room)
@@ -120,8 +118,7 @@ class Delivery:
         elif self.is_open:
             self._is_sending, self._sending_revision = True, changes[0].kv.mod_revision
             response.is_reserved = reservation is not None
-            # Pinning the first revision is enough, because only small batches span several
-            # revisions; see `History.read`.
+            # Pin only the first revision, as large batches never span several; see `History.read`.
             revision, store = self._sending_revision, self.service.store
             key, range_end = watcher.key, watcher.range_end
             if len(changes) <= HISTORY_LIMIT:
@@ -167,8 +164,8 @@ class Delivery:
             count = self.service.store.count_changes(watch.next_revision)
             if count <= HISTORY_LIMIT:
                 return True
-            # Mark the reservation as short, so that it does not queue behind large range responses.
-            # The watch may match none of these changes.
+            # The watch may match none of these changes, so mark the reservation as short rather
+            # than let it queue behind large range responses.
             size = _CHANGE_BYTES * count
             self._reservation = Reservation(self.call.account, size, self.call, is_short=True)
         return self._reservation.has_room
@@ -185,9 +182,8 @@ class Delivery:
             if not watch.is_within_revision or not has_more:
                 self._reservation = None
             if has_more:
-                # Requeue the watch, at the front if it is partway through a revision. A revision's
-                # changes stay in memory until all are collected, so only one watch at a time may be
-                # in that state.
+                # A watch that is partway through a revision holds its changes in memory, so requeue
+                # it at the front. That way, only one watch at a time is in this state.
                 self._late[watch] = None
                 self._late.move_to_end(watch, last=not watch.is_within_revision)
                 if watch.is_within_revision:
@@ -202,8 +198,7 @@ class Delivery:
     def _check_stall(self) -> None:
         """Fail a stalled stream that still has to encode changes of a compacted revision.
 
-        Otherwise, the stream would keep those changes in memory, along with the values they
-        replaced.
+        Otherwise the stream would retain those changes and the values that they replaced.
         """
         self._has_stall_timer = False
         revisions = [self._sending_revision] if self._is_sending else []
@@ -282,7 +277,6 @@ class OneWatch:
             self.continue_later()
 
     def stop(self) -> None:
-        """Stop sending events."""
         self._is_stopped = True
         self._store.unwatch(self._watcher)
         # Break the reference cycle between the watch and its watcher.
@@ -344,7 +338,6 @@ class OneWatch:
             self._owner.end_revoked(self._id, refusal)
 
     def _on_changes(self, revision: int, changes: list[KeyChange]) -> None:
-        """Filter a batch of changes and send them as events."""
         events = self._events
         if events.are_filtered:
             changes = events.select(changes)

@@ -34,8 +34,7 @@ class SharedResponses:
     def header_at(self, revision: int) -> ResponseHeader:
         """Return the header for a watch that has received all events up to `revision`.
 
-        Clients resume after the header's revision, so that revision must not be ahead of the
-        events.
+        Clients resume after the header's revision, so it must not be ahead of the events.
         """
         header = self._service.header()
         header.revision = revision
@@ -73,7 +72,7 @@ class Events:
             self._fragment_bytes = max_request_bytes + _FRAGMENT_OVERHEAD_BYTES
 
     def select(self, changes: list[KeyChange]) -> list[KeyChange]:
-        """Return the changes that pass the filters, or the same list if all do, so it is shared."""
+        """Return the changes that pass the filters. If all do, return the shared list itself."""
         kept = [it for it in changes if self._passes(it)]
         return kept if len(kept) < len(changes) else changes
 

@@ -39,7 +39,6 @@ class History:
 
     @property
     def last(self) -> Version | None:
-        """The newest change."""
         return self._versions[-1] if self._versions else None
 
     def add(self, versions: list[Version]) -> None:
@@ -69,7 +68,7 @@ class History:
         return self.at_positions(self._removed + start, self._removed + end)
 
     def _slices(self, start: int, end: int) -> Iterator[list[Version]]:
-        """Yield the changes between two absolute positions, which include removed versions."""
+        """Like `at_positions`, but yield the changes in slices."""
         for at in range(start, end, _COPIED_CHANGES):
             removed = self._removed
             assert at >= removed + self._discarded, "a change was discarded while it was being read"

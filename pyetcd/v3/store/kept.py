@@ -19,12 +19,10 @@ class Kept:
         self.size = 0
 
     def add(self, replaced: Replaced) -> None:
-        """Add a version that was current at some revision."""
         self._sorted.add(replaced)
         self.size += replaced[2].size
 
     def remove(self, replaced: Replaced) -> None:
-        """Free a version."""
         self._sorted.remove(replaced)
         self.size -= replaced[2].size
 

@@ -18,14 +18,13 @@ from pyetcd.v3.store.version import Version
 
 # The number of keys per page (about 0.1 ms of work)
 PAGE_KEYS: Final[StepSize] = 250
-# The number of newer versions that one page may skip: about a millisecond of work
+# The number of newer versions that a read at a past revision may skip per page (about 1 ms of work)
 PAGE_VERSIONS: Final[StepSize] = 20_000
 # The number of keys that a new store indexes per step
 _TAKEN_KEYS: Final[StepSize] = 2000
-# The approximate size of the buckets in which those keys are sorted
+# The approximate size of the buckets that `_sort` uses
 _GROUP: Final[StepSize] = 500
-# When a set holds more than one in this many of all keys, filtering the index is faster than
-# sorting the set.
+# If a set holds more than 1 / `_REBUILT` of all keys, filtering the index is faster than sorting.
 _REBUILT: Final = 8
 
 
@@ -100,8 +99,7 @@ class Keys:
     ) -> Iterator[list[Version]]:
         """Yield the versions in a range at a revision, in key order. Pages may be empty.
 
-        The store may change between pages, provided that any version of the range that it discards
-        is added to `kept`.
+        The store may change between pages, but must add any discarded version in range to `kept`.
         """
         while names := self._first_names(key, range_end, kept):
             yield from self._contents_at(names, revision, kept)
@@ -186,7 +184,6 @@ class Keys:
     def in_order(self, keys: set[bytes]) -> list[bytes]:
         """Return the given keys in sorted order. All of them must exist."""
         if _REBUILT * len(keys) > len(self._present):
-            # Filtering the sorted index is faster than comparing this many keys.
             return [key for key in self._present if key in keys]
         return sorted(keys)
 
@@ -225,7 +222,6 @@ def end_of_prefix(prefix: bytes) -> bytes:
 
 
 def common_prefix(first: bytes, last: bytes) -> bytes:
-    """Return the longest common prefix of two byte strings."""
     length = 0
     for left, right in zip(first, last, strict=False):
         if left != right:

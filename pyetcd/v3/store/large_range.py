@@ -45,15 +45,14 @@ class LargeRange:
         self._range_end = request.range_end or request.key + b"\0"
         self._revision = revision
         self._history = history
-        # The history positions of the changes after `revision`, whose effect on the number of keys
-        # has yet to be subtracted from `_count`
+        # The history positions of the changes after `revision`. `_count_keys` subtracts the keys
+        # that these changes added from `_count`.
         self._start, self._end = history.positions_since(revision + 1)
         self.pin = pin
         # Whether the next pass is the last one, and whether the last pass has started. The last
         # pass unpins keys as it goes.
         self._is_last_pass = self._is_used_up = False
-        # The number of keys, and how many of them pass the filters. Both are final after
-        # `_examine`.
+        # The number of keys, and how many of them pass the filters. `_examine` finalizes both.
         self._count = keys.count(request.key, self._range_end)
         self._found = -1
         self._collected: Iterable[list[Version] | None] | None = None

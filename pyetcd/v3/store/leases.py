@@ -37,9 +37,8 @@ class Lease:
         # Cluster time in nanoseconds
         self.expiration = expiration
         self.keys: set[bytes] = set()
-        # The sets that `is_within` has checked, each paired with a key of the lease that the set
-        # lacks, or None. Without this cache, every put with the lease would examine all of its
-        # keys.
+        # Cached results of `is_within`: each set, with an attached key outside it or None. Without
+        # the cache, every put with this lease would examine all attached keys.
         self._checked: list[tuple[KeySet, bytes | None]] = []
 
     def is_within(self, keys: KeySet) -> bool:
@@ -56,7 +55,6 @@ class Lease:
         return outside is None
 
     def attach(self, key: bytes) -> None:
-        """Attach a key, so that it is deleted with the lease."""
         self.keys.add(key)
         if self._checked:
             self._checked = [
@@ -88,7 +86,6 @@ class Leases:
         return all(lease.is_within(keys) for lease in self._leases.values())
 
     def by_id(self) -> dict[int, Lease]:
-        """Return a copy of the mapping from ID to lease."""
         return self._leases.copy()
 
     def expirations(self) -> dict[int, int]:

@@ -121,7 +121,7 @@ def _sort(request: RangeRequest, versions: list[Version]) -> list[Version]:
 def count_created(request: RangeRequest, changes: Iterable[Version]) -> int:
     """Return the net number of keys that these changes added to the requested range.
 
-    Most requests are for a recent revision, for which this is much faster than counting the keys.
+    At a recent revision, the usual case, adjusting the current count is much faster than counting.
     """
     count = 0
     for version in changes:
@@ -186,7 +186,6 @@ T = TypeVar("T")
 
 
 def size_of(kv: KeyValue) -> int:
-    """Return the size of a key and its value."""
     return len(kv.key) + len(kv.value)
 
 

@@ -16,8 +16,7 @@ class Readers:
         self.count = 0
         # The number of readers, by the oldest revision that they need
         self._counts: dict[int, int] = {}
-        # The oldest needed revision and the callback of each interruptible reader, keyed by
-        # `id(reader)`
+        # By `id(reader)`: the oldest revision and the callback of each interruptible reader
         self.interruptible: dict[int, tuple[int, Interrupt]] = {}
 
     def oldest_needed(self, compact_revision: int) -> int:

@@ -78,8 +78,6 @@ def _encode_versions(kind: str, versions: Iterable[Version]) -> Iterator[bytes]:
 
 
 class Decoder:
-    """Decodes the chunks of one store."""
-
     def __init__(self) -> None:
         self.revision = self.compact_revision = 0
         self.leases: dict[int, Lease] = {}

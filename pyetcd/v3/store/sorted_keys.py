@@ -22,8 +22,7 @@ class SortedKeys(SortedList):  # type: ignore[misc]
     def remove_all(self, items: list[bytes]) -> None:
         """Remove the given items, which must be sorted but need not be adjacent."""
         lists, maxes, half = self._lists, self._maxes, self._load // 2
-        # Include one extra sublist at each end, because a short sublist is merged with its
-        # neighbour.
+        # Include one extra sublist at each end, because short sublists merge with a neighbour.
         start = at = max(0, bisect_left(maxes, items[0]) - 1)
         kept: list[list[bytes]] = []
         position = 0

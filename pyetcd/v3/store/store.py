@@ -101,7 +101,6 @@ class Store(ReadableStore):
         return response
 
     def delete_range(self, request: DeleteRangeRequest) -> DeleteRangeResponse:
-        """Delete a key or a range."""
         response = self._delete_range(request)
         self._commit()
         return response
@@ -263,7 +262,7 @@ class Store(ReadableStore):
         """Return a pin on the changes that a watcher needs after falling behind.
 
         Watchers may share the pin. Returns None while the store is discarding the changes of an
-        earlier compaction, because new pins could otherwise delay that work forever.
+        earlier compaction, because new pins could otherwise delay the discarding forever.
         """
         if self._missed is not None or self.is_discarding:
             return self._missed
@@ -415,9 +414,9 @@ class Store(ReadableStore):
         watcher is not registered yet, in which case the caller must call again. After `drop_keys`,
         a watcher that needs past changes waits for `install`.
 
-        Raises V3Error if the watcher needs a compacted revision. However, a watcher that has
-        already started may continue until a change that it needs is actually discarded, because it
-        may be behind only because this member is sending it a large change.
+        Raises V3Error if a new watcher starts at a compacted revision. A running watcher fails only
+        once a change that it needs has been discarded, because it may have fallen behind merely
+        while receiving a large change.
         """
         needed = watcher.next_revision
         if self.is_dropped and needed <= self.revision:
@@ -446,7 +445,6 @@ class Store(ReadableStore):
 
     @property
     def watchers(self) -> list[RangeWatcher]:
-        """The registered watchers."""
         return [*self._watchers]
 
     def unwatch(self, watcher: RangeWatcher) -> None:
@@ -574,7 +572,6 @@ class Store(ReadableStore):
             watcher.on_outdated()
 
     def _measure_history(self) -> tuple[int, int]:
-        """Recompute the expected values of `history_size` and `deleted_size`."""
         size = deleted = 0
         for newest in self._keys.versions():
             version: Version | None = newest if newest.is_deletion else newest.previous

@@ -26,8 +26,7 @@ class KeyChange:
 
     def __init__(self, kv: Version, prev_kv: Version | None) -> None:
         self.kv = kv
-        # The version before this change, or None if the key did not exist or the previous revision
-        # is compacted
+        # The previous version, or None if the key did not exist or that revision is compacted
         self.prev_kv = prev_kv
         self._encoded = b""
         self._encoded_with_prev_kv = b""

@@ -50,8 +50,7 @@ class Watchers:
     """
 
     def __init__(self) -> None:
-        # Watchers of a single key, of a prefix, and of any other range. The last are grouped by the
-        # common prefix of their bounds.
+        # Watchers of a single key, of a prefix, and of any other range (by its common prefix)
         self._of_key: dict[bytes, Group] = {}
         self._of_prefix: dict[bytes, Group] = {}
         self._of_range: dict[bytes, Group] = {}
@@ -100,7 +99,6 @@ class Watchers:
         watcher.next_revision = max(watcher.next_revision, revision + 1)
 
     def remove_all(self, revision: int) -> list[RangeWatcher]:
-        """Remove and return all watchers."""
         watchers = list(self)
         for watcher in watchers:
             self.remove(watcher, revision)

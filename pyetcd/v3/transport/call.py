@@ -57,7 +57,7 @@ class Call(Protocol):
         """Whether the client has stopped reading the response."""
 
     def give_up(self, reason: str) -> None:
-        """Fail a response that is read too slowly. `reason` completes the phrase "the client"."""
+        """Fail a response that is read too slowly. `reason` continues "the client ..."."""
 
     def hold(self, size: int) -> bool:
         """Charge memory to the client until `release` is called or the call finishes.
@@ -133,7 +133,7 @@ def charge(call: Call, size: int) -> None:
 
 
 def charge_work(call: Call, size: int) -> None:
-    """Like `charge`, for searches and similar work, which must leave part of the budget free."""
+    """Like `charge`, but leave part of the budget free. Used for searches and similar work."""
     if not call.account.can_spare(size):
         raise V3Error(*TOO_MANY_REQUESTS)
     charge(call, size)

@@ -9,8 +9,7 @@ from raft import Durations
 
 # One in this many calls is timed, starting with the first.
 _TIMED: Final = 8
-# The maximum number of distinct client versions that are counted, since a client can send any
-# string
+# The limit on distinct client versions, needed because a client can send any string
 _MAX_VERSIONS: Final = 100
 _NO_SAMPLER: Final = Sampler()
 _MAX_VERSION_BYTES: Final = 64
@@ -46,7 +45,6 @@ class CallCounts:
         return perf_counter() if self.started % _TIMED == 1 else 0.0
 
     def add_request(self, call: object, request: object, size: int) -> None:
-        """Count a request message."""
         self.received += 1
         self.sampler.count(call, request, size, True)
 
@@ -56,7 +54,6 @@ class CallCounts:
         self.sampler.count(call, request, size, False)
 
     def end(self, code: int, begun_at: float) -> None:
-        """Count the result of a call."""
         self.ended[code] = self.ended.get(code, 0) + 1
         if begun_at:
             self.durations.add(perf_counter() - begun_at)

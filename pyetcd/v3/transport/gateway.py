@@ -62,8 +62,8 @@ class Gateway:
         self._scheduler = scheduler
         # Base64 turns 3 bytes into 4 characters.
         self.max_body_bytes = max_message_bytes * 4 // 3
-        # The limit on commas and opening brackets in a body. An operation has two fields and up to
-        # eight of these characters, and base64 keys and values contain none.
+        # The limit on commas and opening brackets in a body. Each operation counts as two fields
+        # and needs up to eight of these characters; base64 keys and values contain none.
         self._max_signs = 4 * max_fields
         self._refusals = ThrottledLog(log, scheduler.clock)
         self._counts = counts

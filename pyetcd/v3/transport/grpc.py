@@ -43,8 +43,7 @@ _MAX_REMINDERS: Final = 16
 _SMALL_BYTES: Final = 512
 # The overhead charged for each fragment of a request
 _PIECE_BYTES: Final = 50
-# The work counted per message, in bytes: handling an empty message takes as long as reading this
-# many.
+# The fixed cost of handling a message, as the number of bytes that take as long to read
 _MESSAGE_BYTES: Final = 250
 # The charge per field of a large message
 _FIELD_BYTES: Final = 100
@@ -178,7 +177,6 @@ class GrpcCall(Http2Stream):
         return self.state == ABORTED
 
     def metadata(self, name: str) -> str:
-        """Return a request header, or "" if it is missing."""
         return self.headers.get(name.encode(), b"").decode("utf-8", "replace")
 
     def remind(self, name: str, seconds: int, callback: Callable[[str], None]) -> None:
@@ -197,8 +195,7 @@ class GrpcCall(Http2Stream):
         size, counts = len(data), self._counts
         counts.sent += 1
         counts.add_sent_bytes(self, self._request, size - PREFIX_BYTES)
-        # Count the response as work too, because one connection can request hundreds of ranges at
-        # once.
+        # Count the response as work too: one connection can request hundreds of ranges at once.
         self.streams.read_bytes += size
         self.write_data(data)
 
@@ -236,7 +233,6 @@ class GrpcCall(Http2Stream):
         self.end()
 
     def end(self) -> None:
-        """Finish the call successfully."""
         self._count_end(OK)
         self._cancel = None
         self.finish(_OK if self._has_sent_headers else _HEADERS + _OK)
@@ -265,7 +261,6 @@ class GrpcCall(Http2Stream):
         raise error
 
     def on_cancel(self, callback: Callable[[], None]) -> None:
-        """Register a callback for when the client cancels the call or disconnects."""
         self._cancel = callback
 
     def limit_time(self) -> None:
@@ -306,8 +301,8 @@ class GrpcCall(Http2Stream):
             text = f'grpc: Decompressor is not installed for grpc-encoding "{encoding}"'
             raise V3Error(UNIMPLEMENTED, text)
         if self.streams.read_bytes > limit:
-            # Only a streaming call can get here, because other requests wait for the next
-            # event-loop iteration once this much has been read.
+            # Only a streaming call can get here. Other requests are deferred to the next event-loop
+            # iteration before `read_bytes` grows this large.
             raise V3Error(RESOURCE_EXHAUSTED, "grpc: too many compressed messages at once")
         unpacker = zlib.decompressobj(wbits=zlib.MAX_WBITS | 16)  # gzip
         try:
@@ -362,7 +357,6 @@ class UnaryCall(GrpcCall):
         self._is_running = False
 
     def on_data(self, data: bytes) -> None:
-        """Buffer a fragment of the message."""
         self._received.append(data)
         self._received_bytes += len(data)
         limit = self._route.max_message_bytes
@@ -445,8 +439,7 @@ class StreamCall(GrpcCall):
     ) -> None:
         super().__init__(streams, stream_id, headers, route.counts, route.scheduler)
         self._route = route
-        # The buffered start of an incomplete message, and the number of bytes still missing from
-        # the message or its prefix
+        # The start of an incomplete message, and how many more bytes it (or its prefix) needs
         self._received = bytearray()
         self._missing_bytes = 0
         self._receiver: Receiver | None = None
@@ -499,12 +492,10 @@ class StreamCall(GrpcCall):
         return data[start:]
 
     def on_end(self) -> None:
-        """Tell the receiver that there are no more messages."""
         if self._receiver is not None:
             self._receiver.on_end()
 
     def on_reset(self) -> bool:
-        """Notify the receiver that the call was cancelled."""
         receiver, self._receiver = self._receiver, None
         if receiver is not None:
             receiver.on_cancel()

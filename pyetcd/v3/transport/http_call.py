@@ -222,7 +222,6 @@ class HttpCall:
         stream.finish()
 
     def end(self) -> None:
-        """Finish a stream successfully."""
         if self._end(OK):
             self._start_lines(200).end(b"")
 
@@ -286,8 +285,8 @@ class HttpCall:
         return self._lines
 
     def _notify_disconnect(self) -> None:
-        # A streamed response already reports disconnects. Other calls register a callback only when
-        # they need one, because a graceful shutdown waits only for requests without it.
+        # A streamed response already reports disconnects. Other calls set `on_disconnect` only when
+        # necessary, because a graceful shutdown does not wait for requests that have set it.
         if not self._request.answered:
             self._request.on_disconnect = self._on_disconnect
 

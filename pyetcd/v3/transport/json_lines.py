@@ -58,7 +58,6 @@ class JsonLines:
         return self._pending_bytes > limit or stream.is_backlogged
 
     def send(self, message: Message) -> None:
-        """Send one message."""
         if self._is_scheduled:
             size = _size_of(message)
             self._pending.append(message)
@@ -139,7 +138,7 @@ class JsonLines:
         return message.json
 
     def _write_large(self, messages: Iterable[Message | None]) -> Work:
-        """Write messages in steps, encoding each one twice because its size must be sent first."""
+        """Write messages in steps. Each is encoded twice, because its size must be sent first."""
         stream = self._stream
         for message in messages:
             if message is None:

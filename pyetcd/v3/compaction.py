@@ -8,7 +8,7 @@ that flag, the history stays within the lower `history_limit`. Keys that were de
 hour are exempt, so that the deletion can be reverted. This is affordable because a deletion frees
 as much of the quota as its history needs.
 
-Compacted versions stay in memory while they are needed. A snapshot needs all of them, and a large
+Compacted versions stay in memory while they are needed. A backup needs all of them, and a large
 response needs only those that it has pinned. While writes are waiting for that memory, these
 readers are asked to release it; see `pyetcd/server/readers.py`.
 """

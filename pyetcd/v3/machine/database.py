@@ -96,7 +96,7 @@ class DatabaseFile:
         Without `v2`, the result is a plain etcd database.
         """
         self._store = store
-        # The key versions at the compacted revision, sorted by `mod_revision`
+        # The key versions at the compacted revision and all later changes, by `mod_revision`
         self._contents: list[Version] = []
         buckets = {
             b"meta": _meta_rows(store, raft_index, term),
@@ -118,7 +118,7 @@ class DatabaseFile:
         # alive, and the v2 store retains deleted nodes for as long as they exist.
         sources[b"authUsers"] = Table(auth.users, _user_row).frozen().rows
         sources[b"authRoles"] = Table(auth.roles, _role_row).frozen().rows
-        sources[b"key"] = partial(_key_rows, store, self._contents)
+        sources[b"key"] = partial(_key_rows, self._contents)
         sources[b"lease"] = partial(_lease_rows, store)
         if v2 is not None:
             extra = Extra(SNAPSHOT_FORMAT, time, raft_index, store.expirations)
@@ -135,7 +135,10 @@ class DatabaseFile:
         self._writer.buckets[name] = rows
 
     def prepare(self) -> Iterator[None]:
-        """Sort the keys and determine the size, in steps of about 1 ms."""
+        """Sort the keys and determine the size, in steps of about 1 ms.
+
+        Afterwards, the file refers to its versions, and the frozen store may be released.
+        """
         yield from self._sort()
         yield from self._writer.measure()
 
@@ -153,15 +156,16 @@ class DatabaseFile:
                 parts.append([])
             yield
         parts[-1].sort(key=_mod_revision)
-        for position, version in enumerate(merge(*parts, key=_mod_revision)):
+        versions = chain(merge(*parts, key=_mod_revision), self._store.history())
+        for position, version in enumerate(versions):
             self._contents.append(version)
             if position % _MERGED_KEYS == 0:
                 yield
 
 
-def _key_rows(store: FrozenStore, contents: list[Version]) -> Iterator[Row]:
+def _key_rows(versions: list[Version]) -> Iterator[Row]:
     revision = change = 0
-    for version in chain(contents, store.history()):
+    for version in versions:
         change = change + 1 if version.mod_revision == revision else 0
         revision = version.mod_revision
         key = _REVISION.pack(revision, b"_", change)

@@ -12,7 +12,7 @@ from weakref import ref
 from pyetcd.server.apply import ApiState
 from pyetcd.server.readers import PastReader, must_give_way
 from pyetcd.v3.messages import Parts
-from pyetcd.v3.store import Store
+from pyetcd.v3.store import FrozenStore, Store
 from pyetcd.v3.store.large_range import LargeRange
 from pyetcd.v3.store.pins import Pin
 from pyetcd.v3.transport.call import Call
@@ -31,6 +31,12 @@ def keep_versions_of(response: Parts, since: int, call: Call, store: Store) -> S
     for source in response.sources:
         pins += [source.pin] if isinstance(source, LargeRange) else store.pin_result(source, since)
     return _interruptible(pins, call)
+
+
+def keep_snapshot(frozen: FrozenStore, call: Call, store: Store) -> Sequence[PastReader]:
+    """Keep the versions of a store that was just frozen, also after it has been released."""
+    frozen.on_interrupt(partial(_interrupt, call))
+    return [frozen, *_interruptible([store.pin_all()], call)]
 
 
 def keep_events(

@@ -15,7 +15,7 @@ from pyetcd.v3.machine.database import DatabaseFile
 from pyetcd.v3.machine.users import V3Auth
 from pyetcd.v3.messages.maintenance import SnapshotRequest, SnapshotResponse
 from pyetcd.v3.services.coroutines import until
-from pyetcd.v3.services.slow_readers import keep_history_for
+from pyetcd.v3.services.slow_readers import keep_history_for, keep_snapshot
 from pyetcd.v3.services.waiting import WaitingService
 from pyetcd.v3.store import FrozenStore
 from pyetcd.v3.transport.call import REFERENCE_BYTES, Call, charge
@@ -32,7 +32,9 @@ class SnapshotService(WaitingService):
 
     async def snapshot(self, request: SnapshotRequest, call: Call) -> None:
         """Send a snapshot with every write that was acknowledged before the request."""
-        charge(call, _ENCODER_BYTES + REFERENCE_BYTES * self.store.key_count)
+        store = self.store
+        versions = store.key_count + store.history.count_since(store.compact_revision)
+        charge(call, _ENCODER_BYTES + REFERENCE_BYTES * versions)
         # Mark the call as cancellable before the first wait, so that the client's deadline applies.
         call.on_cancel(lambda: None)
         if (refused := await until(self.server.read_index)) is not None:
@@ -45,11 +47,11 @@ class SnapshotService(WaitingService):
         await self.next_slice(request, call)
         if call.is_closed:
             return
-        frozen = self.store.freeze()
-        readers = [keep_history_for(call, it) for it in self.server.applier.states]
+        frozen = store.freeze()
+        v2 = self.server.applier.states[0]
+        readers = [keep_history_for(call, v2), *keep_snapshot(frozen, call, store)]
 
         def release() -> None:
-            frozen.release()
             for reader in readers:
                 reader.release()
 
@@ -59,7 +61,7 @@ class SnapshotService(WaitingService):
 
         call.on_cancel(release)
         file = capture(self.server, frozen, self.guard.auth, has_v2=self._includes_v2(call))
-        self.scheduler.add(in_pieces(_encode(file), call, call.send, end), call)
+        self.scheduler.add(in_pieces(_encode(file, frozen), call, call.send, end), call)
 
     def _includes_v2(self, call: Call) -> bool:
         if self.guard.auth.enabled or not self.server.applier.states[0].auth_revision:
@@ -93,10 +95,12 @@ def with_digest(chunks: Iterator[bytes]) -> Iterator[bytes]:
     yield digest.digest()
 
 
-def _encode(file: DatabaseFile) -> Iterator[SnapshotResponse | None]:
+def _encode(file: DatabaseFile, frozen: FrozenStore) -> Iterator[SnapshotResponse | None]:
     """Yield None after each preparation step, and then the messages of the snapshot."""
     for _ in file.prepare():
         yield None
+    # From here on, compaction frees everything that is written during the download.
+    frozen.release()
     left = file.size
     for chunk in with_digest(file.chunks()):
         left = max(0, left - len(chunk))

@@ -1,8 +1,8 @@
 """Retains the versions that large responses need, while compaction frees all others.
 
-A response pins a range at one revision. Each pinned version that the store discards is kept once
-and charged to the oldest pin that needs it. When that pin is released, its versions are transferred
-to other pins or freed.
+A response pins a range at one revision, and a snapshot download also pins the history before it.
+Each pinned version that the store discards is kept once and charged to one pin that needs it. When
+that pin is released, its versions are transferred to other pins or freed.
 
 Do not compile this module, for the reason given in `readers.py`.
 """
@@ -20,12 +20,14 @@ from pyetcd.v3.store.readers import Readers, RevisionPin
 class _Claim:
     """The store's record of a `Pin`. It must not reference the pin, or `__del__` won't run."""
 
-    __slots__ = ("interrupt", "key", "range_end", "reader", "revision", "size", "versions")
+    __slots__ = ("interrupt", "key", "range_end", "reader", "revision", "since", "size", "versions")
 
-    def __init__(self, key: bytes, range_end: bytes, revision: int) -> None:
+    def __init__(self, key: bytes, range_end: bytes, revision: int, since: int = 0) -> None:
         self.key = key
         self.range_end = range_end
         self.revision = revision
+        # If nonzero, the claim also covers all keys and changes from this revision to `revision`.
+        self.since = since
         self.interrupt: Interrupt | None = None
         # The kept versions charged to this claim, as a heap ordered by key, and their total size
         self.versions: list[Replaced] = []
@@ -39,6 +41,9 @@ class _Claim:
 
     def needs(self, replaced: Replaced) -> bool:
         key, end, version = replaced
+        if self.since:
+            written = version.mod_revision
+            return written <= self.revision and (self.since <= written or self.since < end)
         is_current = version.mod_revision <= self.revision < end
         return is_current and is_between(key, self.key, self.range_end)
 
@@ -58,6 +63,11 @@ class Pins:
 
     def collect(self, discarded: list[Replaced], limit: int) -> None:
         """Keep the discarded versions that are pinned, and free up to `limit` unpinned ones."""
+        # A version that was replaced within its own revision was never current. A unique negative
+        # end keeps lookups from finding it, and from comparing it with its predecessor.
+        discarded = [
+            (key, end if it.mod_revision < end else -id(it), it) for key, end, it in discarded
+        ]
         for replaced in self._charge(discarded):
             self.kept.add(replaced)
         released: list[Replaced] = []
@@ -74,19 +84,25 @@ class Pins:
                 self.kept.remove(replaced)
 
     def _charge(self, versions: list[Replaced]) -> list[Replaced]:
-        """Charge each version to the oldest pin that needs it, and return the charged ones.
+        """Charge each version to a download or to the oldest pin that needs it; return those.
 
-        A single sweep in revision order visits each pin and each version once, rather than every
-        pair.
+        For the pins, a single sweep in revision order visits each pin and each version once, rather
+        than every pair.
         """
-        # A version that was replaced within its own revision was never current.
-        later = [it for it in versions if it[2].mod_revision < it[1]]
+        charged: list[Replaced] = []
+        for claim in [it for it in list(self.active) if it.since]:
+            for replaced in filter(claim.needs, versions):
+                claim.add(replaced)
+                charged.append(replaced)
+            versions = [it for it in versions if not claim.needs(it)]
+            if claim not in self.active:
+                self.end(claim)  # Its pin was garbage-collected during this loop.
+        later = [it for it in versions if it[1] > 0]
         if not later:
-            return []
+            return charged
         later.sort(key=lambda it: it[2].mod_revision, reverse=True)
         # The versions written at or before the current claim's revision, sorted by key
         written: list[Replaced] = []
-        charged: list[Replaced] = []
         for claim in sorted(self.active, key=attrgetter("revision")):
             while later and later[-1][2].mod_revision <= claim.revision:
                 insort(written, later.pop())
@@ -157,10 +173,12 @@ class Pins:
 class Pin:
     """Retains a range at a revision until it is released or garbage-collected."""
 
-    def __init__(self, pins: Pins, key: bytes, range_end: bytes, revision: int) -> None:
+    def __init__(
+        self, pins: Pins, key: bytes, range_end: bytes, revision: int, since: int = 0
+    ) -> None:
         self.kept = pins.kept
         self._pins = pins
-        self._claim = _Claim(key, range_end or key + b"\0", revision)
+        self._claim = _Claim(key, range_end or key + b"\0", revision, since)
         pins.active[self._claim] = None
 
     def begin_at(self, key: bytes) -> None:

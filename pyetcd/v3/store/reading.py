@@ -85,6 +85,10 @@ class ReadableStore:
         """Retain a key or range at a revision until the returned pin is released."""
         return Pin(self._pins, key, range_end, revision)
 
+    def pin_all(self) -> Pin:
+        """Account for all readable versions, to which the caller is going to hold references."""
+        return Pin(self._pins, b"", b"\0", self.revision, since=max(self.compact_revision, 1))
+
     def pin_result(self, kvs: list[KeyValue], since: int) -> list[Pin]:
         """Pin the result of an operation that just read at revision `since` or later."""
         first = last = kvs[0].key

@@ -3,6 +3,7 @@ from itertools import pairwise
 
 import pytest
 
+from pyetcd.bbolt import Database
 from pyetcd.config import parse
 from pyetcd.scheduler import in_pieces
 from pyetcd.server import budget
@@ -258,6 +259,58 @@ def test_response_that_pins_too_much_slows_writes_down_for_a_limited_time():
         assert client.ask("KV.Put", PutRequest(b"b", bytes(1000))).header
     assert call.ended == CUT_OFF
     assert client.member.server.budget.clock() >= end
+
+
+class Download(RecordedCall):
+    """A snapshot whose first message fills the client's window."""
+
+    is_stalled = False
+
+    def __init__(self, client: Client, *, is_stalled: bool) -> None:
+        super().__init__(RESPONSES["Maintenance.Snapshot"], {})
+        self.is_stalled = is_stalled
+        client.methods["Maintenance.Snapshot"](SnapshotRequest(), self)
+        client.cluster.run(0.1)
+
+    def send(self, message: Message) -> None:
+        super().send(message)
+        if len(self.messages) == 1:
+            self.buffered_bytes = 1 << 30
+
+    def key_rows(self, cluster: SimulatedCluster) -> list[tuple[bytes, bytes]]:
+        self.buffered_bytes = 0
+        cluster.run(0.1)
+        assert self.ended == "OK"
+        data = b"".join(message.blob for message in self.messages[:-1])
+        return list(Database(lambda at, size: data[at : at + size], len(data)).rows(b"key"))
+
+
+@pytest.mark.slow
+def test_download_survives_any_number_of_writes_through_another_member():
+    cluster = SimulatedCluster(3)
+    client = start(cluster, QUOTA)
+    writer = Client(cluster, cluster.followers[0])
+    for _ in range(2):
+        assert not rewrite(writer, 2)
+        undisturbed, slow = Download(client, is_stalled=False), Download(client, is_stalled=False)
+        expected, revision = undisturbed.key_rows(cluster), client.store.revision
+        assert not rewrite(writer, 35)
+        assert client.store.compact_revision > revision
+        assert slow.key_rows(cluster) == expected
+        assert len(expected) >= 2
+
+
+def test_stalled_downloads_are_cut_off_before_writes_fail():
+    cluster = SimulatedCluster(1)
+    client = start(cluster, QUOTA)
+    limits = client.member.server.budget
+    for _ in range(2):
+        calls = []
+        for _ in range(10):
+            assert not rewrite(client, 3)
+            assert limits.history_size <= limits.history_allowance + limits.slack
+            calls.append(Download(client, is_stalled=True))
+        assert CUT_OFF in [call.ended for call in calls]
 
 
 @pytest.mark.parametrize(

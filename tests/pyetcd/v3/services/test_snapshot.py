@@ -54,7 +54,7 @@ def kept_history(client: Client) -> int:
     client.ask("KV.Put", PutRequest(b"a"))
     client.ask("KV.Compact", CompactionRequest(client.store.revision))
     client.ask("KV.Put", PutRequest(b"b"))
-    return client.store.history_size
+    return client.store.history_size + client.store.pinned_size
 
 
 def test_client_that_leaves_or_reads_nothing_keeps_no_memory() -> None:

@@ -19,6 +19,7 @@ from pyetcd.v3.store.version import OVERHEAD_BYTES
 from tests.cpu_time import assert_below, least_seconds
 
 ALL = RangeRequest(b"k", b"l")
+EVERY_KEY = RangeRequest(b"\0", b"\0")
 VERSION_BYTES = OVERHEAD_BYTES + 4
 
 
@@ -197,3 +198,44 @@ def test_discarding_does_not_compare_each_version_with_each_reader():
         return result
 
     assert_below(20, lambda: seconds(200) / seconds(2))
+
+
+@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.sources_only("shrinks a constant, which compiled modules have inlined")
+def test_download_is_charged_for_exactly_the_versions_that_only_it_keeps(seed, monkeypatch):
+    monkeypatch.setattr(reading, "PAGE_KEYS", 3)
+    random, store = Random(seed), Store()
+
+    def churn(count: int) -> None:
+        for _ in range(count):
+            store.txn(random_write(random))
+            if random.random() < 0.05 and store.revision - 20 > max(store.compact_revision, 1):
+                store.compact(store.revision - 20)
+            store.discard(random.randrange(4))
+
+    def versions(frozen) -> dict[int, int]:
+        found = [*(it for page in frozen.contents() for it in page), *frozen.history()]
+        held.extend(found)
+        return {id(it): it.size for it in found if not it.is_deletion}
+
+    held = []
+    for _ in range(2):
+        churn(100)
+        first, first_pin = versions(store.freeze()), store.pin_all()
+        churn(10)
+        second, second_pin = versions(store.freeze()), store.pin_all()
+        ranged = read_twice(store.range_in_steps(EVERY_KEY), store.range(EVERY_KEY))
+        churn(100)
+        store.compact(store.revision)
+        free(store)
+        store.check()
+        assert all(ranged)
+        free(store)
+        readable = versions(store.freeze())
+        for pin, needed in (first_pin, first | second), (second_pin, second):
+            assert (
+                store.pinned_size == sum(needed[it] for it in needed.keys() - readable.keys()) > 0
+            )
+            pin.release()
+            free(store)
+        assert (store.pinned_size, store.reader_count) == (0, 0)

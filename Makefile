@@ -255,7 +255,7 @@ $(SEAWEEDFS):
 
 # pip shows the progress of a build only among all its other output.
 $(COMPILED_RUNTIME): pyproject.toml setup.py $(shell find raft pyetcd -name '*.py')
-	@echo "compiling pyetcd into build/wheel: about a minute on two cores"
+	@echo "compiling pyetcd into build/wheel: a minute or two on two cores"
 	@$(PYTHON) -m venv --clear build/wheel
 	@PYETCD_COMPILE=1 build/wheel/bin/python -m pip install --verbose . 2>&1 \
 		| tee build/wheel/pip.log | grep --line-buffered -o 'compiling pyetcd: .*' || true

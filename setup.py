@@ -11,7 +11,7 @@ import subprocess
 import sys
 import sysconfig
 import tempfile
-from collections import defaultdict
+from collections import Counter, defaultdict
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -203,6 +203,8 @@ def extensions(directory):
         # Hidden visibility allows direct calls. -fcommon is needed because every C file defines the
         # other package's export table.
         extension.extra_compile_args += ["-fvisibility=hidden", "-fcommon"]
+        if sys.platform == "linux":
+            extension.extra_compile_args += ["-fno-plt"]  # Saves a jump in each call into Python.
     return found
 
 
@@ -223,9 +225,11 @@ class ParallelBuild(build_ext):
             *self.extensions[0].extra_compile_args,
             *(f"-I{it}" for it in [*sorted(folders), *self.compiler.include_dirs]),
         ]
-        sources = {path for it in self.extensions for path in it.sources}
+        uses = Counter(path for it in self.extensions for path in it.sources)
+        # Both packages link mypyc's runtime library, which is small and hot enough for -O2.
+        flags = {path: ["-O2"] if count > 1 else [] for path, count in uses.items()}
         with ThreadPoolExecutor(self.parallel) as pool:
-            compile_all(pool, compiler, sources)
+            compile_all(pool, compiler, flags)
         for it in self.extensions:
             it.extra_objects, it.sources = [f"{path}.o" for path in it.sources], []
         report("linking")
@@ -233,12 +237,17 @@ class ParallelBuild(build_ext):
 
 
 def compile_all(pool, compiler, sources):
-    """Compile each FILE to FILE.o, precompiling the headers that several files share."""
+    """Compile each FILE to FILE.o, precompiling the headers that several files share.
+
+    `sources` maps each file to its additional flags.
+    """
     by_includes = defaultdict(list)
     for path in sources:
         includes = re.match(r'(#include .*\.h[>"]\n)*', Path(path).read_text("utf-8"))[0]
-        by_includes[includes].append(path)
-    commands = {path: [*compiler, "-c", path, "-o", f"{path}.o"] for path in sources}
+        # gcc can crash if a header was precompiled with other flags.
+        if not sources[path]:
+            by_includes[includes].append(path)
+    commands = {it: [*compiler, *sources[it], "-c", it, "-o", f"{it}.o"] for it in sources}
 
     def precompile(includes, paths):
         header = Path(f"{paths[0]}.h")

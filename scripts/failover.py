@@ -302,11 +302,10 @@ def run(
     except BaseException as error:
         error.add_note(f"see the files in {directory}")
         raise
-    else:
-        shutil.rmtree(directory)
     finally:
         for member in cluster.members:
             member.close()
+    shutil.rmtree(directory)
 
 
 def end_leader(way: Way, cluster: Cluster, prefix: str, rng: random.Random) -> Result:

@@ -113,8 +113,21 @@ _CODES: Final = _huffman_codes()
 # The valid paddings after the last code: up to seven 1 bits, again with the leading marker bit
 _PADDINGS: Final = frozenset((2 << count) - 1 for count in range(8))
 _TOO_LONG: Final = 1 << max(_HUFFMAN)
-# Caches `_huffman_step`. There are 256 incomplete codes, so it never exceeds 65,536 items.
-_STEPS: Final[dict[int, tuple[bytes, int]]] = {}
+
+
+class _HuffmanState:
+    """An incomplete code, and what each next byte makes of it; computed on first use."""
+
+    __slots__ = ("bits", "characters", "successors")
+
+    def __init__(self, bits: int) -> None:
+        self.bits = bits
+        self.characters = [b""] * 256
+        self.successors: list[_HuffmanState | None] = [None] * 256
+
+
+# By their bits. There are 256 incomplete codes, which bounds the memory.
+_STATES: Final = {1: _HuffmanState(1)}
 
 
 class HeaderError(Exception):
@@ -402,15 +415,18 @@ def _read_text(data: bytes, position: i64) -> tuple[bytes, i64]:
 def decode_huffman(data: bytes) -> bytes:
     """Decode a Huffman-coded string. Raises HeaderError."""
     text: list[bytes] = []
-    pending: i64 = 1
-    for byte in data:
-        bits = pending << 8 | byte
-        step = _STEPS.get(bits)
-        if step is None:
-            step = _STEPS[bits] = _huffman_step(pending, byte)
-        characters, pending = step
-        text.append(characters)
-    if pending not in _PADDINGS:
+    state = _STATES[1]
+    for position in range(len(data)):
+        byte = data[position]
+        successor = state.successors[byte]
+        if successor is None:
+            state.characters[byte], bits = _huffman_step(state.bits, byte)
+            if bits not in _STATES:
+                _STATES[bits] = _HuffmanState(bits)
+            successor = state.successors[byte] = _STATES[bits]
+        text.append(state.characters[byte])
+        state = successor
+    if state.bits not in _PADDINGS:
         raise HeaderError("invalid Huffman code")
     return b"".join(text)
 

@@ -182,7 +182,7 @@ mutation-test: $(TOOLS)
 	$(BIN)/python $(PIP) --editable '.[mutation]'
 	$(BIN)/python -m tests.mutants.modules $(ARGS)
 
-# Measures the installed wheel, and draws docs/pictures/scaling.png. `make bench ETCD=/path/to/etcd` also
+# Measures the installed wheel, and draws build/scaling.png. `make bench ETCD=/path/to/etcd` also
 # measures a real etcd. See docs/performance.md.
 BESIDE := $(if $(ETCD),--etcd $(ETCD))
 bench: $(WHEEL)

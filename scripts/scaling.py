@@ -1,6 +1,6 @@
 """Measures how the cost of a request grows with the number of connections, keys, members and so on.
 
-Prints the figures, and draws them into docs/pictures/scaling.png. A curve that is neither flat nor
+Prints the figures, and draws them into build/scaling.png. A curve that is neither flat nor
 linear shows a bug. The cost is the CPU time of all members, because the throughput also depends on
 the clients, which share the processors.
 """
@@ -26,7 +26,7 @@ from scripts.bench.options import parse
 from scripts.bench.workloads import rate
 from tests.cluster.processes import COMMAND, Cluster
 
-PICTURE: Final = Path(__file__).parent.parent / "docs" / "pictures" / "scaling.png"
+PICTURE: Final = Path(__file__).parent.parent / "build" / "scaling.png"
 SECONDS: Final = 1.0
 KEYS: Final = 1_000
 # In requests, which are encoded only once, this stands for the key.
@@ -192,6 +192,7 @@ def draw(results: dict[str, dict[int, Figures]]) -> None:
         place.minorticks_off()
         place.grid(color="0.9")
         place.legend(loc="upper left", frameon=False)
+    PICTURE.parent.mkdir(exist_ok=True)
     figure.savefig(PICTURE)
 
 

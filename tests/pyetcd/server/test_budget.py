@@ -149,6 +149,19 @@ def test_v2_api_reports_a_full_quota_with_the_text_of_etcd():
     assert (refused.status, b"database space exceeded" in refused.body) == (500, True)
 
 
+@pytest.mark.parametrize(
+    ("method", "query", "is_refused"),
+    [("POST", "", True), ("PUT", "&prevExist=false", True), ("PUT", "&prevExist=true", False)],
+)
+def test_v2_refresh_needs_space_only_if_it_creates_a_key(method, query, is_refused):
+    command = direct.Client().command(method, f"/a?refresh=true&ttl=5{query}")
+    cluster, results = SimulatedCluster(1), []
+    set_quota(cluster.leader, 1)
+    cluster.leader.server.propose(command, results.append, client=RecordedCall(PutRequest, {}))
+    cluster.run(0.1)
+    assert [isinstance(it, budget.OverBudget) for it in results] == [is_refused]
+
+
 def test_status_shows_nothing_to_defragment():
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader)

@@ -48,7 +48,7 @@ Lookup: TypeAlias = Callable[[str], Awaitable[list[Record]]]
 
 async def lookup_srv(name: str) -> list[Record]:
     """Look up SRV records with the DNS servers of this machine. Raises LookupFailed."""
-    # Imported lazily: few starts need dnspython, and it would add a tenth to the startup time.
+    # Imported lazily: dnspython is rarely needed, and adds about 10 % to the startup time.
     import dns.asyncresolver
     import dns.exception
 

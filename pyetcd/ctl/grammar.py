@@ -74,7 +74,7 @@ class GoGroup(click.Group):
     """A group of commands whose flags may appear before or after the command name."""
 
     command_class = GoCommand
-    # Maps command names from other tools, including their group, to the command to suggest
+    # Maps other tools' command names (prefixed with the group, if any) to the command to suggest
     synonyms: ClassVar[Mapping[str, str]] = synonyms.V2_COMMANDS
     unknown_command: ClassVar[int] = Exit.UNKNOWN_COMMAND
 

@@ -137,7 +137,7 @@ class Outbox:
 
     @property
     def is_backlogged(self) -> bool:
-        """Whether the client should drain earlier data before it is sent more."""
+        """Whether to wait for the client to read the pending data before sending more."""
         account = self.account
         if not account.unsent or self.state != OPEN:
             return False

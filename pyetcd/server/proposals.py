@@ -58,8 +58,8 @@ SWEEP_SECONDS: Final = 0.25
 PATIENCE_SECONDS: Final = 3.0
 # Proposals that never reached a log are retried at this interval until they time out.
 RETRY_SECONDS: Final = 0.05
-# The limit on the total size of disconnected clients' proposals, which no budget covers. They are
-# not all dropped, because a client that has only half-closed can still read its result.
+# Caps the proposals of disconnected clients, which count towards no memory budget. This much is
+# kept because a client that has only half-closed can still read its result.
 MAX_ABANDONED_BYTES: Final = 16 << 20
 
 # The limit on timed-out reads that Raft still holds. Beyond it, new reads simply time out.

@@ -15,7 +15,7 @@ from pyetcd.maintenance.errors import Archived, BackupError
 T = TypeVar("T")
 
 _SECOND: Final = 1_000_000_000
-# How many times a check may run. Members change files meanwhile, so only lasting problems count.
+# A failed check is retried, because members may modify the files while it runs.
 _MAX_ATTEMPTS: Final = 4
 
 

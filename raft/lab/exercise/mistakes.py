@@ -46,7 +46,7 @@ class Mistake(Exception):
 
     @classmethod
     def of_bug(cls, name: str, text: str) -> "Mistake":
-        """Return the mistake of violating the rule that the mutant `name` breaks."""
+        """Return a `Mistake` for the rule that the mutant `name` breaks."""
         assert name in SECTIONS, f"no section explains {name}"
         return cls(text, rule=f"{MUTANTS[name].rule}.", bug=name)
 

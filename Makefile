@@ -55,7 +55,8 @@ test-slow: test-slow-cluster test-slow-docs test-slow-pyetcd test-slow-others
 test-slow-cluster: $(TOOLS)
 	$(PYTEST) -m slow --durations=10 tests/cluster
 
-test-slow-docs: $(TOOLS) site
+test-slow-docs: $(TOOLS) $(SITE)
+	$(MKDOCS) build --config-file scripts/site/mkdocs.yml
 	$(PYTEST) -m slow --durations=10 tests/docs
 
 test-slow-pyetcd: $(TOOLS)

@@ -47,6 +47,7 @@ from raft import (
     encode_change,
     encode_snapshot,
 )
+from tests.patching import patch_new_instances
 
 URLS = ("http://a:1",)
 ME = Member(member_id(URLS, "t"), "infra0", URLS)

@@ -294,6 +294,7 @@ def test_earlier_releases_get_only_snapshots_that_they_know():
         assert decode_head(head, "snapshot") == cluster
 
 
+@pytest.mark.sources_only("raises a constant, which compiled modules have inlined")
 def test_first_use_of_the_newest_version_is_recorded_in_snapshots(monkeypatch) -> None:
     """`Set` and `RemoveMember` stand for the commands of two later releases."""
     versions = {Set: COMMAND_VERSION + 1, RemoveMember: COMMAND_VERSION + 2}

@@ -367,6 +367,7 @@ async def test_stopped_node_refuses_requests_and_ignores_events(tmp_path: Path):
     assert (node.core.term, world.machine.applied) == (2, [])
 
 
+@pytest.mark.sources_only("a method of the node is replaced")
 @pytest.mark.parametrize("recovery", ["delivery", "new connection"])
 @virtual_time
 async def test_delay_after_failed_snapshots_doubles_and_resets_on_recovery(

@@ -79,6 +79,7 @@ class Peer:
         for task in (self._task, self._snapshot_task):
             if task is not None:
                 task.cancel()
+                task.add_done_callback(_drop_traceback)
         # Drop the tasks, whose frames would keep this peer and its last connection alive.
         self._task = self._snapshot_task = None
         channel = self.channel
@@ -276,3 +277,10 @@ class Peer:
         # Skip repeats: `_last_failure` holds the errors from the previous round of attempts.
         if str(error) not in self._last_failure:
             self._local.events.on_rejected(self.peer_id, error)
+
+
+def _drop_traceback(task: asyncio.Task[None]) -> None:
+    """Make a cancelled task release its error, whose frames refer to the task on Python 3.14."""
+    if task.cancelled():
+        with suppress(asyncio.CancelledError):
+            task.result()

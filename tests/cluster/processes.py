@@ -306,6 +306,17 @@ class Member:
         answer: dict[str, Any] = self.request("GET", "/v2/stats/self", seconds=2.0).json()
         return answer
 
+    def wait_backed_up(self) -> None:
+        """Wait until the continuous backup has all writes that were acknowledged so far."""
+        now = time.time()
+
+        def is_covered() -> bool:
+            page = self.request("GET", "/metrics").body.decode()
+            (covered,) = re.findall(r"\n\w+_changes_last_success_timestamp_seconds (\S+)", page)
+            return float(covered) > now
+
+        wait_for(is_covered, 30, "the continuous backup")
+
     def raft_index(self) -> int:
         """Return the Raft index of a local read, or 0 without an answer."""
         try:

@@ -4,15 +4,18 @@ import os
 import shutil
 import subprocess
 import sys
+import time
 from pathlib import Path
 
 import pytest
 
 import raft
 from pyetcd.ctl.main import run
+from pyetcd.maintenance.archive.catalog import list_files
+from pyetcd.maintenance.archive.directory import Directory
 from pyetcd.maintenance.backup import read
 from pyetcd.maintenance.reading import read_member
-from tests.cluster.processes import OTHER_SERVER, Cluster, Member, wait_for
+from tests.cluster.processes import OTHER_SERVER, Cluster, wait_for
 from tests.releases.sources import RELEASES, extract
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(OTHER_SERVER, reason="data of pyetcd")]
@@ -37,17 +40,20 @@ def test_release_1_2_runs_on_restored_and_forced_directories(tmp_path: Path) -> 
         member.start()
         try:
             member.wait_serving()
-            assert (b"restore_ambiguous" in metrics(member)) == (environment != old)
+            metrics = member.request("GET", "/metrics").body
+            assert (b"restore_ambiguous" in metrics) == (environment != old)
             assert all(member.value(key) == "v" for key in keys)
             keys.append(f"key{len(keys)}")
             member.put(keys[-1], "v")
-            wait_for(
-                lambda: b"changes_last_success_timestamp_seconds 1" in metrics(member), 30, "it"
-            )
+            member.wait_backed_up()
             member.terminate()
         finally:
             member.close()
             member.flags = usual
+        # Release 1.2 orders clusters by the times in their backups' names, which are whole seconds.
+        # It refuses to restore if the next cluster's first backup falls into the same second.
+        saved_at = max(it.time for it in list_files(Directory(location)))
+        wait_for(lambda: time.time() > saved_at, 10, "the next second")
 
     def restore_with(environment: dict[str, str], directory: Path) -> None:
         shutil.rmtree(directory, ignore_errors=True)
@@ -69,7 +75,3 @@ def test_release_1_2_runs_on_restored_and_forced_directories(tmp_path: Path) -> 
     serve(old)
     restore_with(old, tmp_path / "by-1.2")
     restore_with({}, tmp_path / "by-this-release")
-
-
-def metrics(member: Member) -> bytes:
-    return member.request("GET", "/metrics").body

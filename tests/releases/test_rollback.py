@@ -5,7 +5,6 @@ import json
 import re
 import subprocess
 import sys
-import time
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -204,14 +203,8 @@ def catch_up_from_snapshot(cluster: Cluster, member: Member, command: list[str])
 
 def check_restore(cluster: Cluster, clients: Clients, python: list[str], name: str) -> None:
     """Restore the backups with a release, and look for all writes acknowledged so far."""
-    written, now = {api: set(keys) for api, keys in clients.written.items()}, time.time()
-
-    def is_shipped() -> bool:
-        page = cluster.leader().request("GET", "/metrics").body.decode()
-        (covered,) = re.findall(r"\n\w+_changes_last_success_timestamp_seconds (\S+)", page)
-        return float(covered) > now
-
-    wait_for(is_shipped, 30, "the continuous backup")
+    written = {api: set(keys) for api, keys in clients.written.items()}
+    cluster.leader().wait_backed_up()
     command = [*python, "-m", "pyetcd.ctl", "snapshot", "restore", "backups", "--data-dir", name]
     subprocess.run(command, cwd=cluster.directory, check=True, stdout=subprocess.DEVNULL)
     _, v2, v3 = read(cluster.directory / name)

@@ -16,6 +16,9 @@ Field: TypeAlias = tuple[bytes, bytes]
 # because mypyc would copy a fixed-length tuple, losing its identity.
 _Entry: TypeAlias = tuple[bytes, ...]
 
+# The deadline of a gRPC call. Its value differs in every request, so the decoder returns it apart
+# from the other headers, which consecutive requests can then share.
+TIMEOUT: Final = b"grpc-timeout"
 # The size of the dynamic tables. A client may choose a smaller one for the fields that it receives.
 TABLE_BYTES: Final = 4096
 # The limit on the decoded headers of one request. Limiting the encoded size is not enough, since a
@@ -149,7 +152,9 @@ class Decoder:
         # The number of pseudo-headers, such as `:path`, in the last block, or -1 if one was
         # repeated or followed a regular field
         self.pseudo_fields = 0
-        # The memory allocated for the last headers, or 0 if the previous block's were reused
+        # The value of TIMEOUT in the last block, if it had one
+        self.timeout: bytes | None = None
+        # The memory allocated for the last block, not counting what it shares with the previous one
         self.new_bytes = 0
         # The dynamic table, oldest field first
         self._table: list[_Entry] = []
@@ -168,7 +173,7 @@ class Decoder:
         self._valid_headers: dict[bytes, bytes] | None = None
 
     def decode(self, block: bytes) -> dict[bytes, bytes]:
-        """Return the headers of a complete block. Raises HeaderError.
+        """Return the headers of a complete block, except for TIMEOUT. Raises HeaderError.
 
         The caller must not modify the result. If a name is repeated, its first value is used.
         """
@@ -180,10 +185,13 @@ class Decoder:
         headers = self._update_last(fields)
         if headers is None:
             headers = self._collect(fields)
-        total = self._last_bytes
-        self.new_bytes = 2 * total + (HEADER_FIELD_BYTES - 2 * _FIELD_OVERHEAD) * len(headers)
+        total, count = self._last_bytes, len(headers) + (0 if self.timeout is None else 1)
+        if headers is self._last_headers:
+            self.new_bytes = 0 if self.timeout is None else len(self.timeout)
+        else:
+            self.new_bytes = 2 * total + (HEADER_FIELD_BYTES - 2 * _FIELD_OVERHEAD) * count
         # Don't cache a large block: an idle connection would hold that memory uncharged.
-        if total <= TABLE_BYTES and len(block) <= TABLE_BYTES and len(headers) == len(fields):
+        if total <= TABLE_BYTES and len(block) <= TABLE_BYTES and count == len(fields):
             self._last_fields, self._last_headers = fields, headers
             self._last_block = b"" if self._has_table_changed else block
         else:
@@ -191,17 +199,22 @@ class Decoder:
         return headers
 
     def _update_last(self, fields: list[_Entry]) -> dict[bytes, bytes] | None:
-        """Return a copy of the last headers with new values, or None if the names differ."""
+        """Return the last headers, copied if a value differs, or None if a name differs."""
         last = self._last_fields
         if not last or len(fields) != len(last):
             return None
-        headers, total = self._last_headers.copy(), self._last_bytes
+        headers, total = self._last_headers, self._last_bytes
         for field, known in zip(fields, last):  # noqa: B905, because mypyc optimizes only this form
             if field is not known:
                 name, value = field[0], field[1]
                 if name != known[0]:
                     return None
-                headers[name] = value
+                if name == TIMEOUT:
+                    self.timeout = value
+                elif value != known[1]:
+                    if headers is self._last_headers:
+                        headers = headers.copy()
+                    headers[name] = value
                 total += len(value) - len(known[1])
         self._last_bytes = total
         return headers if total <= HEADER_BYTES else None
@@ -217,6 +230,7 @@ class Decoder:
         headers: dict[bytes, bytes] = {}
         for field in fields:
             headers.setdefault(field[0], field[1])
+        self.timeout = headers.pop(TIMEOUT, None)
         return headers
 
     def _read_fields(self, block: bytes) -> list[_Entry]:

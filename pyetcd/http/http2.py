@@ -44,7 +44,7 @@ from pyetcd.http.frames import (
     number,
     without_padding,
 )
-from pyetcd.http.hpack import Decoder, Field, HeaderError
+from pyetcd.http.hpack import Field, HeaderError
 from pyetcd.http.http2_request import RequestStream
 from pyetcd.http.http2_settings import (
     CONNECTION_WINDOW,
@@ -99,7 +99,6 @@ class Http2Connection:
         "_block",
         "_connections",
         "_continued",
-        "_decoder",
         "_empty_frames",
         "_has_deferred",
         "_has_pong_timer",
@@ -133,7 +132,6 @@ class Http2Connection:
         self._shared = shared
         self._connections = connections
         self._open_stream = open_stream
-        self._decoder = Decoder()
         self._partial = b""
         self._position = 0
         # The current charge for `_partial` and `_block`
@@ -525,14 +523,14 @@ class Http2Connection:
         """Handle a complete header block, which holds a request's headers or its trailers."""
         self._streams.read_bytes += _HEAD_COST
         try:
-            headers = self._decoder.decode(block)
+            headers = self._streams.decoder.decode(block)
         except HeaderError as error:
             raise Http2Error(COMPRESSION_ERROR, str(error)) from None
         is_last = flags & END_STREAM != 0
         stream = self._streams.open.get(stream_id)
         if stream is None:
             stream = self._open(stream_id, headers, is_complete=is_last)
-        elif stream.is_complete or not is_last or self._decoder.pseudo_fields:
+        elif stream.is_complete or not is_last or self._streams.decoder.pseudo_fields:
             stream.reset_with(PROTOCOL_ERROR)
             return
         if stream is not None and is_last:
@@ -543,7 +541,7 @@ class Http2Connection:
         self, stream_id: bytes, headers: dict[bytes, bytes], *, is_complete: bool
     ) -> Http2Stream | None:
         """Return the stream of a new request, or None if it is refused. Raises Http2Error."""
-        streams, decoder = self._streams, self._decoder
+        streams, decoder = self._streams, self._streams.decoder
         if stream_id <= self._highest:
             if b":method" in headers:
                 raise Http2Error(PROTOCOL_ERROR, "a new request on an old stream")

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from pyetcd.http import request_head
 from pyetcd.http.budget import BACKLOG_BYTES
 from pyetcd.http.frames import INTERNAL_ERROR, PROTOCOL_ERROR, RST_STREAM, frame, number
+from pyetcd.http.hpack import TIMEOUT
 from pyetcd.http.outbox import ABORTED, FOREVER
 from pyetcd.http.pipeline import Shared
 from pyetcd.http.request import Request
@@ -61,6 +62,8 @@ class RequestStream(Http2Stream):
         authority = headers.get(b":authority") or headers.get(b"host")
         if authority is not None:
             fields.insert(0, (b"host", authority))
+        if self.timeout is not None:
+            fields.append((TIMEOUT, self.timeout))
         for name, value in fields:
             request_head.check_header(name, value)
         parsed = request_head.Headers(tuple(fields))

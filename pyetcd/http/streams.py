@@ -31,7 +31,7 @@ from pyetcd.http.frames import (
     header_frames,
     number,
 )
-from pyetcd.http.hpack import Encoder, Field
+from pyetcd.http.hpack import Decoder, Encoder, Field
 from pyetcd.http.outbox import OPEN, Outbox
 from pyetcd.http.uploads import Upload, Uploads
 from pyetcd.step_size import StepSize
@@ -65,6 +65,7 @@ class Http2Stream(Outbox):
         "is_ready",
         "received_bytes",
         "streams",
+        "timeout",
         "window_change",
     )
 
@@ -73,6 +74,8 @@ class Http2Stream(Outbox):
         self.streams = streams
         self.id = stream_id
         self.headers = headers
+        # The `grpc-timeout` header, which is not in `headers`
+        self.timeout = streams.decoder.timeout
         # Whether the client has sent the whole request
         self.is_complete = False
         # Whether the client has cancelled the request while the application is still working on it
@@ -233,6 +236,7 @@ class Streams:
         self._on_iteration = on_iteration
         self.open: dict[bytes, Http2Stream] = {}
         self.encoder = Encoder()
+        self.decoder = Decoder()
         # The connection's send window, and the initial send window of a stream
         self.window = DEFAULT_WINDOW
         self.stream_window = DEFAULT_WINDOW

@@ -9,9 +9,10 @@ _TIMEOUT: Final = re.compile(r"([0-9]{1,8})([HMSmun])")
 _UNIT_SECONDS: Final = {"H": 3600, "M": 60, "S": 1, "m": 1e-3, "u": 1e-6, "n": 1e-9}
 
 
-def timeout_seconds(header: str) -> float:
+def timeout_seconds(header: bytes) -> float:
     """Parse a number with its unit, such as "500m" for milliseconds. Raises V3Error."""
-    found = _TIMEOUT.fullmatch(header)
+    text = header.decode("utf-8", "replace")
+    found = _TIMEOUT.fullmatch(text)
     if found is None:
-        raise V3Error(INVALID_ARGUMENT, f"invalid grpc-timeout: {header}")
+        raise V3Error(INVALID_ARGUMENT, f"invalid grpc-timeout: {text}")
     return int(found[1]) * _UNIT_SECONDS[found[2]]

@@ -268,9 +268,8 @@ class GrpcCall(Http2Stream):
 
         Only calls that can wait indefinitely need this. All others have their own timeout.
         """
-        header = self.metadata("grpc-timeout")
-        if header and not self._has_ended:
-            self._deadline = Timer(self._scheduler, timeout_seconds(header), self._time_out)
+        if self.timeout and not self._has_ended:
+            self._deadline = Timer(self._scheduler, timeout_seconds(self.timeout), self._time_out)
 
     def _time_out(self) -> None:
         _stop(self, V3Error(DEADLINE_EXCEEDED, "context deadline exceeded"))

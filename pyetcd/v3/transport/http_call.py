@@ -131,8 +131,7 @@ class HttpCall:
         """Enforce the client's `grpc-timeout`. Raises V3Error if the header is invalid."""
         header = self._request.header(b"grpc-timeout")
         if header is not None:
-            seconds = timeout_seconds(header.decode("utf-8", "replace"))
-            self._deadline = Timer(self._scheduler, seconds, self._time_out)
+            self._deadline = Timer(self._scheduler, timeout_seconds(header), self._time_out)
 
     def read(self, messages: Iterator[Message]) -> Message:
         """Return the request message. Raises V3Error.

@@ -142,11 +142,11 @@ def test_result_does_not_depend_on_the_previous_request(seed: int) -> None:
         fresh = Decoder()
         expected = fresh.decode(hpack.Encoder().encode(changed, huffman=False))
         headers = decoder.decode(encoder.encode(changed, huffman=False))
-        assert headers == expected
+        assert (headers, decoder.timeout) == (expected, fresh.timeout)
         assert decoder.is_request(headers) == fresh.is_request(expected)
         assert decoder.is_too_large == fresh.is_too_large
         assert decoder.pseudo_fields == fresh.pseudo_fields
-        assert decoder.new_bytes in (fresh.new_bytes, 0)
+        assert decoder.new_bytes in (fresh.new_bytes, len(fresh.timeout or b""), 0)
         earlier.append((headers, expected))
         if rng.random() < 0.3:
             fields = changed
@@ -154,13 +154,14 @@ def test_result_does_not_depend_on_the_previous_request(seed: int) -> None:
     assert all(headers == expected for headers, expected in earlier)
 
 
-@pytest.mark.sources_only
-def test_new_deadline_does_not_make_the_decoder_collect_all_fields_again(monkeypatch) -> None:
-    counted = []
-    monkeypatch.setattr("pyetcd.http.hpack._count_pseudo_fields", counted.append)
+def test_requests_that_differ_only_in_their_deadlines_share_their_headers() -> None:
     encoder, decoder = hpack.Encoder(), Decoder()
-    # The deadlines evict the other fields from the table several times.
-    for number in range(300):
-        headers = {b":path": b"/etcdserverpb.KV/Put", b"grpc-timeout": b"%du" % number}
-        assert decoder.decode(encoder.encode(headers)) == headers
-    assert len(counted) == 1
+    results = []
+    # The deadlines evict the other fields from the table several times. The last one is charged.
+    for timeout in (*(b"%du" % number for number in range(300)), b"1" * 9000):
+        fields = {b":path": b"/etcdserverpb.KV/Put", b"grpc-timeout": timeout}
+        results.append(decoder.decode(encoder.encode(fields)))
+        assert decoder.timeout == timeout
+    assert decoder.new_bytes >= 9000
+    assert results[0] == {b":path": b"/etcdserverpb.KV/Put"}
+    assert all(it is results[0] for it in results)

@@ -48,6 +48,15 @@ def test_handler_answers_like_in_http1() -> None:
     assert not server.connection._streams.open
 
 
+def test_handler_sees_the_deadline_of_each_request() -> None:
+    server = Server()
+    deadlines = [b"1S", b"2S", b"2S", b"", None]
+    for number, value in enumerate(deadlines):
+        fields = GET if value is None else GET + field(b"grpc-timeout", value)
+        server.receive(head(2 * number + 1, fields))
+    assert [it.header(b"grpc-timeout") for it in server.requests] == deadlines
+
+
 def test_stream_of_events_ends_with_its_client() -> None:
     server = Server()
     server.receive(head(1, GET))

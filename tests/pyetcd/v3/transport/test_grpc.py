@@ -734,6 +734,20 @@ def test_deadline_ends_a_call_that_waits(timeout: bytes, times: list[float], err
     assert services.cancelled == services.pending
 
 
+def test_overlapping_calls_keep_their_own_deadlines() -> None:
+    timers = Timers()
+    methods = GrpcServer(FakeServices().methods, Scheduler(timers.call_later, float))
+    connection = OneConnection(methods.open)
+    connection.receive(f.PREFACE + f.frame(f.SETTINGS, 0, f.CONNECTION, b""))
+    for stream, timeout in ((1, b"1S"), (3, b"2S"), (5, None)):
+        deadline = field(b"grpc-timeout", timeout) if timeout else b""
+        connection.receive(head(stream, call_of("KV.Range") + deadline, end=False))
+    for stream in (1, 3, 5):
+        request = prefixed(RangeRequest(b"later"))
+        connection.receive(f.frame(f.DATA, f.END_STREAM, f.number(stream), request))
+    assert timers.run() == [1, 2]
+
+
 def test_stream_with_an_invalid_deadline_is_cancelled() -> None:
     services = FakeServices()
 

@@ -7,8 +7,9 @@ from sortedcontainers import SortedList
 
 from pyetcd.v3.store.version import Version
 
-# A key, the revision that replaced or deleted one of its versions, and that version
-Replaced: TypeAlias = tuple[bytes, int, Version]
+# A key, the revision at which one of its versions stopped being current, a serial number that
+# breaks ties in the order of discarding, and that version
+Replaced: TypeAlias = tuple[bytes, int, int, Version]
 
 
 class Kept:
@@ -20,11 +21,11 @@ class Kept:
 
     def add(self, replaced: Replaced) -> None:
         self._sorted.add(replaced)
-        self.size += replaced[2].size
+        self.size += replaced[-1].size
 
     def remove(self, replaced: Replaced) -> None:
         self._sorted.remove(replaced)
-        self.size -= replaced[2].size
+        self.size -= replaced[-1].size
 
     def names(self, key: bytes, range_end: bytes) -> Iterator[bytes]:
         """Return the keys of a range in order, repeating a key for each of its versions."""
@@ -33,6 +34,6 @@ class Kept:
 
     def get_at(self, key: bytes, revision: int) -> Version | None:
         """Return the version of a key that was current at a revision, if it is kept."""
-        for name, _, version in self._sorted.irange((key, revision + 1)):
+        for name, _, _, version in self._sorted.irange((key, revision + 1)):
             return version if name == key and version.mod_revision <= revision else None
         return None

@@ -7,14 +7,16 @@ that pin is released, its versions are transferred to other pins or freed.
 Do not compile this module, for the reason given in `readers.py`.
 """
 
-from bisect import bisect_left, insort
+from bisect import bisect_left, bisect_right
 from heapq import heappop, heappush
+from itertools import count
 from operator import attrgetter, itemgetter
 
 from pyetcd.server.readers import KEEPS_HISTORY, Interrupt
 from pyetcd.v3.store.kept import Kept, Replaced
 from pyetcd.v3.store.keys import PAGE_KEYS, is_between
 from pyetcd.v3.store.readers import Readers, RevisionPin
+from pyetcd.v3.store.version import Version
 
 
 class _Claim:
@@ -22,11 +24,11 @@ class _Claim:
 
     __slots__ = ("interrupt", "key", "range_end", "reader", "revision", "since", "size", "versions")
 
-    def __init__(self, key: bytes, range_end: bytes, revision: int, since: int = 0) -> None:
+    def __init__(self, key: bytes, range_end: bytes, revision: int, since: int) -> None:
         self.key = key
         self.range_end = range_end
         self.revision = revision
-        # If nonzero, the claim also covers all keys and changes from this revision to `revision`.
+        # The claim also covers the revisions from `since` to `revision`, if any, and their changes.
         self.since = since
         self.interrupt: Interrupt | None = None
         # The kept versions charged to this claim, as a heap ordered by key, and their total size
@@ -35,17 +37,19 @@ class _Claim:
         # The whole-history reader that takes over from this claim after `Pins.retire`
         self.reader: RevisionPin | None = None
 
+    @property
+    def oldest(self) -> int:
+        return min(self.since, self.revision)
+
     def add(self, replaced: Replaced) -> None:
         heappush(self.versions, replaced)
-        self.size += replaced[2].size
+        self.size += replaced[-1].size
 
     def needs(self, replaced: Replaced) -> bool:
-        key, end, version = replaced
-        if self.since:
-            written = version.mod_revision
-            return written <= self.revision and (self.since <= written or self.since < end)
-        is_current = version.mod_revision <= self.revision < end
-        return is_current and is_between(key, self.key, self.range_end)
+        key, end, _, version = replaced
+        written = version.mod_revision
+        is_covered = written <= self.revision and (self.oldest < end or self.since <= written)
+        return is_covered and is_between(key, self.key, self.range_end)
 
 
 class Pins:
@@ -60,22 +64,23 @@ class Pins:
         self.active: dict[_Claim, None] = {}
         # Released claims whose versions `collect` has yet to transfer or free
         self.ended: dict[_Claim, None] = {}
+        self._serials = count()
 
-    def collect(self, discarded: list[Replaced], limit: int) -> None:
-        """Keep the discarded versions that are pinned, and free up to `limit` unpinned ones."""
-        # A version that was replaced within its own revision was never current. A unique negative
-        # end keeps lookups from finding it, and from comparing it with its predecessor.
-        discarded = [
-            (key, end if it.mod_revision < end else -id(it), it) for key, end, it in discarded
-        ]
-        for replaced in self._charge(discarded):
+    def collect(self, discarded: list[tuple[Version, int]], limit: int) -> None:
+        """Keep the discarded versions that are pinned, and free up to `limit` unpinned ones.
+
+        Each version is paired with the revision that replaced it. Tombstones count as replaced in
+        their own revision, because no read returns them.
+        """
+        numbered = [(it.key, end, next(self._serials), it) for it, end in discarded]
+        for replaced in self._charge(numbered):
             self.kept.add(replaced)
         released: list[Replaced] = []
         while self.ended and len(released) < limit:
             claim, _ = self.ended.popitem()
             while claim.versions and len(released) < limit:
                 released.append(claim.versions.pop())
-                claim.size -= released[-1][2].size
+                claim.size -= released[-1][-1].size
             if claim.versions:
                 self.ended[claim] = None
         passed_on = {id(replaced) for replaced in self._charge(released)}
@@ -84,43 +89,33 @@ class Pins:
                 self.kept.remove(replaced)
 
     def _charge(self, versions: list[Replaced]) -> list[Replaced]:
-        """Charge each version to a download or to the oldest pin that needs it; return those.
+        """Charge each version to the oldest pin that needs it, and return the charged ones.
 
-        For the pins, a single sweep in revision order visits each pin and each version once, rather
-        than every pair.
+        A single sweep in revision order visits each pin and each version once, rather than every
+        pair.
         """
-        charged: list[Replaced] = []
-        for claim in [it for it in list(self.active) if it.since]:
-            for replaced in filter(claim.needs, versions):
-                claim.add(replaced)
-                charged.append(replaced)
-            versions = [it for it in versions if not claim.needs(it)]
-            if claim not in self.active:
-                self.end(claim)  # Its pin was garbage-collected during this loop.
-        later = [it for it in versions if it[1] > 0]
-        if not later:
-            return charged
-        later.sort(key=lambda it: it[2].mod_revision, reverse=True)
+        if not versions:
+            return []
+        later = sorted(versions, key=_written_at)
         # The versions written at or before the current claim's revision, sorted by key
         written: list[Replaced] = []
-        for claim in sorted(self.active, key=attrgetter("revision")):
-            while later and later[-1][2].mod_revision <= claim.revision:
-                insort(written, later.pop())
+        charged: list[Replaced] = []
+        for claim in sorted(self.active, key=attrgetter("oldest", "since")):
+            if reached := bisect_right(later, claim.revision, key=_written_at):
+                written = sorted(written + later[:reached])
+                del later[:reached]
             if not written:
                 continue
             start, end = bisect_left(written, (claim.key,)), len(written)
             if claim.range_end != b"\0":
                 end = bisect_left(written, (claim.range_end,))
-            if start < end:
-                # The versions left out here were replaced at or before this claim's revision, so no
-                # later claim needs them either.
-                needed = [it for it in written[start:end] if it[1] > claim.revision]
-                del written[start:end]
-                charged += needed
-                for replaced in needed:
-                    claim.add(replaced)
-                if claim not in self.active:
-                    self.end(claim)  # Its pin was garbage-collected during this loop.
+            for replaced in filter(claim.needs, written[start:end]):
+                claim.add(replaced)
+                charged.append(replaced)
+            # The versions that this claim does not need are too old for the later claims as well.
+            del written[start:end]
+            if claim not in self.active:
+                self.end(claim)  # Its pin was garbage-collected during this loop.
         return charged
 
     def end(self, claim: _Claim) -> None:
@@ -166,16 +161,18 @@ class Pins:
     def check(self) -> None:
         """Assert the invariants."""
         claims = [*self.active, *self.ended]
-        size = sum(it[2].size for claim in claims for it in claim.versions)
+        size = sum(it[-1].size for claim in claims for it in claim.versions)
         assert self.kept.size == size == sum(it.size for it in claims), "the kept size is wrong"
+
+
+def _written_at(replaced: Replaced) -> int:
+    return replaced[-1].mod_revision
 
 
 class Pin:
     """Retains a range at a revision until it is released or garbage-collected."""
 
-    def __init__(
-        self, pins: Pins, key: bytes, range_end: bytes, revision: int, since: int = 0
-    ) -> None:
+    def __init__(self, pins: Pins, key: bytes, range_end: bytes, revision: int, since: int) -> None:
         self.kept = pins.kept
         self._pins = pins
         self._claim = _Claim(key, range_end or key + b"\0", revision, since)
@@ -184,7 +181,7 @@ class Pin:
     def begin_at(self, key: bytes) -> None:
         """Let the store free the versions of the keys before this one."""
         claim = self._claim
-        sent = _Claim(claim.key, key, claim.revision)
+        sent = _Claim(claim.key, key, claim.revision, claim.since)
         claim.key = key
         while claim.versions and claim.versions[0][0] < key:
             sent.add(heappop(claim.versions))

@@ -83,11 +83,11 @@ class ReadableStore:
 
     def pin(self, key: bytes, range_end: bytes, revision: int) -> Pin:
         """Retain a key or range at a revision until the returned pin is released."""
-        return Pin(self._pins, key, range_end, revision)
+        return Pin(self._pins, key, range_end, revision, since=revision + 1)
 
     def pin_all(self) -> Pin:
         """Account for all readable versions, to which the caller is going to hold references."""
-        return Pin(self._pins, b"", b"\0", self.revision, since=max(self.compact_revision, 1))
+        return Pin(self._pins, b"", b"\0", self.revision, since=self.compact_revision)
 
     def pin_result(self, kvs: list[KeyValue], since: int) -> list[Pin]:
         """Pin the result of an operation that just read at revision `since` or later."""

@@ -32,7 +32,6 @@ from pyetcd.v3.messages.rpc import (
 from pyetcd.v3.store.branch import Branch
 from pyetcd.v3.store.frozen import FrozenStore
 from pyetcd.v3.store.history import History
-from pyetcd.v3.store.kept import Replaced
 from pyetcd.v3.store.keys import PAGE_KEYS, Keys
 from pyetcd.v3.store.leases import NANOSECONDS, Lease, Leases
 from pyetcd.v3.store.pins import Pins
@@ -320,7 +319,7 @@ class Store(ReadableStore):
     def discard(self, limit: int) -> None:
         """Free up to `limit` compacted versions, and up to `limit` versions of released pins."""
         has_pins = bool(self._pins.active or self._pins.ended)
-        discarded: list[Replaced] = []
+        discarded: list[tuple[Version, int]] = []
         needed = self._readers.oldest_needed(self.compact_revision)
         for version in self._history.take_before(needed, limit):
             previous = version.previous
@@ -332,11 +331,14 @@ class Store(ReadableStore):
                 if version.is_deletion or previous.is_deletion:
                     self.deleted_size -= size
                 version.previous = None
-                if has_pins and not previous.is_deletion:
-                    discarded.append((previous.key, version.mod_revision, previous))
+                if has_pins:
+                    end = previous.mod_revision if previous.is_deletion else version.mod_revision
+                    discarded.append((previous, end))
             if version.is_deletion and self._keys.forget(version):
                 self.history_size -= version.size
                 self.deleted_size -= version.size
+                if has_pins:
+                    discarded.append((version, version.mod_revision))
         if has_pins:
             self._pins.collect(discarded, limit)
 

@@ -50,8 +50,8 @@ def random_write(random: Random) -> TxnRequest:
     key = random_key(random)
     put = RequestOp(None, PutRequest(key, random.randbytes(2)))
     deletion = RequestOp(request_delete_range=DeleteRangeRequest(key, b"%02d" % (int(key) + 3)))
-    choices = [[put], [deletion], [deletion, put], [put, deletion]]
-    return TxnRequest(success=random.choices(choices, [12, 1, 1, 1])[0])
+    choices = [[put], [deletion], [deletion, put], [put, deletion], [deletion, put, deletion]]
+    return TxnRequest(success=random.choices(choices, [12, 1, 1, 1, 1])[0])
 
 
 def random_range(random: Random, store: Store) -> RangeRequest:
@@ -216,7 +216,7 @@ def test_download_is_charged_for_exactly_the_versions_that_only_it_keeps(seed, m
     def versions(frozen) -> dict[int, int]:
         found = [*(it for page in frozen.contents() for it in page), *frozen.history()]
         held.extend(found)
-        return {id(it): it.size for it in found if not it.is_deletion}
+        return {id(it): it.size for it in found}
 
     held = []
     for _ in range(2):
@@ -239,3 +239,23 @@ def test_download_is_charged_for_exactly_the_versions_that_only_it_keeps(seed, m
             pin.release()
             free(store)
         assert (store.pinned_size, store.reader_count) == (0, 0)
+
+
+@pytest.mark.parametrize("later_writes", [0, 1])
+def test_only_a_download_keeps_the_tombstones_of_the_compacted_revision(later_writes):
+    store = filled(10)
+    store.delete_range(DeleteRangeRequest(b"k", b"l"))
+    store.compact(store.revision)
+    ranged = store.pin(b"k", b"l", store.revision)
+    for _ in range(later_writes):
+        store.put(PutRequest(b"z"))
+    download = store.pin_all()
+    store.put(PutRequest(b"k000"))
+    store.put(PutRequest(b"y"))
+    store.compact(store.revision)
+    free(store)
+    assert store.pinned_size == 10 * VERSION_BYTES
+    download.release()
+    free(store)
+    assert (store.pinned_size, store.reader_count) == (0, 1)
+    ranged.release()

@@ -23,7 +23,7 @@ from pyetcd.version import CLUSTER_VERSION
 
 log = logging.getLogger(__name__)
 
-# The bytes charged to the client's budget per download, in addition to the sorted key list
+# The bytes charged to the client's budget per download, in addition to its list of versions
 _ENCODER_BYTES: Final = 1 << 20
 
 
@@ -32,9 +32,7 @@ class SnapshotService(WaitingService):
 
     async def snapshot(self, request: SnapshotRequest, call: Call) -> None:
         """Send a snapshot with every write that was acknowledged before the request."""
-        store = self.store
-        versions = store.key_count + store.history.count_since(store.compact_revision)
-        charge(call, _ENCODER_BYTES + REFERENCE_BYTES * versions)
+        charge(call, _ENCODER_BYTES)
         # Mark the call as cancellable before the first wait, so that the client's deadline applies.
         call.on_cancel(lambda: None)
         if (refused := await until(self.server.read_index)) is not None:
@@ -47,6 +45,11 @@ class SnapshotService(WaitingService):
         await self.next_slice(request, call)
         if call.is_closed:
             return
+        store = self.store
+        versions = store.key_count + store.history.count_since(store.compact_revision)
+        # Cap the charge, so that a small budget limits the downloads instead of refusing them all.
+        # The excess is tolerable, because a reference is much smaller than its version.
+        charge(call, min(REFERENCE_BYTES * versions, call.account.budget.limit // 4))
         frozen = store.freeze()
         v2 = self.server.applier.states[0]
         readers = [keep_history_for(call, v2), *keep_snapshot(frozen, call, store)]

@@ -4,13 +4,16 @@ import gc
 from hashlib import sha256
 
 from pyetcd.bbolt import Database
-from pyetcd.http.budget import WINDOW_BYTES
+from pyetcd.http.budget import WINDOW_BYTES, ConnectionBudget
+from pyetcd.scheduler import finish
+from pyetcd.v3.errors import TOO_MANY_REQUESTS
 from pyetcd.v3.machine.database import read_store
-from pyetcd.v3.messages.maintenance import SnapshotRequest
+from pyetcd.v3.messages.maintenance import SnapshotRequest, SnapshotResponse
 from pyetcd.v3.messages.rpc import CompactionRequest, PutRequest, RangeRequest
+from pyetcd.v3.services import snapshot
 from pyetcd.v3.store import Store
 from tests.pyetcd.server.cluster import SimulatedCluster
-from tests.pyetcd.v3.services.clients import Client, RecordedCall
+from tests.pyetcd.v3.services.clients import Client, Connection, RecordedCall
 
 
 def finished(cluster: SimulatedCluster, call: RecordedCall) -> Store:
@@ -47,6 +50,41 @@ def test_snapshot_without_quorum_has_the_state_of_the_member() -> None:
     cluster.isolate(client.member)
     call = client.begin("Maintenance.Snapshot", SnapshotRequest())
     assert finished(cluster, call).range(RangeRequest(b"a")).count == 1
+
+
+def test_snapshot_waits_for_a_member_that_is_replacing_its_keys() -> None:
+    cluster = SimulatedCluster(3)
+    client = Client(cluster, cluster.leader)
+    client.ask("KV.Put", PutRequest(b"a"))
+    received = finish(Store.restore_in_steps(client.store.capture()))
+    client.store.drop_keys()
+    call = client.begin("Maintenance.Snapshot", SnapshotRequest())
+    client.store.install(received)
+    assert finished(cluster, call).range(RangeRequest(b"a")).count == 1
+
+
+def test_long_history_limits_the_number_of_downloads_but_admits_some(monkeypatch) -> None:
+    cluster = SimulatedCluster(1)
+    client = Client(cluster, cluster.leader)
+    for _ in range(100):
+        client.store.put(PutRequest(b"a"))
+    # The history counts like one of 3 million changes, which fits the default quotas.
+    monkeypatch.setattr(snapshot, "REFERENCE_BYTES", 30_000 * snapshot.REFERENCE_BYTES)
+    monkeypatch.setattr(RecordedCall, "hold", lambda call, size: call.account.admit(size))
+    budget = ConnectionBudget(32 << 20)
+    for _ in range(2):
+        calls = [RecordedCall(SnapshotResponse, {}) for _ in range(5)]
+        for call in calls:
+            call.account = Connection(budget).account
+            call.buffered_bytes = WINDOW_BYTES + 1
+            client.methods["Maintenance.Snapshot"](SnapshotRequest(), call)
+            cluster.run(0.01)
+        assert [call.ended for call in calls] == [None] * 3 + [TOO_MANY_REQUESTS] * 2
+        for call in calls[:3]:
+            call.buffered_bytes = 0
+            assert finished(cluster, call).revision == 101
+        for call in calls:
+            call.account.close()
 
 
 def kept_history(client: Client) -> int:

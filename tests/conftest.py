@@ -8,6 +8,8 @@ from collections.abc import Iterator
 import pytest
 from hypothesis import HealthCheck, settings
 
+from pyetcd.testing import Server
+
 pytest_plugins = ["pyetcd.pytest_plugin", "pytester"]
 
 # By default, a property test fails if one example takes 200 ms, which happens on a busy machine.
@@ -40,6 +42,16 @@ def pytest_configure(config: pytest.Config) -> None:
             signal.signal(signum, usual)
     if config.getoption("--rewrite") and os.environ.get("CI"):
         raise pytest.UsageError("--rewrite is refused in CI: commit the scripts as they should be")
+
+
+@pytest.fixture(scope="module")
+def etcd_server() -> Iterator[Server]:
+    """Give each module its own server behind `etcd`, instead of one for the whole session.
+
+    The server runs in a thread, so tests in later modules would break it when they patch a class.
+    """
+    with Server() as server:
+        yield server
 
 
 @pytest.fixture

@@ -17,7 +17,6 @@ from pyetcd.embed import MemberRemoved, Server
 from pyetcd.server.apply import Applier
 from raft import DiskStorage
 from tests.cluster.processes import free_port
-from tests.patching import patch_new_instances
 from tests.raft.transport.members import until
 
 pytestmark = pytest.mark.asyncio
@@ -136,7 +135,7 @@ async def test_failed_start_raises_its_reason_and_leaves_nothing(
     # Servers of other tests may run in this process, too.
     threads, files = set(threading.enumerate()), len(os.listdir("/proc/self/fd"))
     with monkeypatch.context() as patch:
-        patch_new_instances(patch, owner, "apply" if owner is Applier else "write_blocking", fail)
+        patch.setattr(owner, "apply" if owner is Applier else "write_blocking", fail)
         with pytest.raises(AssertionError, match="a bug"):
             await asyncio.wait_for(Server(*own).__aenter__(), 20)
     assert len(os.listdir("/proc/self/fd")) <= files

@@ -282,7 +282,7 @@ def test_restore_that_fails_removes_incomplete_directories(
     def fail(*_: object) -> None:
         raise OSError("no space left on device")
 
-    patch_new_instances(monkeypatch, DiskStorage, "write_blocking", fail)
+    monkeypatch.setattr(DiskStorage, "write_blocking", fail)
     with pytest.raises(OSError, match="no space left"):
         restore(file, [Target("x", tmp_path / "x", tmp_path / "wal")], initial_cluster=NEW)
     assert [path.name for path in tmp_path.iterdir()] == ["file"]

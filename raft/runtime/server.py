@@ -327,7 +327,7 @@ class Server(Generic[R]):
         """Make another server the leader, for example before a restart, and wait until it is.
 
         Raises NotLeader if this server is not the leader, ProposalDropped if the other one is not a
-        voter, and TimedOut if the transfer does not complete in time.
+        voter, and TimedOut if the transfer does not complete in time or a third server is elected.
         """
         run = self._find_run()
         if run.leader == self.server_id == server_id:
@@ -339,6 +339,9 @@ class Server(Generic[R]):
             raise TimedOut(
                 f"server {server_id} has not become the leader after {seconds:g} s"
             ) from None
+        leader = run.node.core.leader
+        if leader != server_id:
+            raise TimedOut(f"server {server_id} has not become the leader: server {leader} has")
 
     async def save_snapshot(self, copy_to: str | os.PathLike[str] | None = None) -> int:
         """Save a snapshot of the current state, and return the index of its last entry.

@@ -219,6 +219,25 @@ async def test_leadership_is_reported_and_transferred() -> None:
 
 
 @virtual_time
+@pytest.mark.parametrize("cause", ["another transfer", "an election"])
+async def test_a_transfer_fails_if_a_different_server_becomes_the_leader(cause: str) -> None:
+    async with Cluster(Counter, 5) as cluster:
+        leader = await cluster.leader()
+        down, *others = [it for it in cluster.servers if it != leader.server_id]
+        cluster.crash(down)
+        transfer = asyncio.create_task(leader.transfer_leadership(down, timeout=60))
+        await asyncio.sleep(0.1)
+        if cause == "another transfer":
+            await leader.transfer_leadership(others[0])
+        else:
+            cluster.partition([leader.server_id], others)
+            await asyncio.sleep(10)
+            cluster.heal()
+        with pytest.raises(TimedOut, match=f"server {down} has not become the leader: server"):
+            await transfer
+
+
+@virtual_time
 async def test_status_shows_how_far_each_server_is() -> None:
     async with Cluster(Counter) as cluster:
         await cluster.servers[1].propose(b"1")

@@ -8,7 +8,6 @@ from importlib.resources import files
 from pathlib import Path
 from typing import Final
 
-from raft.lab.cluster import LabCluster
 from raft.lab.words import LabError, suggest
 
 _SCRIPTS: Final = files("raft.lab") / "scripts"
@@ -45,13 +44,3 @@ def parse(text: str) -> list[list[str]]:
     """Return the comments and the commands of each block."""
     blocks = text.strip("\n").split("\n\n")
     return [block.partition("---")[0].strip("\n").split("\n") for block in blocks]
-
-
-def run_script(text: str) -> str:
-    """Run the commands on a new cluster, and return the script with their output."""
-    cluster = LabCluster()
-    blocks = []
-    for commands in parse(text):
-        output = [line for command in commands for line in cluster.execute(command)]
-        blocks.append("\n".join([*commands, "---", *output]).rstrip("\n"))
-    return "\n\n".join(blocks) + "\n"

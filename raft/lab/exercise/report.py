@@ -89,17 +89,6 @@ def check(name: str, paper: Paper) -> Iterator[str]:
     yield from wrap(_DONE, paper.width)
 
 
-def first_mistake(name: str) -> Mistake | None:
-    """Return the mistake that `check` would report, without searching for a short trace."""
-    make_core, watchdog = load_core(name), Watchdog(str(Path(name).resolve()))
-    with watchdog.watch():
-        for step in STEPS:
-            silent = partial(_make_cluster, make_core, step, watchdog, is_silent=True)
-            if found := _find(step, silent):
-                return found[1]
-    return None
-
-
 def _make_cluster(
     make_core: Callable[..., Core], step: Step, watchdog: Watchdog, *, is_silent: bool = False
 ) -> LabCluster:

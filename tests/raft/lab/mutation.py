@@ -7,11 +7,14 @@ not list. With `--harmless`, it fails if the check rejects one of those.
 import ast
 import sys
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from raft.lab.exercise.mistakes import Mistake
-from raft.lab.exercise.report import first_mistake
+from raft.lab.exercise.report import _find, _make_cluster, load_core
+from raft.lab.exercise.steps import STEPS
+from raft.lab.exercise.watchdog import Watchdog
 
 SOLUTION = Path(__file__).with_name("solution.py").read_text()
 HARMLESS = {
@@ -105,6 +108,17 @@ def mutants() -> dict[str, str]:
                 while found.setdefault(name, mutant) != mutant:
                     name += " (again)"
     return found
+
+
+def first_mistake(name: str) -> Mistake | None:
+    """Return the mistake that the lab would report, without searching for a short trace."""
+    make_core, watchdog = load_core(name), Watchdog(str(Path(name).resolve()))
+    with watchdog.watch():
+        for step in STEPS:
+            silent = partial(_make_cluster, make_core, step, watchdog, is_silent=True)
+            if found := _find(step, silent):
+                return found[1]
+    return None
 
 
 def check(code: str) -> Mistake | None:

@@ -5,9 +5,20 @@ from pathlib import Path
 import pytest
 
 import raft.lab
-from raft.lab.library import names, run_script, summary
+from raft.lab.cluster import LabCluster
+from raft.lab.library import names, parse, summary
 
 SCRIPTS = Path(raft.lab.__file__).parent / "scripts"
+
+
+def run_script(text: str) -> str:
+    """Run the commands on a new cluster, and return the script with their output."""
+    cluster = LabCluster()
+    blocks = []
+    for commands in parse(text):
+        output = [line for command in commands for line in cluster.execute(command)]
+        blocks.append("\n".join([*commands, "---", *output]).rstrip("\n"))
+    return "\n\n".join(blocks) + "\n"
 
 
 @pytest.mark.parametrize("name", names())

@@ -226,8 +226,7 @@ class LabCluster:
     @_command("read S", "begin a linearizable read on S")
     def _read(self, server: str) -> list[str]:
         self.reads += 1
-        context = self.reads
-        return self._do(server, lambda core: core.read_index(context))
+        return self._do(server, lambda core: core.read_index(self.reads))
 
     @_command("change S add=N learner=N remove=N ...", "propose a membership change on S")
     def _change(self, server: str, *words: str) -> list[str]:
@@ -254,10 +253,7 @@ class LabCluster:
 
     @_command("deliver [FROM] [TO]", "deliver the messages in flight; * stands for any server")
     def _deliver(self, sender: str = "*", recipient: str = "*") -> list[str]:
-        output: list[str] = []
-        for envelope in self._take(sender, recipient):
-            output += self._pass(envelope)
-        return output
+        return [line for it in self._take(sender, recipient) for line in self._pass(it)]
 
     @_command("drop [FROM] [TO]", "drop the messages in flight; * stands for any server")
     def _drop(self, sender: str = "*", recipient: str = "*") -> list[str]:
@@ -350,9 +346,7 @@ class LabCluster:
 
     @_command("status [S ...]", "show the full Raft state of these servers")
     def _status(self, *servers: str) -> list[str]:
-        chosen = [self._running(it) for it in servers] or [
-            self.servers[server_id] for server_id in sorted(self.servers)
-        ]
+        chosen = [self._running(it) for it in servers or map(str, sorted(self.servers))]
         return [line for server in chosen for line in self._describe(server)]
 
     @_command("log S", "show the entries of S")
@@ -370,7 +364,7 @@ class LabCluster:
         ]
 
     @_command("expect S NAME=VALUE ...", "fail unless S has this role, term, leader or applied=a,b")
-    def _expect(self, server: str, *words: str) -> list[str]:
+    def _expect(self, server: str, *words: str) -> None:
         it = self._running(server)
         found = {
             "role": it.core.role,
@@ -383,14 +377,14 @@ class LabCluster:
                 raise Unexpected(
                     f"{name} of server {it.id} is {found[name] or 'empty'}, not {value}"
                 )
-        return []
 
     # ----------------------------------------------------------------------------------- parts
 
     def _known(self, text: str) -> int:
         server_id = read_id(text)
         if server_id not in self.disks:
-            raise LabError(f"no server {server_id}; the servers are {_join(self.disks)}")
+            known = ", ".join(map(str, sorted(self.disks)))
+            raise LabError(f"no server {server_id}; the servers are {known}")
         return server_id
 
     def _running(self, text: str) -> LabServer:
@@ -518,7 +512,3 @@ class LabCluster:
                 f"{active}"
             )
         return lines
-
-
-def _join(ids: Iterable[int]) -> str:
-    return ", ".join(map(str, sorted(ids)))

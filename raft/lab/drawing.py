@@ -41,13 +41,9 @@ class Paper:
 
 def draw(cluster: LabCluster, paper: Paper) -> list[str]:
     """Return the lines of the table, followed by the messages in flight."""
-    heads, rows = [], []
-    for server_id in sorted(cluster.disks):
-        head, cells = _row(cluster, server_id)
-        heads.append(head)
-        rows.append(cells)
-    if not rows:
+    if not cluster.disks:
         return []
+    heads, rows = zip(*(_row(cluster, it) for it in sorted(cluster.disks)), strict=True)
     widths = _visible(rows, paper.width - len(heads[0]))
     first = min(widths, default=1)
     lines = [" " * len(heads[0]) + "".join(f"  {it:^{width}}" for it, width in widths.items())]
@@ -101,7 +97,7 @@ def _text(entry: Entry) -> str:
     return f"{entry.term} {short}"
 
 
-def _visible(rows: list[dict[int, str]], width: int) -> dict[int, int]:
+def _visible(rows: tuple[dict[int, str], ...], width: int) -> dict[int, int]:
     """Return the column widths by index for as many of the latest entries as fit, at least one."""
     widths: dict[int, int] = {}
     for it in sorted({it for cells in rows for it in cells}, reverse=True):

@@ -21,7 +21,7 @@ from raft.lab.drawing import Paper, draw
 from raft.lab.exercise.mistakes import Mistake
 from raft.lab.exercise.report import check, load_core
 from raft.lab.mutants import MUTANTS
-from raft.lab.mutants.mutant import SIMULATIONS, Mutant, Replacements, find_failure
+from raft.lab.mutants.mutant import RAFT, SIMULATIONS, Mutant, Replacements, find_failure
 from raft.lab.server import Checks, Invariants, MakeCore
 from raft.lab.words import LabError, require_words, suggest
 
@@ -172,7 +172,7 @@ class Session:
         rule = self._begin(options)
         for name in ("raft", "pyetcd"):
             logging.getLogger(name).addHandler(logging.NullHandler())
-        simulate = SIMULATIONS[rule.simulation] if rule else next(iter(SIMULATIONS.values()))
+        simulate = SIMULATIONS[rule.simulation if rule else RAFT]
         seed, outcome = find_failure(simulate, _SECONDS if rule else _SECONDS_WITH_ALL_RULES)
         if outcome is None:
             yield f"{seed} clusters with random faults: no violations found"

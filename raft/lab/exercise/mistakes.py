@@ -53,8 +53,7 @@ class Mistake(Exception):
     @classmethod
     def of_exception(cls, error: Exception) -> "Mistake":
         """Return a mistake that describes an exception raised by the reader's code."""
-        frames = traceback.extract_tb(error.__traceback__)
-        place = frames[-1]
+        place = traceback.extract_tb(error.__traceback__)[-1]
         text = f"{type(error).__name__}: {error}".rstrip(": ")
         where = f"{place.name}, {Path(place.filename).name}:{place.lineno}"
         mistake = cls(

@@ -3,12 +3,12 @@
 import os
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any, BinaryIO, Final, cast
+from typing import BinaryIO, Final
 from zlib import crc32
 
-from raft.codec import DecodeError, pack, unpack
+from raft.codec import DecodeError, pack
 from raft.errors import InvalidRequest
-from raft.runtime.replicated_state import decode_urls, encode_urls
+from raft.runtime.replicated_state import SnapshotHeader, decode_urls, encode_urls
 from raft.storage.disk import DiskStorage
 from raft.storage.filesystem import DiskFiles, Files
 from raft.storage.snapshots import Snapshots, read_snapshot
@@ -54,7 +54,7 @@ def find_checksum(backup: Path) -> str:
     _, chunks = read_snapshot(backup)
     try:
         first = next(chunks, b"")
-        decode_urls(cast("tuple[Any, ...]", unpack(first))[0])
+        decode_urls(SnapshotHeader.decode(first).urls)
     except (DecodeError, ValueError, TypeError, IndexError, AttributeError):
         raise InvalidRequest(f"{backup} is not a raft.Server snapshot") from None
     checksum = crc32(first)
@@ -66,14 +66,13 @@ def find_checksum(backup: Path) -> str:
 def write_backup(disk: DiskStorage, backup: Path, founders: Mapping[int, str]) -> None:
     """Initialize a new server's storage from a backup, with `founders` as the membership."""
     meta, chunks = read_snapshot(backup)
-    urls, _, *more = cast("tuple[Any, ...]", unpack(next(chunks)))
-    _, version = decode_urls(urls)
-    parts = more[0] if more else 0
-    digests = more[1] if len(more) > 1 else (None, 0)
+    header = SnapshotHeader.decode(next(chunks))
+    _, version = decode_urls(header.urls)
+    urls = encode_urls(founders, version)
     configuration = Configuration(voters=tuple(sorted(founders)))
     writer = disk.begin_snapshot(meta._replace(configuration=configuration))
     try:
-        writer.write(pack((encode_urls(founders, version), (), parts, digests, meta.index)))
+        writer.write(pack(header._replace(urls=urls, removed=(), recovery_index=meta.index)))
         for chunk in chunks:
             writer.write(chunk)
         writer.commit()

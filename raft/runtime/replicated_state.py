@@ -14,7 +14,7 @@ import itertools
 import logging
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from typing import Any, Final, NamedTuple, cast
+from typing import Any, Final, NamedTuple, Self, cast
 
 from raft.codec import pack, unpack
 from raft.errors import (
@@ -59,6 +59,21 @@ class Proposal(NamedTuple):
     # The deadline on the `Window.now` clock, and the timeout from which it was computed.
     deadline: float
     seconds: float
+
+
+class SnapshotHeader(NamedTuple):
+    """The first chunk of a snapshot. Earlier releases may omit the fields that have defaults."""
+
+    urls: bytes  # from `encode_urls`
+    removed: tuple[int, ...]
+    parts: int = 0  # how many of the following chunks hold parts of incomplete commands
+    digests: Digests = (None, 0)
+    recovery_index: int = 0
+
+    @classmethod
+    def decode(cls, chunk: bytes) -> Self:
+        """Decode a header, ignoring any fields that later releases have added."""
+        return cls(*cast("tuple[Any, ...]", unpack(chunk))[: len(cls._fields)])
 
 
 class ReplicatedState:
@@ -227,17 +242,15 @@ class ReplicatedState:
         if self._capture is not None:
             self._capture.finish()
         rest = iter(chunks)
-        urls, removed, *more = cast("tuple[Any, ...]", unpack(next(rest)))
-        parts = more[0] if more else 0
-        self._check.digests = more[1] if len(more) > 1 else (None, 0)
-        self.recovery_index = more[2] if len(more) > 2 else 0
-        self.urls, self.version = decode_urls(urls)
-        self.needs_current_release = _CURRENT_RELEASE in urls
+        header = SnapshotHeader.decode(next(rest))
+        self._check.digests, self.recovery_index = header.digests, header.recovery_index
+        self.urls, self.version = decode_urls(header.urls)
+        self.needs_current_release = _CURRENT_RELEASE in header.urls
         self.check_version()
         self._applied_version = self.version
-        self.removed = set(removed)
+        self.removed = set(header.removed)
         self._on_members()
-        self._parts.restore(itertools.islice(rest, parts))
+        self._parts.restore(itertools.islice(rest, header.parts))
         self._application.restore(rest)
         self._queue.clear()
         self._failure = None

@@ -1,8 +1,12 @@
 """Computes digests that ignore order, but reflect which key or record each value belongs to.
 
-Each item of a collection is hashed before the items are summed. Chunks are summed without hashing,
-because they may be batches of a set that each server divides differently. If several chunks have
-the same fields, they are treated as records too.
+Each item of a collection is hashed before the items are summed, which keeps its values together.
+A whole chunk is harder to judge, because it can be either of two things:
+
+- A batch is a slice of a large set, which each server may divide differently. Chunks are summed
+  without hashing, so that the total does not depend on the division.
+- A record, such as {"name": "ann", "balance": 1}, has values that belong together. If several small
+  chunks have the same shape (keys and item types), each is also hashed as a whole.
 
 Some differences may be harmless: "12" and "21" could be the same set joined in two orders, and
 `[1, ["a"]]` could be a worker with its jobs or the first batch of a set. Such differences change
@@ -36,8 +40,7 @@ class RecordDigester:
         self._content = self._ambiguous = self._chunks = 0
         # A digest that changes when values move between chunks that may be batches.
         self._division = 0
-        # For each shape (a chunk's keys and field types): the number of chunks with that shape, and
-        # their combined digest when they are treated as records.
+        # For each shape, the number of chunks that have it, and the sum of their record digests.
         self._shapes: dict[int, tuple[int, int]] = {}
         # Digests cached by `id` and depth, because a pickle can share a value many times.
         self._known: dict[tuple[int, int], tuple[int, int, int]] = {}
@@ -49,24 +52,28 @@ class RecordDigester:
         division = strings + numbers
         items, pairs = contents(chunk)
         if len(items) <= _MAX_ITEMS and len(pairs) <= _MAX_KEYS:
+            # The label identifies a chunk by its scalars, such as "users" in ["users", batch].
+            scalars = [it for it in items if not isinstance(it, _COLLECTIONS)]
+            scalars += [(key, it) for key, it in pairs if not isinstance(it, _COLLECTIONS)]
+            label = _mix(self._content_of(scalars))
             nested = [it for it in items if isinstance(it, _COLLECTIONS)]
-            fields = [it for it in items if not isinstance(it, _COLLECTIONS)]
-            fields += [it for it in pairs if not isinstance(it[1], _COLLECTIONS)]
-            label = _mix(self._digest(fields, 0)[0])
-            if fields and len(nested) == 1 and not pairs:
+            if scalars and len(nested) == 1 and not pairs:
                 # Hash ["users", batch] like {"users": batch}, so that the digests of the batches
                 # add up to that of the whole set.
-                content = label * self._digest(nested[0], 1)[0]
+                content = label * self._content_of(nested[0], depth=1)
+
             types = [type(it).__name__ for it in items]
-            keys = self._digest([key for key, _ in pairs], 0)[0]
-            shape = hash_value(sorted(types)) + keys
+            keys = self._content_of([key for key, _ in pairs])
+            # A set has no keys, and its items usually have the same type.
             is_record = bool(pairs) or len(set(types)) > 1
             # Two items, such as ["ann", "bob"], may be a key and its value rather than a batch.
-            if fields and (is_record or len(items) == 2):
+            if scalars and (is_record or len(items) == 2):
+                shape = hash_value(sorted(types)) + keys
                 count, total = self._shapes.get(shape, (0, 0))
                 self._shapes[shape] = count + 1, (total + label * content) % _PRIME
-            if is_record and len(fields) == len(items) + len(pairs):
-                # Include the order of the field types, which is fixed in a record but not in a set.
+            if is_record and len(scalars) == len(items) + len(pairs):
+                # Leave the values out, so that swapping them between flat records is unambiguous.
+                # The order of the types counts, because it is fixed in a record but not in a set.
                 division = hash_value(types) + keys
         self._content += content
         self._ambiguous += strings
@@ -88,8 +95,14 @@ class RecordDigester:
         division = self._division if self._chunks > 1 else 0
         return (self._content + records) % _PRIME, (self._ambiguous + division) % _PRIME
 
+    def _content_of(self, value: object, depth: int = 0) -> int:
+        return self._digest(value, depth)[0]
+
     def _digest(self, value: object, depth: int) -> tuple[int, int, int]:
-        """Return the digest of a value, and the plain sums of its strings and of its numbers."""
+        """Return the digest of a value, and the plain sums of its strings and of its numbers.
+
+        `depth` counts the keys above the value, and is _BATCH_DEPTH where no batch can occur.
+        """
         if (found := self._known.get((id(value), depth))) is not None:
             return found
         if not isinstance(value, _COLLECTIONS):
@@ -98,18 +111,20 @@ class RecordDigester:
         else:
             items, pairs = contents(value)
             content, strings, numbers = 0 if items or pairs else 1, 0, 0
+            item_depth = min(depth + 1, _BATCH_DEPTH)
             for key, item in pairs:
-                of_key = self._digest(key, _BATCH_DEPTH)
-                of_item = self._digest(item, min(depth + 1, _BATCH_DEPTH))
-                pair = _mix(of_key[0] + depth) * of_item[0]
+                key_content, key_strings, key_numbers = self._digest(key, _BATCH_DEPTH)
+                item_content, item_strings, item_numbers = self._digest(item, item_depth)
+                # Unlike a hash, a product still adds up if the item is divided among chunks.
+                pair = _mix(key_content + depth) * item_content
                 content += pair if depth < _BATCH_DEPTH else _mix(pair)
-                strings += of_key[1] + of_item[1]
-                numbers += of_key[2] + of_item[2]
+                strings += key_strings + item_strings
+                numbers += key_numbers + item_numbers
             for item in items:
-                of_item = self._digest(item, _BATCH_DEPTH)
-                content += _mix(of_item[0])
-                strings += of_item[1]
-                numbers += of_item[2]
+                item_content, item_strings, item_numbers = self._digest(item, _BATCH_DEPTH)
+                content += _mix(item_content)
+                strings += item_strings
+                numbers += item_numbers
             found = content % _PRIME, strings % _PRIME, numbers % _PRIME
         if is_worth_caching(value):
             self._known[id(value), depth] = found

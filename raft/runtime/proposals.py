@@ -7,7 +7,7 @@ from typing import Final
 
 from raft.errors import OutcomeUnknown, ProposalDropped, Stopped
 from raft.runtime.node import Node
-from raft.runtime.parts import KEY_BYTES, PART_BYTES, PART_KEY, RELEASE_KEY, divide
+from raft.runtime.parts import KEY_BYTES, PART_BYTES, PART_KEY, divide
 from raft.runtime.replicated_state import Proposal, ReplicatedState
 from raft.runtime.window import Window
 from raft.transport import Transport
@@ -79,19 +79,6 @@ class Proposals:
             await self._submit(propose, self._timeout_seconds if timeout is None else timeout)
         finally:
             self._window.leave(0, answered=True)
-
-    async def require_current_release(self, check: Callable[[], None], timeout: float) -> None:
-        """Lock out earlier releases before the first command that they would not understand.
-
-        `check` must raise ProposalDropped while any server runs an earlier release. This method
-        raises the same errors as `propose`.
-        """
-
-        def propose(key: bytes) -> None:
-            check()
-            self._node.propose(RELEASE_KEY + key)
-
-        await self.change(propose, timeout)
 
     def end(self, reason: str) -> None:
         """Fail all pending calls, because the server has stopped."""

@@ -4,6 +4,7 @@ import asyncio
 import logging
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -173,9 +174,17 @@ class Run:
         )
 
     async def require_current_release(self, timeout: float) -> None:
-        """Lock out earlier releases if necessary. Raises the same errors as `Server.propose`."""
+        """Lock out earlier releases before the first command that they would not understand.
+
+        Raises the same errors as `Server.propose`.
+        """
+
+        def propose(key: bytes) -> None:
+            self._check_releases()
+            self.node.propose(RELEASE_KEY + key)
+
         if not self.state.needs_current_release:
-            await self.proposals.require_current_release(self._check_releases, timeout)
+            await self.proposals.change(propose, timeout)
 
     def was_removed(self) -> bool:
         """Return whether the run stopped because this server was removed from the cluster."""
@@ -281,16 +290,7 @@ class Run:
             on_command_version=lambda _: self.versions.look(),
             server_tls=certificates.server if certificates else None,
             client_tls=certificates.client if certificates else None,
-            find_objection=lambda hello: (
-                find_objection(
-                    hello,
-                    introduction,
-                    self.state.urls,
-                    directories,
-                    is_empty=self.node.core.log.last_index == 0,
-                )
-                or self._learn_about(hello)
-            ),
+            find_objection=partial(self._find_objection, introduction, directories),
             answer_question=lambda hello: answer_question(hello, self.node.core.log.last_index),
             network=environment.network,
         )
@@ -383,8 +383,15 @@ class Run:
         if self.node.core.role == "leader":
             self._ask_for_check()
 
-    def _learn_about(self, hello: Hello) -> str:
-        """Record a peer's release and URL. Always returns "", which accepts the connection."""
+    def _find_objection(self, introduction: str, known: KnownDirectories, hello: Hello) -> str:
+        """Return why a peer must be rejected. Otherwise, record its release and URL."""
+        is_empty = self.node.core.log.last_index == 0
+        objection = find_objection(hello, introduction, self.state.urls, known, is_empty=is_empty)
+        if not objection:
+            self._learn_about(hello)
+        return objection
+
+    def _learn_about(self, hello: Hello) -> None:
         if (release := find_release(hello)) is not None:
             self._releases.remember(hello.sender, release)
         known = self.state.urls.get(hello.sender)
@@ -393,7 +400,6 @@ class Run:
             self._moved[hello.sender] = hello.peer_urls[0]
             self._on_members()
             self._store_moved()
-        return ""
 
     def _store_moved(self) -> None:
         """If this server is the leader, record the new URLs of relocated servers in the log."""

@@ -140,8 +140,6 @@ def is_worth_caching(value: object) -> bool:
     """Return whether a value is expensive to hash and may be shared many times in a pickle."""
     if isinstance(value, (str, bytes)):
         return len(value) > _SHORT_LENGTH
-    return (
-        value.bit_length() > _SHORT_LENGTH
-        if isinstance(value, int)
-        else isinstance(value, (Node, bytearray))
-    )
+    if isinstance(value, int):
+        return value.bit_length() > _SHORT_LENGTH
+    return isinstance(value, (Node, bytearray))

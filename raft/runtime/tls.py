@@ -2,7 +2,6 @@
 
 import os
 import ssl
-from functools import partial
 from typing import Any, NamedTuple
 
 from raft.errors import InvalidRequest
@@ -28,7 +27,6 @@ class Certificates:
     def __init__(self, files: TLS) -> None:
         """Load the files. Raises InvalidRequest if one is missing or unusable."""
         self._files = files
-        self._read_at: list[int] = []
         self._load()
         # Use absolute paths, because the working directory may change before a reload.
         self._files = TLS(*map(os.path.abspath, files))
@@ -55,8 +53,8 @@ class Certificates:
 
     def _load(self) -> None:
         read_at = self._states()
-        make = partial(_make_context, self._files)
-        client, incoming = make(ssl.PROTOCOL_TLS_CLIENT), make(ssl.PROTOCOL_TLS_SERVER)
+        client = _make_context(self._files, ssl.PROTOCOL_TLS_CLIENT)
+        incoming = _make_context(self._files, ssl.PROTOCOL_TLS_SERVER)
         self._client, self._incoming, self._read_at = client, incoming, read_at
 
     def _states(self) -> list[int]:

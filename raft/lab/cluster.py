@@ -52,8 +52,6 @@ _REPLAYED: Final = 8
 
 @dataclass(frozen=True, slots=True)
 class Command:
-    """A command in the lab's language."""
-
     usage: str
     help: str
     # Returns the output lines, or None if there is no output.
@@ -103,7 +101,6 @@ class LabCluster:
     starts: int = 0
     # The number of reads so far, used to generate read contexts.
     reads: int = 0
-    # Whether the output includes the messages.
     shows_messages: bool = True
     # Whether to skip describing server changes, which makes commands faster.
     is_silent: bool = False
@@ -378,7 +375,7 @@ class LabCluster:
                     f"{name} of server {it.id} is {found[name] or 'empty'}, not {value}"
                 )
 
-    # ----------------------------------------------------------------------------------- parts
+    # --------------------------------------------------------------------------------- helpers
 
     def _known(self, text: str) -> int:
         server_id = read_id(text)

@@ -61,7 +61,6 @@ class Disk:
         self.snapshot, self.snapshot_state = meta, state
 
     def recovered(self) -> Recovered:
-        """Return the state that a server recovers from this disk at startup."""
         base_index = self.snapshot.index if self.snapshot else 0
         entries = [entry for entry in self.entries if entry.index > base_index]
         hard_state = self.hard_state._replace(commit=max(self.hard_state.commit, base_index))
@@ -125,7 +124,7 @@ class LabServer:
         make_core: MakeCore = Core,
         checks: Checks | None = None,
     ) -> None:
-        """`fetch` returns a snapshot's contents, standing in for the transport's file transfer."""
+        """Start a server from `disk`. `fetch` stands in for the transfer of a snapshot's file."""
         self.config = config
         self.disk = disk
         self.fetch = fetch
@@ -167,7 +166,6 @@ class LabServer:
         return self.do(lambda core: core.step(envelope))
 
     def do(self, action: Callable[[Core], None]) -> list[Envelope]:
-        """Run an action on the core, and do the resulting work."""
         action(self.core)
         self.check()
         return self.run()

@@ -46,7 +46,7 @@ class Session:
     """
 
     def __init__(self, paper: Paper, pause: Callable[[], bool] = lambda: True) -> None:
-        """`pause` waits for the user to continue, and returns False if they want to stop."""
+        """Start a session. `pause` waits for the user, and returns False if they want to stop."""
         self.paper = paper
         self.history: list[str] = []
         self.cluster = LabCluster()
@@ -223,7 +223,7 @@ class Session:
             self.paper.width,
         )
 
-    # ------------------------------------------------------------------------------------ parts
+    # ---------------------------------------------------------------------------------- helpers
 
     def _begin(self, options: list[str] | tuple[str, ...]) -> Mutant | None:
         """Prepare a new cluster, and return the rule that the options disable, if any."""

@@ -45,7 +45,6 @@ def suggest(word: str, known: Iterable[str]) -> str:
 
 
 def read_number(text: str, limit: int = MAX_NUMBER) -> int:
-    """Parse a number between 0 and `limit`. Raises LabError."""
     if not text.isdecimal():
         raise LabError(f"{text!r} is not a number")
     if len(text) > len(str(limit)) or int(text) > limit:
@@ -54,7 +53,6 @@ def read_number(text: str, limit: int = MAX_NUMBER) -> int:
 
 
 def read_id(text: str) -> int:
-    """Parse a server ID. Raises LabError."""
     if not text.isdecimal() or not text.strip("0"):
         raise LabError(f"{text!r} is not a valid server ID")
     return read_number(text)

@@ -41,7 +41,7 @@ class Context(_Place):
     servers supported when the command entered the log.
     """
 
-    # Never decreases. Not a tuple field, so that programs can unpack a context into two values.
+    # `version` never decreases. It is not a tuple field, because programs unpack two values.
     version = 1
 
 
@@ -181,7 +181,6 @@ class Runner(Generic[R_co]):
         return command
 
     def apply(self, entry: Entry, command: bytes, version: int = 1) -> R_co:
-        """Apply an entry's command, propagating any exception from the application."""
         if self._wants_context:
             context = Context(entry.index, entry.time / _SECOND)
             context.version = max(version, 1)
@@ -205,7 +204,6 @@ class Runner(Generic[R_co]):
             raise CaptureFailed(f"capture raised {error!r}") from error
 
     def restore(self, chunks: Iterable[bytes]) -> None:
-        """Replace the application's state with the chunks of a snapshot."""
         try:
             self.application.restore(join_chunks(iter(chunks)))
         except (RaftError, OSError):
@@ -218,8 +216,6 @@ class Runner(Generic[R_co]):
 
 
 class _Use:
-    """Tracks how the servers in this process have used one application."""
-
     def __init__(self) -> None:
         self.is_running = False
         self.is_used = False
@@ -227,8 +223,8 @@ class _Use:
         self.first_state: list[bytes] | None = None
 
 
-# The `_Use` of each application, keyed by `id` because applications may be unhashable. One that
-# does not support weak references is kept alive, so that its `id` cannot be reused.
+# The `_Use` of each application, keyed by `id` because applications may be unhashable. If an
+# application cannot be weakly referenced, it is kept alive so that its `id` is not reused.
 _uses: dict[int, tuple[_Use, object]] = {}
 
 

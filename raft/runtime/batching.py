@@ -25,7 +25,6 @@ class Batcher:
         self._last_count = 0
         # The size of this batch one iteration ago.
         self._seen = 0
-        # How many iterations this batch has waited.
         self._iterations = 0
 
     def add(self) -> None:

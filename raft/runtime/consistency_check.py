@@ -107,7 +107,7 @@ class ConsistencyCheck:
         self._on_block = on_block
         self._is_current = is_current
         self._ask_for_states = compare_states
-        # Result digests never converge again, so a state comparison is requested only once.
+        # Result digests that differ never converge, so request a state comparison only once.
         self._has_asked_for_states = False
         self._pack = msgpack.Packer(default=lambda _: None, unicode_errors="surrogatepass").pack
         self._count = 0
@@ -143,7 +143,6 @@ class ConsistencyCheck:
             self._on_block()
 
     def ask(self) -> None:
-        """Propose a question, so that all servers compare their digests."""
         self._propose(CHECK_KEY)
 
     def summarize(self) -> Digests:
@@ -199,8 +198,8 @@ class ConsistencyCheck:
 
     def _compare_states(self, question: int, digests: Counter[int], voters: int) -> None:
         [(most, count)] = digests.most_common(1) or [(0, 0)]
-        # `_own` holds only this run's digests, because before a restart this server may have run a
-        # different program.
+        # Compare with `_own` rather than with this server's answer in the log, which a different
+        # program may have written before a restart.
         if 2 * count > voters and self._own.get(question, most) != most:
             raise StatesDiffer(
                 f"the state of this server after entry {question} differs from the majority's. "

@@ -55,7 +55,7 @@ class Worker(Protocol):
         """Finish the submitted jobs and shut down, blocking until that is done."""
 
 
-# Starts a worker. The arguments are the same as those of `DiskThread`.
+# A factory for workers, which takes the same arguments as `DiskThread`.
 StartWorker: TypeAlias = Callable[[asyncio.AbstractEventLoop, str, OnFailure], Worker]
 
 
@@ -169,7 +169,6 @@ class ThreadedStorage:
         done: Callable[[], None],
         given_up: Callable[[], None],
     ) -> None:
-        # Save the snapshot in a task, which yields to the event loop between chunks.
         saving = self._save_snapshot(meta, chunks, done, given_up)
         self._saving = self._loop.create_task(saving)
 

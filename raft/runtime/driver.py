@@ -160,7 +160,6 @@ class Driver:
             self._log.warning("disk space is available again: resuming log writes")
 
     def write_refused(self, write: Write) -> None:
-        """Tell the core that a write failed on a full disk, and start the next one."""
         self.core.write_refused(write)
         self.pump()
 

@@ -22,7 +22,6 @@ class Environment:
     network: Network = field(default_factory=Tcp)
     # Starts the thread that writes the log.
     start_worker: StartWorker = DiskThread
-    # The size of a log segment file.
     segment_bytes: int = SEGMENT_BYTES
     # Returns monotonic nanoseconds.
     clock: Callable[[], int] = monotonic_ns

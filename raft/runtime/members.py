@@ -104,7 +104,7 @@ def find_objection(
     *,
     is_empty: bool,
 ) -> str:
-    """Return why this server must reject a connection, or "".
+    """Return why this server must reject a connection, or "" to accept it.
 
     Without these checks, a server bootstrapped by mistake would carry on as a separate cluster.
     """
@@ -169,7 +169,7 @@ class Members:
                     f"server {server_id} is already a voter: remove it, and add a server with a"
                     " new ID"
                 )
-            # For a voter, only the URL can change. If it is running, check that the new URL works.
+            # For a voter, only the URL can change. If the voter is running, try the new URL first.
             if self._transport.is_connected(server_id) and self._state.urls[server_id] != url:
                 await self._ask(server_id, url, timeout)
             await self._change(Change(ADD_VOTER, server_id), {server_id: url}, timeout)

@@ -187,7 +187,7 @@ class Node:
             self._driver.limit_log(max_bytes)
 
     async def transfer_leadership(self, transferee: int, timeout_seconds: float) -> None:
-        """Transfer leadership to another voter, and wait until another server is the leader.
+        """Ask a voter to take over, and wait until it or any other server is the new leader.
 
         Raises NotLeader, ProposalDropped if `transferee` is not a voter, Stopped, or TimeoutError.
         """

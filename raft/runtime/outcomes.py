@@ -41,7 +41,6 @@ class Outcomes:
         call_later: Callable[[float, Callable[[], None]], object],
     ) -> None:
         """Create the tracker. `propose` submits a report, but may drop it."""
-        # The voters in the current configuration.
         self.voters: tuple[int, ...] = ()
         self._server_id = server_id
         self._propose = propose
@@ -60,11 +59,10 @@ class Outcomes:
 
     @property
     def has_reports(self) -> bool:
-        """Whether the log already contains a report, which implies that servers support them."""
+        """Whether the log contains a report, which implies that all servers understand reports."""
         return bool(self._recalled) or self._has_counted
 
     def is_report(self, entry: Entry) -> bool:
-        """Return whether an entry is a report, which the application must not see."""
         return entry.data.startswith(REPORT_KEY)
 
     def recall(self, entries: Iterable[Entry]) -> int:
@@ -93,7 +91,6 @@ class Outcomes:
             self._unreported.pop(command_index, None)
 
     def report(self, command_index: int, *, has_raised: bool) -> None:
-        """Report a command's outcome on this server to the others."""
         if has_raised:
             self._remember(command_index)
         outcome = self._of(command_index)[not has_raised]

@@ -34,14 +34,13 @@ def divide(command: bytes, command_id: bytes) -> Iterator[tuple[bytes, bool]]:
 
 
 def find_key(data: bytes) -> bytes:
-    """Return the proposal key from an entry's data."""
     if data.startswith((PART_KEY, RELEASE_KEY)):
         return data[len(PART_KEY) : len(PART_KEY) + KEY_BYTES]
     return data[:KEY_BYTES]
 
 
 class Parts:
-    """The parts of incomplete commands, which are derived from the log and equal on all servers."""
+    """Collects the parts of incomplete commands. Its contents are the same on all servers."""
 
     def __init__(self) -> None:
         # For each command, the time of its latest part, and its parts by number.
@@ -84,7 +83,6 @@ class Parts:
         ]
 
     def restore(self, chunks: Iterable[bytes]) -> None:
-        """Replace all parts with the chunks from `capture`."""
         self._commands.clear()
         for chunk in chunks:
             command_id, time, number, data = cast("tuple[bytes, int, int, bytes]", unpack(chunk))

@@ -35,7 +35,10 @@ class Proposals:
         check_running: Callable[[], None],
         explain: Callable[[], str],
     ) -> None:
-        """`check_running` raises Stopped. `explain` returns a hint to append to errors."""
+        """Start accepting proposals.
+
+        `check_running` raises Stopped after a shutdown. `explain` returns a hint for errors.
+        """
         self._loop = asyncio.get_running_loop()
         self._node = node
         self._state = state

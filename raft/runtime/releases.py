@@ -63,7 +63,6 @@ class KnownReleases:
         return Release.CURRENT if server_id in self._founders else Release.FIRST
 
     def remember(self, server_id: int, release: Release) -> None:
-        """Record the release of a server that has connected."""
         before = self._known.get(server_id)
         if before == release:
             return

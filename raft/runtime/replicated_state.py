@@ -408,7 +408,6 @@ def explain_removed(server_id: int) -> str:
 
 
 def explain_version(understood: int, needed: int) -> str:
-    """Return the error message for a server whose application is too old for the cluster."""
     return (
         f"its program has version {understood}, but the cluster needs version {needed}. Start the "
         "program that the other servers run"

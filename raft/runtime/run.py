@@ -52,7 +52,7 @@ _consensus_log.addFilter(_write_decimal_ids)
 
 
 class Repaired(RaftError):
-    """Replay has applied commands that originally failed, so it must be redone without them."""
+    """The log must be replayed again, skipping commands that originally failed but now succeed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -159,7 +159,6 @@ class Run:
         self._end_calls("the server was stopped")
 
     async def close(self) -> None:
-        """Disconnect and close the files."""
         await self.transport.stop()
         self.snapshots.stop()
         await self.node.stop()
@@ -187,7 +186,6 @@ class Run:
             await self.proposals.change(propose, timeout)
 
     def was_removed(self) -> bool:
-        """Return whether the run stopped because this server was removed from the cluster."""
         return self.closed.done() and isinstance(self.closed.exception(), MemberRemoved)
 
     def hint(self) -> str:
@@ -229,7 +227,7 @@ class Run:
             states_differ=self._states.states_differ,
         )
 
-    # ---------------------------------------------------------------------------------- parts
+    # -------------------------------------------------------------------------------- helpers
 
     def _connect(self, disk: DiskStorage, recovered: Recovered, repaired: set[int]) -> None:
         settings = self._settings

@@ -76,7 +76,7 @@ class StateCheck:
         propose: Callable[[bytes], None],
         is_leader: Callable[[], bool],
     ) -> None:
-        """`recovered` is the log that was read at startup. `propose` may drop entries."""
+        """Create the check from the log that was `recovered`. `propose` may drop entries."""
         # The servers whose majority decides which state is correct.
         self.voters: tuple[int, ...] = ()
         # Whether a command or a membership change was applied since the last question.
@@ -109,17 +109,14 @@ class StateCheck:
         return bool(self._suspects) or any(map(_contents_differ, self._answers.values()))
 
     def start(self) -> None:
-        """Start the periodic comparisons."""
         self._timer = self._loop.call_later(_POLL_SECONDS, self._poll)
 
     def stop(self) -> None:
-        """Stop asking and answering questions."""
         for pending in (self._timer, self._task):
             if pending is not None:
                 pending.cancel()
 
     def ask(self) -> None:
-        """Have all servers compare their states now."""
         self._propose(_QUESTION)
 
     def look_ahead(self, entries: Iterable[Entry]) -> None:
@@ -218,8 +215,8 @@ class StateCheck:
         # divergence.
         if own is None or answers.get(self._server_id) != own:
             return
-        # Group the voters that differ from this server: by `flat_sum`, or by `content` if their
-        # `flat_sum` matches this server's.
+        # Group the voters that differ from this server, to see whether a majority agrees on another
+        # state. Use `content` only where `flat_sum` shows no difference from this server.
         groups: dict[tuple[int, int | None], list[_Answer]] = {}
         for it in answers.values():
             if it.server_id in self.voters and it.state.differs(own.state):

@@ -70,7 +70,7 @@ class Node:
     def __init__(self, items: list[object], opcode: str) -> None:
         self.items = items
         self.opcode = opcode
-        # The item that holds the attributes of an object.
+        # For an object, the element of `items` that holds its attributes.
         self.state: object = None
         self.pairs: list[tuple[object, object]] = []
 

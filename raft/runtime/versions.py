@@ -19,7 +19,7 @@ from raft.runtime.parts import KEY_BYTES
 from raft.runtime.replicated_state import ReplicatedState, encode_urls
 from raft.transport import Transport
 
-# How often the leader retries the proposal, which fails during another configuration change.
+# How often the leader retries its proposal, which fails during another configuration change.
 _RETRY_SECONDS: Final = 0.1
 
 
@@ -53,7 +53,6 @@ class Versions:
             self._timer = asyncio.get_running_loop().call_later(_RETRY_SECONDS, self.look)
 
     def stop(self) -> None:
-        """Cancel the pending retry."""
         if self._timer is not None:
             self._timer.cancel()
 

@@ -42,8 +42,6 @@ class Window:
         self._state = state
         self._patience_seconds = patience_seconds
         self._explain = explain
-        # Whether this server has caught up since it started. Until then, a snapshot from the leader
-        # could replace the state, and the results of proposals would be unknown.
         self._is_open = False
         self._count = 0
         self._bytes = 0

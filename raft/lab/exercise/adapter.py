@@ -95,7 +95,6 @@ class LogView:
 
     @property
     def last_id(self) -> EntryID:
-        """The ID of the last entry, or `base` if the log is empty."""
         entries = self.entries
         return EntryID(entries[-1].index, entries[-1].term) if entries else self.base
 
@@ -131,15 +130,14 @@ class Adapter:
         self._waiting: list[Entry] = []
         # The most recently written snapshot, which the state machine must restore.
         self._written_snapshot: SnapshotMeta | None = None
-        # For each follower, the `prev` index that it last rejected, and a count of the steps since.
-        # A rejection makes the count odd, and an Append that ignores the rejection makes it even.
+        # For each follower, the `prev` index that it last rejected, and a count of rejections and
+        # resends. A rejection makes the count odd, and resending the same Append makes it even.
         self._rejected: dict[int, tuple[int, int]] = {}
         # The highest index that each follower has acknowledged.
         self._acknowledged: dict[int, int] = {}
         self._core = _guard(make_core, config, recovered, rng, clock, logger)
 
     def get(self, name: str) -> Any:
-        """Return an attribute of the reader's core. Raises Mistake if it is missing."""
         try:
             return getattr(self._core, name)
         except AttributeError:

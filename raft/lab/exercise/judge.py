@@ -53,8 +53,8 @@ class Judge(Checks):
         self._candidates: dict[tuple[int, int], tuple[int, int]] = {}
         # Every entry seen so far, with the term of its predecessor.
         self._entries: dict[EntryID, tuple[Entry, int]] = {}
-        # For each server and term, the index of the last entry that the server received in the term
-        # in which it was created, whether or not it is durable yet.
+        # For each server and term, the index of the last entry of that term which the server
+        # received while it was still in that term. The entry may not be durable yet.
         self._received: dict[tuple[int, int], int] = {}
         # Like `_received`, but only for durable entries, and keyed by term and then by server.
         self._accepted: dict[int, dict[int, int]] = {}
@@ -145,7 +145,7 @@ class Judge(Checks):
                 f"server {server.id} applies {describe_entries([entry])}, which is not committed",
             )
 
-    # ----------------------------------------------------------------------------------- parts
+    # --------------------------------------------------------------------------------- helpers
 
     def _started(self, before: Seen | None, after: Seen) -> None:
         """Check that a restarted server has recovered what is on its disk."""

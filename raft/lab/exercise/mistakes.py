@@ -34,7 +34,7 @@ class Mistake(Exception):
     """
 
     def __init__(self, text: str, *, rule: str = "", bug: str = "", kind: str = "") -> None:
-        """`rule` is the violated rule, and `bug` is its name for `without=`, if it has one."""
+        """Describe a violation of `rule`. `bug` names the matching mutant, if there is one."""
         super().__init__(text)
         self.rule = rule
         self.bug = bug
@@ -52,7 +52,6 @@ class Mistake(Exception):
 
     @classmethod
     def of_exception(cls, error: Exception) -> "Mistake":
-        """Return a mistake that describes an exception raised by the reader's code."""
         place = traceback.extract_tb(error.__traceback__)[-1]
         text = f"{type(error).__name__}: {error}".rstrip(": ")
         where = f"{place.name}, {Path(place.filename).name}:{place.lineno}"

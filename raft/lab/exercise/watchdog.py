@@ -21,12 +21,11 @@ class Watchdog:
     """Raises Endless in the main thread if a run takes too long."""
 
     def __init__(self, path: str) -> None:
-        """`path` is the file whose code might not terminate."""
+        """Create a watchdog that interrupts only code from the file at `path`."""
         self._path = path
 
     @contextmanager
     def watch(self) -> Iterator[None]:
-        """Enable the watchdog for the runs inside this block."""
         # Save any existing timers, such as a test's timeout, and restore them afterwards.
         before = [
             (timer, signal.setitimer(timer, 0)[0], number, signal.signal(number, self._interrupt))

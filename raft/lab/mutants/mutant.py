@@ -40,7 +40,6 @@ class Mutant:
     """A deliberate bug, which `inject` patches into the production code."""
 
     name: str
-    # The rule that the bug breaks.
     rule: str
     # The simulation that detects the bug.
     simulation: str

@@ -43,17 +43,16 @@ from pyetcd.v3.services.checks import checked, checked_stream
 from pyetcd.v3.services.cluster import ClusterService
 from pyetcd.v3.services.coroutines import as_callback
 from pyetcd.v3.services.election import ElectionService
-from pyetcd.v3.services.guard import Guard
 from pyetcd.v3.services.health import HealthService
 from pyetcd.v3.services.history import HistoryService
 from pyetcd.v3.services.keep_alive import KeepAliveService
 from pyetcd.v3.services.key_file import KeyFileService
 from pyetcd.v3.services.kv import KVService
-from pyetcd.v3.services.leader_check import LeaderCheck
 from pyetcd.v3.services.lease import LeaseService
 from pyetcd.v3.services.lock import LockService
 from pyetcd.v3.services.lock_listing import CandidatesService
 from pyetcd.v3.services.maintenance import MaintenanceService
+from pyetcd.v3.services.service import Context
 from pyetcd.v3.services.slow_requests import SlowRequestsService
 from pyetcd.v3.services.snapshot import SnapshotService
 from pyetcd.v3.services.tokens import JsonWebTokens, SimpleTokens, Tokens
@@ -73,14 +72,12 @@ def methods(
     load: Load | None = None,
 ) -> Methods:
     """Return all methods of the v3 API. See `V3Api` for `v2_access`."""
-    leader_check = LeaderCheck(server)
     tokens = _tokens(server, state, config)
-    guard = Guard(server, state, tokens, config.token_seconds)
-    shared = (server, state.store, config, guard)
-    kv = KVService(*shared)
-    keep_alive = KeepAliveService(*shared, leader_check)
-    lease = LeaseService(*shared, keep_alive)
-    watch = WatchService(*shared, leader_check)
+    context = Context(server, state, config, tokens)
+    kv = KVService(context)
+    keep_alive = KeepAliveService(context)
+    lease = LeaseService(context, keep_alive)
+    watch = WatchService(context)
     # Keyed by the names used in the method table
     services = {
         "kv": kv,
@@ -89,17 +86,17 @@ def methods(
         "lease": lease,
         "lock": LockService(kv, lease),
         "election": ElectionService(kv, lease),
-        "auth": AuthService(*shared, tokens, passwords, v2_access),
-        "cluster": ClusterService(*shared),
-        "maintenance": MaintenanceService(*shared),
-        "snapshot": SnapshotService(*shared),
+        "auth": AuthService(context, tokens, passwords, v2_access),
+        "cluster": ClusterService(context),
+        "maintenance": MaintenanceService(context),
+        "snapshot": SnapshotService(context),
         "health": HealthService(server),
-        "browse": BrowseService(*shared),
-        "key_file": KeyFileService(*shared),
-        "history": HistoryService(*shared),
-        "slow_requests": SlowRequestsService(*shared),
-        "top": TopService(*shared, load or Load(), watch, keep_alive),
-        "candidates": CandidatesService(*shared, keep_alive),
+        "browse": BrowseService(context),
+        "key_file": KeyFileService(context),
+        "history": HistoryService(context),
+        "slow_requests": SlowRequestsService(context),
+        "top": TopService(context, load or Load(), watch, keep_alive),
+        "candidates": CandidatesService(context, keep_alive),
     }
     served: Methods = {}
     for name, row in METHODS.items():
@@ -110,7 +107,7 @@ def methods(
         else:
             if iscoroutinefunction(function):
                 function = as_callback(function, kv.answer)
-            served[name] = checked(server, leader_check, guard, row, function)
+            served[name] = checked(context, row, function)
     return served
 
 

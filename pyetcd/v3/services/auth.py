@@ -9,10 +9,8 @@ from functools import partial
 from typing import Any, Final
 
 from pyetcd.authentication.passwords import VISIBLE_BYTES, Passwords, hash_and_requester
-from pyetcd.config import Config
 from pyetcd.server.commands import Command
 from pyetcd.server.permission_changes import PermissionChanges
-from pyetcd.server.server import MemberServer
 from pyetcd.server.waiters import Done
 from pyetcd.system.logs import NOTICE
 from pyetcd.v3.errors import (
@@ -45,10 +43,9 @@ from pyetcd.v3.messages import auth_service as api
 from pyetcd.v3.messages.auth import Permission, Type
 from pyetcd.v3.methods import BY_REQUEST
 from pyetcd.v3.services.coroutines import until, until_or_cancel
-from pyetcd.v3.services.guard import Guard
+from pyetcd.v3.services.service import Context
 from pyetcd.v3.services.tokens import Tokens
 from pyetcd.v3.services.waiting import WaitingService
-from pyetcd.v3.store import Store
 from pyetcd.v3.transport.call import Call
 
 log = logging.getLogger(__name__)
@@ -93,23 +90,16 @@ _NOTICES: Final[Mapping[type[Command], str]] = {
 
 class AuthService(WaitingService):
     def __init__(
-        self,
-        server: MemberServer,
-        store: Store,
-        config: Config,
-        guard: Guard,
-        tokens: Tokens,
-        passwords: Passwords,
-        v2_access: Callable[[], str],
+        self, context: Context, tokens: Tokens, passwords: Passwords, v2_access: Callable[[], str]
     ) -> None:
-        super().__init__(server, store, config, guard)
-        self._auth = guard.auth
+        super().__init__(context)
+        self._auth = self.state.auth
         self._tokens = tokens
         self._passwords = passwords
         self._v2_access = v2_access
         # Passwords are optional if users can log in with certificates or externally issued JWTs.
-        self._needs_passwords = not config.client_tls.names_users and config.jwt is None
-        self._changes = PermissionChanges(server)
+        self._needs_passwords = not self.config.client_tls.names_users and self.config.jwt is None
+        self._changes = PermissionChanges(self.server)
 
     # --------------------------------------------------------------------------------- tokens
 

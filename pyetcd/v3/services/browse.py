@@ -61,7 +61,7 @@ class BrowseService(WaitingService):
         revisions = {it.mod_revision for it in search.found} if request.deleted else ()
         writings = []
         for revision in sorted(revisions, reverse=True):
-            time, user = self.guard.state.revision_times.origin_of(revision)
+            time, user = self.state.revision_times.origin_of(revision)
             writings.append(Writing(revision, time, user or ""))
         return divided_listing(SearchResponse(self.header(), search.found, writings), "kvs")
 

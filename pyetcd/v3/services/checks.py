@@ -15,8 +15,7 @@ from pyetcd.v3.errors import (
 )
 from pyetcd.v3.messages import Message
 from pyetcd.v3.row import Effect, Lifetime, Row, Served, Touches
-from pyetcd.v3.services.guard import Guard
-from pyetcd.v3.services.leader_check import LeaderCheck
+from pyetcd.v3.services.service import Context
 from pyetcd.v3.transport.call import Call, Receiver, StreamMethod, UnaryMethod, charge
 
 # How many bytes a client may send on a stream before the member has caught up, and the memory
@@ -25,15 +24,13 @@ _MAX_WAITING_BYTES: Final = 1024**2
 _MESSAGE_BYTES: Final = 1_000
 
 
-def checked(
-    server: MemberServer, leader_check: LeaderCheck, guard: Guard, row: Row, method: UnaryMethod
-) -> UnaryMethod:
+def checked(context: Context, row: Row, method: UnaryMethod) -> UnaryMethod:
     """Wrap a method so that it rejects calls that fail the learner, leader or permission check.
 
     Except for health checks, calls wait until the member has caught up.
     """
-    auth = guard.auth
-    guarded = guard.guarded(method)
+    server, leader_check, auth = context.server, context.leader_check, context.guard.auth
+    guarded = context.guard.guarded(method)
     served = row.served
     waits_for_start = served is not Served.STARTING
     is_endless = row.lifetime is Lifetime.ENDLESS

@@ -7,10 +7,8 @@ from collections.abc import Iterator
 from functools import partial
 from typing import Final
 
-from pyetcd.config import Config
 from pyetcd.errors import EtcdError
 from pyetcd.server.commands import Sync
-from pyetcd.server.server import MemberServer
 from pyetcd.v3.errors import (
     CLOCKS_DISAGREE,
     FAILED_PRECONDITION,
@@ -39,9 +37,7 @@ from pyetcd.v3.messages.history import (
     RevertResponse,
 )
 from pyetcd.v3.services.coroutines import until
-from pyetcd.v3.services.guard import Guard
 from pyetcd.v3.services.waiting import WaitingService
-from pyetcd.v3.store import Store
 from pyetcd.v3.transport.call import Call, charge_work
 
 # The maximum number of keys per revert. That many block the member for about half a second.
@@ -57,10 +53,6 @@ _ATTEMPTS: Final = 5
 
 
 class HistoryService(WaitingService):
-    def __init__(self, server: MemberServer, store: Store, config: Config, guard: Guard) -> None:
-        super().__init__(server, store, config, guard)
-        self._times = guard.state.revision_times
-
     async def moment(self, request: MomentRequest, call: Call) -> MomentResponse:
         """Return the revision that was current at a given time."""
         if not request.serializable:
@@ -74,7 +66,7 @@ class HistoryService(WaitingService):
 
     def _now(self, request: MomentRequest) -> int:
         """Return the current Unix time by the leader's clock, which timestamps the revisions."""
-        server, offset = self.server, self._times.offset
+        server, offset = self.server, self.state.revision_times.offset
         if offset is None or server.is_leader or request.serializable:
             return server.wall_clock() // SECOND
         return (server.cluster_time() + offset) // SECOND
@@ -82,10 +74,10 @@ class HistoryService(WaitingService):
     def _moment(self, request: MomentRequest) -> MomentResponse:
         store, now = self.store, self._now(request)
         kept = max(store.compact_revision, 1), store.revision
-        first, first_time = self._times.known_since(*kept)
+        first, first_time = self.state.revision_times.known_since(*kept)
         time = request.time or now - request.seconds_ago
         try:
-            revision = self._times.newest_at(time, *kept)
+            revision = self.state.revision_times.newest_at(time, *kept)
         except UncertainTime:
             if time < now:
                 raise V3Error(*CLOCKS_DISAGREE) from None
@@ -99,7 +91,7 @@ class HistoryService(WaitingService):
             await self.catch_up(request, call)
         found = min(request.limit or MAX_ITEMS, MAX_ITEMS, self.store.history.count_since(1))
         charge_work(call, ITEM_BYTES * max(found, 0))
-        changes = Changes(self.store, self._times, request)
+        changes = Changes(self.store, self.state.revision_times, request)
         await self._read_past(request, call, changes.steps())
         return ChangesResponse(self.header(), changes.found, changes.more)
 
@@ -108,7 +100,7 @@ class HistoryService(WaitingService):
         _check_key(request.key)
         if not request.serializable:
             await self.catch_up(request, call)
-        comparison = Comparison(self.store, self._times, request)
+        comparison = Comparison(self.store, self.state.revision_times, request)
         first = min(
             it or self.store.revision for it in (request.from_revision, request.to_revision)
         )

@@ -3,8 +3,6 @@
 from functools import partial
 from typing import Final, TypeAlias
 
-from pyetcd.config import Config
-from pyetcd.server.server import MemberServer
 from pyetcd.server.waiters import PermissionsChanged, Result
 from pyetcd.v3.errors import V3Error
 from pyetcd.v3.machine.commands import RenewLeases
@@ -12,10 +10,7 @@ from pyetcd.v3.messages.rpc import (
     LeaseKeepAliveRequest,
     LeaseKeepAliveResponse,
 )
-from pyetcd.v3.services.guard import Guard
-from pyetcd.v3.services.leader_check import LeaderCheck
-from pyetcd.v3.services.service import Service
-from pyetcd.v3.store import Store
+from pyetcd.v3.services.service import Context, Service
 from pyetcd.v3.transport.call import Call, charge
 
 # The bytes charged to the client's budget for each pending renewal
@@ -25,16 +20,9 @@ RENEWAL_BYTES: Final = 200
 class KeepAliveService(Service):
     """Batches the renewals of all streams into one command per event-loop iteration."""
 
-    def __init__(
-        self,
-        server: MemberServer,
-        store: Store,
-        config: Config,
-        guard: Guard,
-        leader_check: LeaderCheck,
-    ) -> None:
-        super().__init__(server, store, config, guard)
-        self.leader_check = leader_check
+    def __init__(self, context: Context) -> None:
+        super().__init__(context)
+        self.leader_check = context.leader_check
         # For each lease, the user and `host:port` of the last client that granted or renewed it
         # through this member, and the resulting expiration time
         self.holders: dict[int, tuple[str, str, int]] = {}

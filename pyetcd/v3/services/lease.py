@@ -3,10 +3,8 @@
 import math
 from operator import itemgetter
 
-from pyetcd.config import Config
 from pyetcd.server.membership import MAX_EXACT_ID
 from pyetcd.server.request_ids import RequestIds
-from pyetcd.server.server import MemberServer
 from pyetcd.v3.errors import LEASE_EXISTS, LEASE_TTL_TOO_LARGE, V3Error
 from pyetcd.v3.machine.commands import GrantLease, RevokeLease
 from pyetcd.v3.messages import Message
@@ -23,11 +21,10 @@ from pyetcd.v3.messages.rpc import (
     LeaseLeasesResponse,
     LeaseStatus,
 )
-from pyetcd.v3.services.guard import Guard
 from pyetcd.v3.services.keep_alive import KeepAliveService
 from pyetcd.v3.services.pagination import paged_listing
+from pyetcd.v3.services.service import Context
 from pyetcd.v3.services.waiting import WaitingService
-from pyetcd.v3.store import Store
 from pyetcd.v3.store.keys import PAGE_KEYS
 from pyetcd.v3.store.leases import MAX_TTL, NANOSECONDS
 from pyetcd.v3.store.ranges import PAGE_BYTES, Recorded, sort_in_steps
@@ -38,20 +35,13 @@ _LISTED_BYTES = 120
 
 
 class LeaseService(WaitingService):
-    def __init__(
-        self,
-        server: MemberServer,
-        store: Store,
-        config: Config,
-        guard: Guard,
-        keep_alive: KeepAliveService,
-    ) -> None:
-        super().__init__(server, store, config, guard)
+    def __init__(self, context: Context, keep_alive: KeepAliveService) -> None:
+        super().__init__(context)
         # As in etcd, the minimum TTL is one and a half election timeouts.
-        self._min_ttl = math.ceil(1.5 * config.election_milliseconds / 1000)
+        self._min_ttl = math.ceil(1.5 * self.config.election_milliseconds / 1000)
         self._keep_alive = keep_alive
         # Seeding with the time makes ID collisions unlikely. On a collision, `grant` retries.
-        self._ids = RequestIds(server.member_id, server.wall_clock() // 1000)
+        self._ids = RequestIds(self.server.member_id, self.server.wall_clock() // 1000)
 
     async def grant(self, request: LeaseGrantRequest, call: Call) -> LeaseGrantResponse:
         """Grant a lease, generating an ID if the request has none."""

@@ -9,17 +9,14 @@ from collections.abc import Iterator
 from itertools import chain, islice
 from typing import Final
 
-from pyetcd.config import Config
-from pyetcd.server.server import MemberServer
 from pyetcd.step_size import StepSize
 from pyetcd.v3.machine.permissions import KeyRanges
 from pyetcd.v3.messages import Message
 from pyetcd.v3.messages.candidates import Candidate, CandidatesRequest, CandidatesResponse
-from pyetcd.v3.services.guard import Guard
 from pyetcd.v3.services.keep_alive import KeepAliveService
 from pyetcd.v3.services.pagination import divided_listing
+from pyetcd.v3.services.service import Context
 from pyetcd.v3.services.waiting import WaitingService
-from pyetcd.v3.store import Store
 from pyetcd.v3.store.leases import NANOSECONDS, Leases
 from pyetcd.v3.store.version import Version
 from pyetcd.v3.transport.call import Call
@@ -32,15 +29,8 @@ _STEP_KEYS: Final[StepSize] = 2000
 
 
 class CandidatesService(WaitingService):
-    def __init__(
-        self,
-        server: MemberServer,
-        store: Store,
-        config: Config,
-        guard: Guard,
-        keep_alive: KeepAliveService,
-    ) -> None:
-        super().__init__(server, store, config, guard)
+    def __init__(self, context: Context, keep_alive: KeepAliveService) -> None:
+        super().__init__(context)
         self._keep_alive = keep_alive
 
     async def list(self, request: CandidatesRequest, call: Call) -> Message:
@@ -84,9 +74,7 @@ class CandidatesService(WaitingService):
 
     def _describe(self, name: bytes, version: Version) -> Candidate:
         key, lease = version.key, version.lease
-        age = self.guard.state.revision_times.age_of(
-            version.create_revision, self.server.cluster_time()
-        )
+        age = self.state.revision_times.age_of(version.create_revision, self.server.cluster_time())
         return Candidate(
             name=name,
             key=key,

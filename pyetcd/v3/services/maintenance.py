@@ -45,7 +45,7 @@ class MaintenanceService(WaitingService):
         server = self.server
         size = _EMPTY_BYTES + server.budget.size
         errors = [] if server.leader else [NO_LEADER[1]]
-        errors += map(str, sorted(self.guard.state.alarms))
+        errors += map(str, sorted(self.state.alarms))
         return api.StatusResponse(
             header=self.header(),
             version=ETCD_VERSION,
@@ -78,12 +78,12 @@ class MaintenanceService(WaitingService):
                 raise V3Error(*TIMED_OUT)
             alarms = [
                 api.AlarmMember(*alarm)
-                for alarm in sorted(self.guard.state.alarms)
+                for alarm in sorted(self.state.alarms)
                 if kind in (api.AlarmType.NONE, alarm.kind)
             ]
         elif kind != api.AlarmType.NONE:
             command = SetAlarm(request.memberID, kind, request.action == api.AlarmAction.ACTIVATE)
-            if command.is_active and len(self.guard.state.alarms) >= MAX_ALARMS:
+            if command.is_active and len(self.state.alarms) >= MAX_ALARMS:
                 raise V3Error(
                     RESOURCE_EXHAUSTED, f"{MAX_ALARMS} alarms are active; disarm them first"
                 )

@@ -22,13 +22,15 @@ from pyetcd.v3.errors import (
     has_timed_out,
     unavailable,
 )
+from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.messages import Message, Parts
 from pyetcd.v3.messages.rpc import RangeRequest, ResponseHeader
 from pyetcd.v3.messages.wire import varint
 from pyetcd.v3.services.guard import Guard
+from pyetcd.v3.services.leader_check import LeaderCheck
 from pyetcd.v3.services.pagination import divided, whole_bytes
 from pyetcd.v3.services.slow_readers import keep_versions_of
-from pyetcd.v3.store import Store
+from pyetcd.v3.services.tokens import Tokens
 from pyetcd.v3.transport.call import Call
 from raft import NO_ROOM
 
@@ -49,13 +51,28 @@ class _Header(ResponseHeader):
         return len(data)
 
 
+class Context:
+    """The parts of a member that all of its services share."""
+
+    def __init__(
+        self, server: MemberServer, state: V3State, config: Config, tokens: Tokens
+    ) -> None:
+        self.server = server
+        self.state = state
+        self.config = config
+        self.guard = Guard(server, state, tokens, config.token_seconds)
+        self.leader_check = LeaderCheck(server)
+
+
 @mypyc_attr(allow_interpreted_subclasses=True)  # Only the busiest services are compiled.
 class Service:
-    def __init__(self, server: MemberServer, store: Store, config: Config, guard: Guard) -> None:
+    def __init__(self, context: Context) -> None:
+        server = context.server
         self.server = server
-        self.store = store
-        self.config = config
-        self.guard = guard
+        self.state = context.state
+        self.store = context.state.store
+        self.config = context.config
+        self.guard = context.guard
         self.scheduler = server.scheduler
         # The part of all headers that never changes
         self._encoded_ids = ResponseHeader(server.cluster_id, server.member_id).encode()

@@ -5,17 +5,14 @@ from collections.abc import Generator, Iterator, Sequence
 from heapq import nlargest
 from typing import Final, TypeVar
 
-from pyetcd.config import Config
-from pyetcd.server.server import MemberServer
 from pyetcd.step_size import StepSize
 from pyetcd.v3.errors import INVALID_ARGUMENT, V3Error
 from pyetcd.v3.load import MAX_NAME_LENGTH, Load, Source
 from pyetcd.v3.messages.top import FIGURES, TopRequest, TopResponse, TopRow
-from pyetcd.v3.services.guard import Guard
 from pyetcd.v3.services.keep_alive import KeepAliveService
+from pyetcd.v3.services.service import Context
 from pyetcd.v3.services.waiting import WaitingService
 from pyetcd.v3.services.watch import WatchService
-from pyetcd.v3.store import Store
 from pyetcd.v3.transport.call import Call
 
 K = TypeVar("K")
@@ -31,20 +28,13 @@ _ONE_LEASE: Final = (0, 0, 0, 0, 1)
 
 class TopService(WaitingService):
     def __init__(
-        self,
-        server: MemberServer,
-        store: Store,
-        config: Config,
-        guard: Guard,
-        load: Load,
-        watch: WatchService,
-        keep_alive: KeepAliveService,
+        self, context: Context, load: Load, watch: WatchService, keep_alive: KeepAliveService
     ) -> None:
-        super().__init__(server, store, config, guard)
+        super().__init__(context)
         self._load = load
         self._watch = watch
         self._keep_alive = keep_alive
-        load.user_of = guard.sender_of
+        load.user_of = self.guard.sender_of
 
     async def top(self, request: TopRequest, call: Call) -> TopResponse:
         """Return the busiest clients and prefixes of this member."""

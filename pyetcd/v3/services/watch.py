@@ -7,10 +7,8 @@ from collections import deque
 from functools import partial
 from typing import Final
 
-from pyetcd.config import Config
 from pyetcd.http.outbox import FOREVER
 from pyetcd.scheduler import Timer, Work
-from pyetcd.server.server import MemberServer
 from pyetcd.step_size import StepSize
 from pyetcd.v3.errors import (
     COMPACTED,
@@ -28,12 +26,9 @@ from pyetcd.v3.messages.rpc import (
     WatchRequest,
     WatchResponse,
 )
-from pyetcd.v3.services.guard import Guard
-from pyetcd.v3.services.leader_check import LeaderCheck
-from pyetcd.v3.services.service import Service
+from pyetcd.v3.services.service import Context, Service
 from pyetcd.v3.services.watch_delivery import Delivery, OneWatch
 from pyetcd.v3.services.watch_events import SharedResponses
-from pyetcd.v3.store import Store
 from pyetcd.v3.transport.call import Call, charge
 
 # The bytes charged to the client's budget per stream, and per watch in addition to its keys
@@ -61,18 +56,11 @@ _CODES: Final = {
 
 
 class WatchService(Service):
-    def __init__(
-        self,
-        server: MemberServer,
-        store: Store,
-        config: Config,
-        guard: Guard,
-        leader_check: LeaderCheck,
-    ) -> None:
-        super().__init__(server, store, config, guard)
-        self.leader_check = leader_check
+    def __init__(self, context: Context) -> None:
+        super().__init__(context)
+        self.leader_check = context.leader_check
         self.responses = SharedResponses(self)
-        store.run_later = self.scheduler.add
+        self.store.run_later = self.scheduler.add
         # The open streams, as an ordered set
         self.streams: dict[WatchStream, None] = {}
 

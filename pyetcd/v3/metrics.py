@@ -166,81 +166,74 @@ def _server_metrics(server: MemberServer, config: Config) -> Iterator[Metric | H
 
 
 def _store_metrics(store: Store, counted: int) -> Iterator[Metric | Histogram]:
-    size = store.size
-    for name, text, value in (
-        # The total size excludes the history, as does the quota that alerts compare it with.
-        (
-            "etcd_mvcc_db_total_size_in_bytes",
-            "Size of the data that counts towards the quota.",
-            counted,
-        ),
-        (
-            "etcd_mvcc_db_total_size_in_use_in_bytes",
-            "Equal to the total size, because there is no fragmentation.",
-            counted,
-        ),
-        ("pyetcd_mvcc_history_size_in_bytes", "Size of older versions.", store.history_size),
-        (
-            "etcd_mvcc_db_open_read_transactions",
-            "Snapshots and large reads in progress.",
-            store.reader_count,
-        ),
-        ("etcd_debugging_mvcc_keys_total", "Number of keys.", store.key_count),
-        (
-            "etcd_debugging_mvcc_watcher_total",
-            "Number of watches.",
-            store.watcher_count + store.behind_count,
-        ),
-        (
-            "etcd_debugging_mvcc_slow_watcher_total",
-            "Watches that have not received all past events yet.",
-            store.behind_count,
-        ),
-        (
-            "etcd_debugging_mvcc_pending_events_total",
-            "Always 0, because events are encoded for their watches immediately.",
-            0,
-        ),
-        ("etcd_debugging_mvcc_current_revision", "The current revision.", store.revision),
-        (
-            "etcd_debugging_mvcc_compact_revision",
-            "The revision of the last compaction.",
-            store.compact_revision,
-        ),
-        (
-            "etcd_debugging_mvcc_total_put_size_in_bytes",
-            "Size of all keys and values that were put.",
-            size + store.history_size + store.discarded_bytes,
-        ),
-    ):
-        yield gauge(name, text, value)
-    for name, text, value in (
-        (
-            "etcd_mvcc_put_total",
-            "Keys put since startup.",
-            store.change_count - store.deletion_count,
-        ),
-        ("etcd_mvcc_delete_total", "Keys deleted since startup.", store.deletion_count),
-        (
-            "etcd_debugging_mvcc_db_compaction_keys_total",
-            "Versions that were compacted.",
-            store.discarded_count,
-        ),
-        ("etcd_debugging_mvcc_events_total", "Events sent to watches.", store.event_count),
-        ("etcd_debugging_lease_granted_total", "Leases that were granted.", store.granted_leases),
-        ("etcd_debugging_lease_renewed_total", "Lease renewals.", store.renewed_leases),
-        (
-            "etcd_debugging_lease_revoked_total",
-            "Leases that were revoked or have expired.",
-            store.revoked_leases,
-        ),
-        (
-            "etcd_debugging_server_lease_expired_total",
-            "Leases that have expired.",
-            store.expired_leases,
-        ),
-    ):
-        yield counter(name, text, value)
+    # The total size excludes the history, as does the quota that alerts compare it with.
+    yield gauge(
+        "etcd_mvcc_db_total_size_in_bytes",
+        "Size of the data that counts towards the quota.",
+        counted,
+    )
+    yield gauge(
+        "etcd_mvcc_db_total_size_in_use_in_bytes",
+        "Equal to the total size, because there is no fragmentation.",
+        counted,
+    )
+    yield gauge("pyetcd_mvcc_history_size_in_bytes", "Size of older versions.", store.history_size)
+    yield gauge(
+        "etcd_mvcc_db_open_read_transactions",
+        "Snapshots and large reads in progress.",
+        store.reader_count,
+    )
+    yield gauge("etcd_debugging_mvcc_keys_total", "Number of keys.", store.key_count)
+    yield gauge(
+        "etcd_debugging_mvcc_watcher_total",
+        "Number of watches.",
+        store.watcher_count + store.behind_count,
+    )
+    yield gauge(
+        "etcd_debugging_mvcc_slow_watcher_total",
+        "Watches that have not received all past events yet.",
+        store.behind_count,
+    )
+    yield gauge(
+        "etcd_debugging_mvcc_pending_events_total",
+        "Always 0, because events are encoded for their watches immediately.",
+        0,
+    )
+    yield gauge("etcd_debugging_mvcc_current_revision", "The current revision.", store.revision)
+    yield gauge(
+        "etcd_debugging_mvcc_compact_revision",
+        "The revision of the last compaction.",
+        store.compact_revision,
+    )
+    yield gauge(
+        "etcd_debugging_mvcc_total_put_size_in_bytes",
+        "Size of all keys and values that were put.",
+        store.size + store.history_size + store.discarded_bytes,
+    )
+    yield counter(
+        "etcd_mvcc_put_total", "Keys put since startup.", store.change_count - store.deletion_count
+    )
+    yield counter("etcd_mvcc_delete_total", "Keys deleted since startup.", store.deletion_count)
+    yield counter(
+        "etcd_debugging_mvcc_db_compaction_keys_total",
+        "Versions that were compacted.",
+        store.discarded_count,
+    )
+    yield counter("etcd_debugging_mvcc_events_total", "Events sent to watches.", store.event_count)
+    yield counter(
+        "etcd_debugging_lease_granted_total", "Leases that were granted.", store.granted_leases
+    )
+    yield counter("etcd_debugging_lease_renewed_total", "Lease renewals.", store.renewed_leases)
+    yield counter(
+        "etcd_debugging_lease_revoked_total",
+        "Leases that were revoked or have expired.",
+        store.revoked_leases,
+    )
+    yield counter(
+        "etcd_debugging_server_lease_expired_total",
+        "Leases that have expired.",
+        store.expired_leases,
+    )
     yield histogram("etcd_debugging_lease_ttl_total", "TTLs of granted leases.", store.granted_ttls)
 
 
@@ -277,25 +270,26 @@ def _grpc_metrics(by_name: Mapping[str, CallCounts]) -> Iterator[Metric | Histog
         ("type", "success"),
         [((kind, "true"), by_name[name].durations) for kind, name in _REQUESTS.items()],
     )
-    for name, text, method in (
-        ("etcd_mvcc_hash_duration_seconds", "Sampled Hash latency.", "Maintenance.Hash"),
-        (
-            "etcd_mvcc_hash_rev_duration_seconds",
-            "Sampled HashKV latency.",
-            "Maintenance.HashKV",
-        ),
-        (
-            "etcd_disk_backend_snapshot_duration_seconds",
-            "Sampled duration of snapshot downloads.",
-            "Maintenance.Snapshot",
-        ),
-        (
-            "etcd_disk_backend_defrag_duration_seconds",
-            "Sampled latency of Defragment, which is a no-op.",
-            "Maintenance.Defragment",
-        ),
-    ):
-        yield histogram(name, text, by_name[method].durations)
+    yield histogram(
+        "etcd_mvcc_hash_duration_seconds",
+        "Sampled Hash latency.",
+        by_name["Maintenance.Hash"].durations,
+    )
+    yield histogram(
+        "etcd_mvcc_hash_rev_duration_seconds",
+        "Sampled HashKV latency.",
+        by_name["Maintenance.HashKV"].durations,
+    )
+    yield histogram(
+        "etcd_disk_backend_snapshot_duration_seconds",
+        "Sampled duration of snapshot downloads.",
+        by_name["Maintenance.Snapshot"].durations,
+    )
+    yield histogram(
+        "etcd_disk_backend_defrag_duration_seconds",
+        "Sampled latency of Defragment, which is a no-op.",
+        by_name["Maintenance.Defragment"].durations,
+    )
     yield gauge("etcd_disk_defrag_inflight", "Always 0, because Defragment is a no-op.", 0)
     codes = _CODES.split()
     promotions = by_name["Cluster.MemberPromote"].ended

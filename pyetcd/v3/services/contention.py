@@ -6,6 +6,7 @@ so each release wakes only one waiter.
 """
 
 from collections.abc import Callable
+from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, NamedTuple
 
@@ -53,12 +54,25 @@ class Contention:
     def __init__(self, kv: KVService, leases: LeaseService) -> None:
         self.kv = kv
         self.queues = CandidateQueues(kv.store)
-        self.txn = kv.guard.guarded(kv.txn)
-        self._grant = kv.guard.guarded(as_callback(leases.grant))
+        self._grant = as_callback(leases.grant)
+
+    async def ask(
+        self, method: UnaryMethod, request: Message, call: Call, scheduler: Scheduler | None = None
+    ) -> Any:
+        """Call another service's method with the client's permissions, and return the response.
+
+        Raises V3Error with the code UNKNOWN, as etcd does. Pass `scheduler` if the request may
+        examine thousands of keys.
+        """
+        method = self.kv.guard.guarded(method)
+        result = await until(lambda done: _InnerCall(call, done, scheduler).invoke(method, request))
+        if isinstance(result, V3Error):
+            raise V3Error(UNKNOWN, result.message)
+        return result
 
     async def lease_for(self, lease: int, call: Call) -> int:
         """Return `lease`, or grant a new lease if it is 0."""
-        return lease or int((await ask(self._grant, LeaseGrantRequest(_TTL), call)).ID)
+        return lease or int((await self.ask(self._grant, LeaseGrantRequest(_TTL), call)).ID)
 
     async def contend(self, name: bytes, value: bytes, lease: int, call: Call) -> Winner | None:
         """Create the candidate's key and wait until it is the oldest under `name`.
@@ -69,7 +83,7 @@ class Contention:
         queue = self.queues.get(name)
         lease = await self.lease_for(lease, call)
         key = b"%b/%x" % (name, lease)
-        response = await ask(self.txn, _entry(name, key, value, lease), call)
+        response = await self.ask(self.kv.txn, _entry(name, key, value, lease), call)
         if response.succeeded:
             created = response.header.revision
         else:
@@ -77,7 +91,7 @@ class Contention:
             (found,) = response.responses[0].response_range.kvs
             created = found.create_revision
             if found.value != value:
-                await ask(self.txn, replacement(key, created, value, lease), call)
+                await self.ask(self.kv.txn, replacement(key, created, value, lease), call)
         try:
             await self._wait_for_older_keys(queue, created, call)
             if call.is_closed:
@@ -123,7 +137,7 @@ class Contention:
         deletion is not retried: the client may have reconnected to another member with the same
         key, and a late attempt would take away its lock.
         """
-        inner = _InnerCall(call, lambda _: None, None, is_cleanup=True)
+        inner = _InnerCall(call, lambda _: None, is_cleanup=True)
         inner.invoke(self.kv.txn, removal(key, create_revision))
 
 
@@ -162,22 +176,7 @@ def removal(key: bytes, create_revision: int) -> TxnRequest:
     return TxnRequest([is_created_at(key, create_revision)], [deletion])
 
 
-async def ask(
-    method: UnaryMethod, request: Message, call: Call, scheduler: Scheduler | None = None
-) -> Any:
-    """Call another service on behalf of a client, and return the response.
-
-    Raises V3Error with the code UNKNOWN, as etcd does. Pass `scheduler` if the request may examine
-    thousands of keys.
-    """
-    result = await until(
-        lambda done: _InnerCall(call, done, scheduler, is_cleanup=False).invoke(method, request)
-    )
-    if isinstance(result, V3Error):
-        raise V3Error(UNKNOWN, result.message)
-    return result
-
-
+@dataclass(eq=False, repr=False)
 class _InnerCall:
     """A unary call that one service makes to another on a client's behalf.
 
@@ -185,23 +184,15 @@ class _InnerCall:
     disconnected. All other attributes are delegated to the client's call.
     """
 
+    call: Call
+    done: Callable[[Any], None]
+    scheduler: Scheduler | None = None
+    is_cleanup: bool = False
+
     is_closed = False
 
-    def __init__(
-        self,
-        call: Call,
-        done: Callable[[Any], None],
-        scheduler: Scheduler | None,
-        *,
-        is_cleanup: bool,
-    ) -> None:
-        self._call = call
-        self._done = done
-        self._scheduler = scheduler
-        self._is_cleanup = is_cleanup
-
     def __getattr__(self, name: str) -> Any:
-        return getattr(self._call, name)
+        return getattr(self.call, name)
 
     def invoke(self, method: UnaryMethod, request: Message) -> None:
         try:
@@ -211,15 +202,15 @@ class _InnerCall:
 
     @property
     def has_left(self) -> bool:
-        return not self._is_cleanup and self._call.has_left
+        return not self.is_cleanup and self.call.has_left
 
     def answer(self, message: Message) -> None:
         if not isinstance(message, Parts):
-            self._done(message)
-        elif self._scheduler is None:
-            self._done(message.whole())
+            self.done(message)
+        elif self.scheduler is None:
+            self.done(message.whole())
         else:
-            self._scheduler.add(self._draw(message), self)
+            self.scheduler.add(self._draw(message), self)
 
     def _draw(self, message: Parts) -> Work:
         """Collect the parts of a response, and pass the complete message to `done`."""
@@ -228,10 +219,10 @@ class _InnerCall:
             if part is not None:
                 drawn.append(part)
             yield None
-        self._done(Parts(message.name, lambda: drawn).whole())
+        self.done(Parts(message.name, lambda: drawn).whole())
 
     def fail(self, error: V3Error) -> None:
-        self._done(error)
+        self.done(error)
 
     def give_up(self, reason: str) -> None:
         """Do nothing, because collecting a response never waits for the client."""

@@ -5,15 +5,9 @@ from typing import Final
 
 from pyetcd.v3.errors import UNKNOWN, V3Error
 from pyetcd.v3.messages import election as api
-from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse
-from pyetcd.v3.services.candidate_queue import CandidateQueues
-from pyetcd.v3.services.contention import (
-    Contention,
-    ask,
-    oldest_key,
-    removal,
-    replacement,
-)
+from pyetcd.v3.messages.rpc import RangeRequest
+from pyetcd.v3.services.candidate_queue import CandidateQueue
+from pyetcd.v3.services.contention import Contention, oldest_key, removal, replacement
 from pyetcd.v3.services.kv import KVService
 from pyetcd.v3.store import KeyChange, RangeWatcher
 from pyetcd.v3.transport.call import Call
@@ -37,7 +31,7 @@ class ElectionService(Contention):
         leader = _leader_of(request)
         lease = await self.lease_for(leader.lease, call)
         txn = replacement(leader.key, leader.rev, request.value, lease)
-        response = await ask(self.txn, txn, call)
+        response = await self.ask(self.kv.txn, txn, call)
         if not response.succeeded:
             raise V3Error(*NOT_LEADER)
         return api.ProclaimResponse(response.header)
@@ -45,12 +39,12 @@ class ElectionService(Contention):
     async def resign(self, request: api.ResignRequest, call: Call) -> api.ResignResponse:
         """Give up leadership. Succeeds even if the key has already been deleted."""
         leader = _leader_of(request)
-        response = await ask(self.txn, removal(leader.key, leader.rev), call)
+        response = await self.ask(self.kv.txn, removal(leader.key, leader.rev), call)
         return api.ResignResponse(response.header)
 
     async def leader(self, request: api.LeaderRequest, call: Call) -> api.LeaderResponse:
         """Return the key and value of the leader."""
-        response = await self._read(oldest_key(request.name), call)
+        response = await self.ask(self.kv.range, oldest_key(request.name), call, self.kv.scheduler)
         if not response.kvs:
             raise V3Error(*NO_ELECTED_LEADER)
         return api.LeaderResponse(response.header, response.kvs[0])
@@ -60,29 +54,18 @@ class ElectionService(Contention):
         count = oldest_key(request.name)
         count.count_only = True
         # Read the keys once, which also checks the client's permissions.
-        await self._read(count, call)
+        await self.ask(self.kv.range, count, call, self.kv.scheduler)
         if not call.is_closed:
-            _Observer(self.kv, self.queues, request.name, call).look()
-
-    async def _read(self, request: RangeRequest, call: Call) -> RangeResponse:
-        kv = self.kv
-        response: RangeResponse = await ask(kv.guard.guarded(kv.range), request, call, kv.scheduler)
-        return response
+            _Observer(self.kv, self.queues.get(request.name), request.name, call).look()
 
 
 class _Observer:
     """The state of a single `observe` call."""
 
-    def __init__(
-        self,
-        kv: KVService,
-        queues: CandidateQueues,
-        name: bytes,
-        call: Call,
-    ) -> None:
+    def __init__(self, kv: KVService, queue: CandidateQueue, name: bytes, call: Call) -> None:
         self._kv = kv
         self._call = call
-        self._queue = queues.get(name)
+        self._queue = queue
         self._oldest = oldest_key(name)
         self._sent_revision = 0
         self._watcher: RangeWatcher | None = None

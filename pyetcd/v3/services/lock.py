@@ -5,7 +5,7 @@ from typing import Final
 from pyetcd.v3.errors import UNKNOWN, V3Error
 from pyetcd.v3.messages.lock import LockRequest, LockResponse, UnlockRequest, UnlockResponse
 from pyetcd.v3.messages.rpc import DeleteRangeRequest
-from pyetcd.v3.services.contention import Contention, ask
+from pyetcd.v3.services.contention import Contention
 from pyetcd.v3.transport.call import Call
 
 SESSION_EXPIRED: Final = (UNKNOWN, "mutex: session is expired")
@@ -21,6 +21,5 @@ class LockService(Contention):
 
     async def unlock(self, request: UnlockRequest, call: Call) -> UnlockResponse:
         """Release a lock, or stop waiting for it."""
-        delete_range = self.kv.guard.guarded(self.kv.delete_range)
-        deleted = await ask(delete_range, DeleteRangeRequest(request.key), call)
+        deleted = await self.ask(self.kv.delete_range, DeleteRangeRequest(request.key), call)
         return UnlockResponse(deleted.header)

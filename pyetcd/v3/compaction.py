@@ -100,13 +100,11 @@ class AutoCompaction:
 
     def _reclaim(self) -> None:
         """Free compacted versions, and interrupt the readers that keep writes waiting for them."""
-        is_held_up = self._store.is_discarding
-        if self._store.can_discard:
-            is_held_up = False
-            if not self._is_freeing:
-                self._is_freeing = True
-                self._server.call_later(0.0, self._free)
-        is_held_up = is_held_up or self._pins_exceed_budget()
+        store = self._store
+        if store.can_discard and not self._is_freeing:
+            self._is_freeing = True
+            self._server.call_later(0.0, self._free)
+        is_held_up = (store.is_discarding and not store.can_discard) or self._pins_exceed_budget()
         if is_held_up and not self._is_interrupting and self._budget.pressure_seconds() >= 0:
             self._is_interrupting = True
             # Defer this, because the applier may be in the middle of a batch.

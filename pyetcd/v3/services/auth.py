@@ -169,9 +169,6 @@ class AuthService(WaitingService):
     async def _apply_change(self, request: Message, call: Call, command: Any) -> Message:
         propose = partial(self._changes.propose, command, client=call)
         await self.retrying(request, call, propose, self._changes.retry)
-        return self._changed(command, request)
-
-    def _changed(self, command: tuple[Any, ...], request: Message) -> Message:
         notice = _NOTICES[type(command)]
         log.log(NOTICE, notice, *command[: notice.count("%r")])
         if isinstance(command, EnableAuth):

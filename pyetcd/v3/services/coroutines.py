@@ -10,6 +10,7 @@ path.
 """
 
 from collections.abc import Callable, Coroutine, Generator
+from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, TypeAlias
 
@@ -73,15 +74,13 @@ async def until_or_cancel(
             stops.pop()()
 
 
+@dataclass(eq=False, repr=False)
 class _Wait:
     """An awaitable that tells `_Runner` how to start a wait and whether it can be cancelled."""
 
-    def __init__(
-        self, start: Callable[[Resume], object], *, is_cancellable: bool, is_finite: bool
-    ) -> None:
-        self.start = start
-        self.is_cancellable = is_cancellable
-        self.is_finite = is_finite
+    start: Callable[[Resume], object]
+    is_cancellable: bool
+    is_finite: bool
 
     def __await__(self) -> Generator["_Wait", Any, Any]:
         return (yield self)

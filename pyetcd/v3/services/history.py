@@ -62,16 +62,6 @@ class HistoryService(WaitingService):
                 if isinstance(result, EtcdError):
                     raise unavailable(result)
             await self.catch_up(request, call)
-        return self._moment(request)
-
-    def _now(self, request: MomentRequest) -> int:
-        """Return the current Unix time by the leader's clock, which timestamps the revisions."""
-        server, offset = self.server, self.state.revision_times.offset
-        if offset is None or server.is_leader or request.serializable:
-            return server.wall_clock() // SECOND
-        return (server.cluster_time() + offset) // SECOND
-
-    def _moment(self, request: MomentRequest) -> MomentResponse:
         store, now = self.store, self._now(request)
         kept = max(store.compact_revision, 1), store.revision
         first, first_time = self.state.revision_times.known_since(*kept)
@@ -83,6 +73,13 @@ class HistoryService(WaitingService):
                 raise V3Error(*CLOCKS_DISAGREE) from None
             revision = store.revision
         return MomentResponse(self.header(), revision, first, first_time, now)
+
+    def _now(self, request: MomentRequest) -> int:
+        """Return the current Unix time by the leader's clock, which timestamps the revisions."""
+        server, offset = self.server, self.state.revision_times.offset
+        if offset is None or server.is_leader or request.serializable:
+            return server.wall_clock() // SECOND
+        return (server.cluster_time() + offset) // SECOND
 
     async def changes(self, request: ChangesRequest, call: Call) -> ChangesResponse:
         """Return the most recent changes to a key or range."""

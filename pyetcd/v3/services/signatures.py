@@ -5,6 +5,7 @@ pair. A member that has only the public key accepts tokens but cannot issue them
 """
 
 import logging
+from pathlib import Path
 from typing import Any, Final
 
 import jwt
@@ -35,11 +36,11 @@ class Signatures:
         self._private: Any = None
         self._public: Any = None
         if config.key_file is not None:
-            self._private = self._public = self._read("priv-key", config)
+            self._private = self._public = self._read("priv-key", config.key_file, config)
             if not config.has_secret:
                 self._public = self._private.public_key()
         if config.public_key_file is not None:
-            public = self._read("pub-key", config)
+            public = self._read("pub-key", config.public_key_file, config)
             if self._private is not None and self._public != public:
                 raise TlsError(
                     f"--auth-token: pub-key={config.public_key_file} does not belong to"
@@ -70,10 +71,7 @@ class Signatures:
     def verify(self, content: bytes, signature: bytes) -> bool:
         return self._algorithm.verify(content, self._public, signature)
 
-    def _read(self, option: str, config: JwtConfig) -> Any:
-        """Load the key from the file that the given option names."""
-        path = config.key_file if option == "priv-key" else config.public_key_file
-        assert path is not None, f"{option} is not set"
+    def _read(self, option: str, path: Path, config: JwtConfig) -> Any:
         flag = f"--auth-token: {option}={path}"
         content: Any = path.read_bytes()
         if not content.strip(_BLANK):

@@ -284,7 +284,7 @@ class WatchStream:
             if not self._delivery.is_open:
                 return
             watch = self._watches.get(watch_id)
-            if watch is not None and watch.wants_progress:
+            if watch is not None and watch.request.progress_notify:
                 if watch.is_idle and not watch.is_behind and self._delivery.has_room:
                     self.call.send(WatchResponse(self.service.header(), watch_id))
                 watch.is_idle = True

@@ -224,7 +224,6 @@ class OneWatch:
         key: bytes,
         request: WatchCreateRequest,
     ) -> None:
-        self.wants_progress = request.progress_notify
         # Whether the watch has had no events since the last progress notification
         self.is_idle = True
         self._owner = owner
@@ -237,7 +236,6 @@ class OneWatch:
         # The auth revision at which the user's permission was last verified
         self._auth_revision = self._guard.auth.revision_in_force
         self._events = Events(watch_id, request, delivery.service.config.max_request_bytes)
-        self._start_revision = request.start_revision
         first = request.start_revision or self._store.revision + 1
         self._watcher = RangeWatcher(
             key,
@@ -256,7 +254,7 @@ class OneWatch:
     def is_behind(self) -> bool:
         """Whether the watch has undelivered events or starts at a future revision."""
         return self._store.is_behind(self._watcher) or (
-            self._start_revision > self._store.revision and not self._is_stopped
+            self.request.start_revision > self._store.revision and not self._is_stopped
         )
 
     @property

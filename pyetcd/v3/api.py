@@ -35,8 +35,6 @@ def _make_room(server: MemberServer, state: V3State) -> None:
 
 
 class V3Api:
-    """Wires together the services, transports and background tasks of the v3 API."""
-
     def __init__(
         self,
         server: MemberServer,
@@ -89,7 +87,6 @@ class V3Api:
         return Activity(store.revision, self._range_counts.started, store.watcher_count)
 
     def start(self) -> None:
-        """Start the background tasks: timestamping, compaction, quota checks and load sampling."""
         self.clock.start()
         self._compaction.start()
         self._quota.start()

@@ -3,8 +3,8 @@
 Compactions go through the log, so that all members drop the same revisions. Each member then frees
 the memory at its own pace.
 
-With --auto-compaction-retention, the history may fill its whole allowance (see `Budget`). Without
-that flag, the history stays within the lower `history_limit`. Keys that were deleted in the last
+With --auto-compaction-retention, the history may fill the whole `StateBudget.history_allowance`.
+Without that flag, it stays within the lower `history_limit`. Keys that were deleted in the last
 hour are exempt, so that the deletion can be reverted. This is affordable because a deletion frees
 as much of the quota as its history needs.
 
@@ -154,8 +154,8 @@ class AutoCompaction:
         if self._is_compacting or self._store.is_discarding:
             return
         server, budget = self._server, self._budget
-        # A follower proposes a compaction only if it is well over budget or writes are waiting. The
-        # leader must then have more memory, or it would have acted already.
+        # A follower proposes a compaction only if it is well over budget or writes are waiting.
+        # That happens when the leader has more memory, and so sees no need to compact yet.
         excess = budget.history_size - budget.history_allowance
         is_urgent = excess > budget.slack // 2 or (excess > 0 and budget.waiting > 0)
         if server.is_leader or (is_urgent and server.is_ready):

@@ -22,7 +22,7 @@ class LeaderClock:
         self._state = state
         # The last term in which this member was leader and had caught up on all earlier entries
         self._term = 0
-        # The last revision that the previous clock applies to
+        # The next `SetClock` applies to the changes after this revision.
         self._since = 0
         self._is_set = False
         self._is_waiting = False

@@ -63,7 +63,7 @@ class Effect(Enum):
 
 
 class Served(Enum):
-    """Which members serve a method. By default, a starting member waits until it has caught up."""
+    """Which members serve a method. Except for STARTING, a member must have caught up first."""
 
     VOTERS = 1
     # Voters, even while they are still starting
@@ -87,7 +87,7 @@ class Row(NamedTuple):
 
     name: str
     messages: Proto | Json
-    # The service and its function; `services/__init__.py` lists the services.
+    # The handler, as "service.function". `services/__init__.py` lists the services.
     function: str
     # The rule for users without the root role
     permission: Rule | Unchecked

@@ -42,8 +42,6 @@ class OutlineResponse(RareMessage):
 
 
 class UsageRequest(RareMessage):
-    """Asks for the space used by a folder."""
-
     folder: bytes = field(1, bytes)  # any prefix; empty for all keys
 
 

@@ -145,7 +145,6 @@ def _in_pieces(fields: list[bytes]) -> Iterator[bytes]:
 
 
 def json_pieces(message: Message) -> Iterator[bytes]:
-    """Yield the JSON form of a message."""
     if not isinstance(message, Parts):
         yield from message.json_pieces()
         return

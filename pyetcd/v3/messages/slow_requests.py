@@ -9,7 +9,7 @@ class SlowRequestsRequest(RareMessage):
 
 
 class SlowRequest(RareMessage):
-    """One slow request; see `pyetcd.server.slow_requests`."""
+    """One slow request. `pyetcd.server.slow_requests.SlowRequest` explains the fields."""
 
     ended_at: str = field(1, str)  # such as "2026-12-22T20:30:01.234Z"
     seconds: float = field(2, float)
@@ -17,7 +17,7 @@ class SlowRequest(RareMessage):
     key: bytes = field(4, bytes)
     range_end: bytes = field(5, bytes)
     client: str = field(6, str)
-    waited_for: str = field(7, str)
+    waited_for: str = field(7, str)  # a value of `Cause`, such as "disk"
 
 
 class LeaderChange(RareMessage):
@@ -27,14 +27,14 @@ class LeaderChange(RareMessage):
     term: int = field(2, UINT64)
     leader: int = field(3, UINT64)
     name: str = field(4, str)  # the leader's name
-    seconds_without: float = field(5, float)
+    seconds_without: float = field(5, float)  # how long the member had no leader
     reason: str = field(6, str)
 
 
 class SlowRequestsResponse(RareMessage):
     """Recent slow requests and leader changes, newest first.
 
-    `count` is the total number of slow requests since startup.
+    Only some requests are retained, so `count` gives the total since startup.
     """
 
     requests: list[SlowRequest] = field(1, [SlowRequest])

@@ -10,8 +10,6 @@ FIGURES: Final = ("requests", "received_bytes", "sent_bytes", "watches", "leases
 
 
 class TopRequest(RareMessage):
-    """Asks for the load on one member."""
-
     # How many levels of a key form its prefix; 0 for the default
     depth: int = field(1, INT64)
 

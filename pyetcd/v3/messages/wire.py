@@ -53,7 +53,6 @@ def varint(number: int) -> bytes:
 
 
 def varint_size(number: int) -> int:
-    """Return the number of bytes in an encoded integer."""
     if number < SHORT_LIMIT:
         return 2 if number > 127 else 1 if number >= 0 else 10
     return 3 if number < 1 << 21 else (number.bit_length() + 6) // 7

@@ -104,7 +104,6 @@ class AuthService(WaitingService):
     # --------------------------------------------------------------------------------- tokens
 
     async def authenticate(self, request: api.AuthenticateRequest, call: Call) -> Message:
-        """Verify a user's password and return a token."""
         # Catch up first, because the password may have just been changed through another member.
         await self.catch_up(request, call)
         while True:
@@ -188,12 +187,10 @@ class AuthService(WaitingService):
     # ---------------------------------------------------------------------------------- reads
 
     async def status(self, request: api.AuthStatusRequest, call: Call) -> Message:
-        """Return whether auth is enabled, and the revision of users and roles."""
         await self.catch_up(request, call)
         return api.AuthStatusResponse(self.header(), self._auth.enabled, self._auth.revision)
 
     async def user_get(self, request: api.AuthUserGetRequest, call: Call) -> Message:
-        """Return the roles of a user."""
         await self.catch_up(request, call)
         user = self._auth.users.get(request.name)
         if user is None:
@@ -205,7 +202,6 @@ class AuthService(WaitingService):
         return api.AuthUserListResponse(self.header(), sorted(self._auth.users))
 
     async def role_get(self, request: api.AuthRoleGetRequest, call: Call) -> Message:
-        """Return the permissions of a role."""
         await self.catch_up(request, call)
         permissions = self._auth.roles.get(request.role)
         if permissions is None:

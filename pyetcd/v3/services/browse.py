@@ -38,13 +38,11 @@ class BrowseService(WaitingService):
         return response
 
     async def usage(self, request: UsageRequest, call: Call) -> Message:
-        """Return the size of a folder and its largest children."""
         usage = browse.Usage(self.guard.readable(call), request.folder)
         await self.in_steps(request, call, iter(lambda: usage.step(self.store.keys), False))
         return divided_listing(usage.response, "largest")
 
     async def search(self, request: SearchRequest, call: Call) -> Message:
-        """Return the keys that match a search query."""
         ranges = self.guard.readable(call).within(b"", b"\0")
         search = browse.Search(
             ranges,

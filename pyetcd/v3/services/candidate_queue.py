@@ -7,7 +7,7 @@ from pyetcd.step_size import StepSize
 from pyetcd.v3.store import Store
 from pyetcd.v3.store.keys import is_between
 
-# Reloading a queue is faster than replaying changes once they outnumber its keys by this many.
+# A queue is reloaded rather than updated once its missed changes outnumber its keys by this many.
 _CHANGES: StepSize = 1000
 # Together, the queues may cache this many more keys than the store holds. Only nested names such as
 # "a" and "a/b" can reach the limit, because their queues contain the same keys.
@@ -50,7 +50,6 @@ class CandidateQueue:
         return key
 
     def oldest(self) -> bytes | None:
-        """Return the key that was created first, or None if the queue is empty."""
         self._update()
         key = self._order[0][1] if self._order else None
         self._limit_memory()

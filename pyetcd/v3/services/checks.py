@@ -18,9 +18,9 @@ from pyetcd.v3.row import Effect, Lifetime, Row, Served, Touches
 from pyetcd.v3.services.service import Context
 from pyetcd.v3.transport.call import Call, Receiver, StreamMethod, UnaryMethod, charge
 
-# How many bytes a client may send on a stream before the member has caught up, and the memory
-# overhead of each buffered message
+# How many bytes a client may send on a stream before the member has caught up
 _MAX_WAITING_BYTES: Final = 1024**2
+# The memory overhead of each buffered message
 _MESSAGE_BYTES: Final = 1_000
 
 

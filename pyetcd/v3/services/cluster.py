@@ -41,8 +41,6 @@ _REFUSALS: Final[dict[type[membership.MembershipError], tuple[int, str]]] = {
 
 
 class ClusterService(WaitingService):
-    """Implements the Cluster service on the membership logic that both APIs share."""
-
     async def member_list(self, request: api.MemberListRequest, call: Call) -> Message:
         if request.linearizable:
             await self.catch_up(request, call)
@@ -61,23 +59,19 @@ class ClusterService(WaitingService):
         return api.MemberAddResponse(self._header(), _message(added[0]), self._members())
 
     async def member_promote(self, request: api.MemberPromoteRequest, call: Call) -> Message:
-        """Promote a learner to a voting member."""
         self.accepted(await until(partial(self.server.promote_member, request.ID, client=call)))
         return api.MemberPromoteResponse(self._header(), self._members())
 
     async def member_update(self, request: api.MemberUpdateRequest, call: Call) -> Message:
-        """Change the peer URLs of a member."""
         update = partial(self.server.update_member, request.ID, _read_urls(request.peerURLs))
         self.accepted(await until(partial(update, client=call)))
         return api.MemberUpdateResponse(self._header(), self._members())
 
     async def member_remove(self, request: api.MemberRemoveRequest, call: Call) -> Message:
-        """Remove a member permanently."""
         self.accepted(await until(partial(self.server.remove_member, request.ID, client=call)))
         return api.MemberRemoveResponse(self._header(), self._members())
 
     def refusal(self, result: Result) -> V3Error | None:
-        """Return the error for the result of a membership change, or None if it succeeded."""
         if isinstance(result, membership.MembershipError):
             return V3Error(*_REFUSALS[type(result)])
         return super().refusal(result)

@@ -49,7 +49,7 @@ class Winner(NamedTuple):
 
 
 class Contention:
-    """The logic shared by locks and elections. Its requests run with the client's permissions."""
+    """The logic shared by locks and elections."""
 
     def __init__(self, kv: KVService, leases: LeaseService) -> None:
         self.kv = kv
@@ -79,7 +79,7 @@ class Contention:
 
         Returns None if the key was deleted in the meantime.
         """
-        # Get the queue before the first wait, because only a reference keeps the queue cached.
+        # Take a reference to the queue before waiting, because unreferenced queues are dropped.
         queue = self.queues.get(name)
         lease = await self.lease_for(lease, call)
         key = b"%b/%x" % (name, lease)

@@ -69,7 +69,7 @@ async def until_or_cancel(
             lambda resume: stops.append(start(resume)), is_cancellable=True, is_finite=is_finite
         )
     finally:
-        # Pop the functions to break their reference cycle with this wait.
+        # Empty the list, which would otherwise form a reference cycle with the wait.
         while stops:
             stops.pop()()
 

@@ -43,7 +43,6 @@ class ElectionService(Contention):
         return api.ResignResponse(response.header)
 
     async def leader(self, request: api.LeaderRequest, call: Call) -> api.LeaderResponse:
-        """Return the key and value of the leader."""
         response = await self.ask(self.kv.range, oldest_key(request.name), call, self.kv.scheduler)
         if not response.kvs:
             raise V3Error(*NO_ELECTED_LEADER)

@@ -40,12 +40,10 @@ _ANONYMOUS: Final = Login("", None, None)
 
 
 class Guard:
-    """Checks the permissions of requests while auth is enabled."""
-
     def __init__(
         self, server: MemberServer, state: V3State, tokens: Tokens, token_seconds: int
     ) -> None:
-        """Create a guard for tokens that expire after `token_seconds` without use."""
+        """`token_seconds` is how long an unused token stays valid."""
         self.state = state
         self.auth = state.auth
         self._server = server
@@ -146,11 +144,9 @@ class Guard:
         return self._tokens.owner(token.removeprefix("Bearer ")) if token else call.common_name
 
     def writable(self, call: Call) -> KeyRanges:
-        """Return the keys that the sender of a request may write."""
         return self.auth.writable(self.user_of(call))
 
     def readable(self, call: Call) -> KeyRanges:
-        """Return the keys that the sender of a request may read."""
         access = self.auth.access_of(self.user_of(call)) if self.auth.enabled else None
         return ALL_KEYS if access is None or access.is_root else access.readable
 
@@ -160,7 +156,7 @@ class Guard:
             token = token.removeprefix("Bearer ")
             identity = self._tokens.identify(token)
             if self._tokens.expire_unused:
-                # Renew the token while connected, as many clients cannot log in again after idling.
+                # Keep renewing the token, because many clients cannot log in again if it expires.
                 call.remind(token, self._renewal_seconds, self._renew)
             return identity
         return Identity(call.common_name, self.auth.revision)

@@ -40,9 +40,9 @@ from pyetcd.v3.services.coroutines import until
 from pyetcd.v3.services.waiting import WaitingService
 from pyetcd.v3.transport.call import Call, charge_work
 
-# The maximum number of keys per revert. That many block the member for about half a second.
+# The maximum number of keys per revert. A revert of this size blocks the member for about 0.5 s.
 MAX_REVERTED: Final = 100_000
-# The maximum number of changes that a revert examines, unless the range has fewer keys
+# A revert is rejected if planning it would examine more than this many changes or keys.
 MAX_EXAMINED: Final = 500_000
 # The bytes charged to the client's budget for each change or key that a request collects
 ITEM_BYTES: Final = 150
@@ -82,7 +82,6 @@ class HistoryService(WaitingService):
         return (server.cluster_time() + offset) // SECOND
 
     async def changes(self, request: ChangesRequest, call: Call) -> ChangesResponse:
-        """Return the most recent changes to a key or range."""
         _check_key(request.key)
         if not request.serializable:
             await self.catch_up(request, call)
@@ -93,7 +92,6 @@ class HistoryService(WaitingService):
         return ChangesResponse(self.header(), changes.found, changes.more)
 
     async def compare(self, request: CompareRequest, call: Call) -> CompareResponse:
-        """Return the keys that differ between two revisions."""
         _check_key(request.key)
         if not request.serializable:
             await self.catch_up(request, call)

@@ -30,7 +30,6 @@ class KeepAliveService(Service):
         self._renewals: list[Renewal] = []
 
     def keep_alive(self, call: Call) -> "KeepAlive":
-        """Open a stream on which each request renews a lease."""
         return KeepAlive(self, call)
 
     def note_holder(self, lease_id: int, user: str, address: str) -> None:
@@ -43,7 +42,6 @@ class KeepAliveService(Service):
             self.holders = {id: it for id, it in self.holders.items() if leases.get(id)}
 
     def renew(self, renewal: "Renewal") -> None:
-        """Add a renewal to the batch for this event-loop iteration."""
         if not self._renewals:
             self.server.call_later(0, self._propose_renewals)
         self._renewals.append(renewal)
@@ -117,7 +115,6 @@ class KeepAlive:
             self._end_if_answered()
 
     def fail(self, error: V3Error) -> None:
-        """Close the stream with an error, unless it is already closed."""
         if self._is_open:
             self.on_cancel()
             self._call.fail(error)

@@ -51,7 +51,6 @@ _COPY_BYTES: Final = 120
 
 class KVService(Service):
     def range(self, request: RangeRequest, call: Call) -> None:
-        """Read a key or a range."""
         check_range(request)
         if request.serializable:
             self.answer(call, self._range(request), request)
@@ -187,7 +186,8 @@ def _streamed(response: Parts) -> Iterator[Message | None]:
     """Turn the parts of a range into the messages of a stream.
 
     Kubernetes stops reading as soon as it has all the keys that it asked for, so the header,
-    `count` and `more` must be sent with the last keys. Each page is therefore held until the next.
+    `count` and `more` must be sent with the last keys. Each page is therefore held back until we
+    know whether another one follows.
     """
     first: RangeResponse | None = None
     kvs: list[KeyValue] = []

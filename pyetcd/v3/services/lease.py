@@ -61,12 +61,10 @@ class LeaseService(WaitingService):
                 return LeaseGrantResponse(self.header(), lease_id, ttl)
 
     async def revoke(self, request: LeaseRevokeRequest, call: Call) -> LeaseRevokeResponse:
-        """Remove a lease and its keys."""
         await self.apply(request, call, RevokeLease(request.ID, self.guard.user_of(call)))
         return LeaseRevokeResponse(self.header())
 
     async def time_to_live(self, request: LeaseTimeToLiveRequest, call: Call) -> Message:
-        """Return the remaining time of a lease, and its keys if requested."""
         await self.catch_up(request, call)
         lease = self.store.leases.get(request.ID)
         left = -1 if lease is None else lease.expiration - self.server.cluster_time()

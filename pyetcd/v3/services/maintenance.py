@@ -110,7 +110,7 @@ class MaintenanceService(WaitingService):
 
     async def hash_kv(self, request: api.HashKVRequest, call: Call) -> Message:
         """Hash the keys at a revision, where 0 means the current one."""
-        # Create the header before waiting, because older clients compare members by its revision.
+        # Create the header first, because older clients take its revision to be that of the hash.
         header, store = self.header(), self.store
         store.check_revision(request.revision)
         compacted, revision = store.compact_revision, request.revision or store.revision

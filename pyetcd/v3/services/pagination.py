@@ -22,8 +22,8 @@ from pyetcd.v3.transport.call import Call
 
 T = TypeVar("T")
 
-# The maximum size of a response that counts as short. It is the default message size limit of gRPC
-# clients, so ordinary responses stay below it.
+# The size limit for `Parts.is_short`. It equals the default message size limit of gRPC clients, so
+# ordinary responses stay below it.
 SHORT_BYTES: Final = 4 << 20
 
 # The paths to an operation's response within a transaction, as (field name, field number) pairs
@@ -214,7 +214,6 @@ def _collect(results: list[ResponseOp], kvs: list[KeyValue]) -> int:
 
 
 def range_result(response: Message) -> ResponseOp | Outer:
-    """Return the result of an operation that reads a range."""
     if isinstance(response, Parts):
         return Outer(_RANGE, response)
     assert isinstance(response, RangeResponse), "not the response to a range"
@@ -222,7 +221,6 @@ def range_result(response: Message) -> ResponseOp | Outer:
 
 
 def txn_result(response: Message) -> ResponseOp | Outer:
-    """Return the result of a nested transaction."""
     if isinstance(response, Parts):
         return Outer(_TXN, response)
     assert isinstance(response, TxnResponse), "not the response to a transaction"

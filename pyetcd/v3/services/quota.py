@@ -23,8 +23,6 @@ _RENEWAL_SECONDS: Final = 4.0
 
 
 class Quota:
-    """Manages the alarm on behalf of one member."""
-
     def __init__(self, server: MemberServer, state: V3State, config: Config) -> None:
         self._server = server
         self._budget = server.budget

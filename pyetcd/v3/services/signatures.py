@@ -27,8 +27,6 @@ _PUBLIC: Final = (b"PUBLIC KEY-----", b"-----BEGIN CERTIFICATE")
 
 
 class Signatures:
-    """Creates and verifies signatures with a shared secret or a key pair."""
-
     def __init__(self, config: JwtConfig) -> None:
         """Load the keys. Raises TlsError if a key is invalid, and OSError if it is unreadable."""
         self._algorithm = jwt.get_algorithm_by_name(config.algorithm)
@@ -50,7 +48,6 @@ class Signatures:
 
     @property
     def can_sign(self) -> bool:
-        """Whether this member issues tokens."""
         return self._private is not None
 
     def warn_if_short(self) -> None:
@@ -65,7 +62,6 @@ class Signatures:
             )
 
     def sign(self, content: bytes) -> bytes:
-        """Return the signature of `content`. Requires `can_sign`."""
         return self._algorithm.sign(content, self._private)
 
     def verify(self, content: bytes, signature: bytes) -> bool:

@@ -34,7 +34,7 @@ def keep_versions_of(response: Parts, since: int, call: Call, store: Store) -> S
 
 
 def keep_snapshot(frozen: FrozenStore, call: Call, store: Store) -> Sequence[PastReader]:
-    """Keep the versions of a store that was just frozen, also after it has been released."""
+    """Pin the versions of a newly frozen store, so that they outlive `frozen.release()`."""
     frozen.on_interrupt(partial(_interrupt, call))
     return [frozen, *_interruptible([store.pin_all()], call)]
 

@@ -28,8 +28,6 @@ _ENCODER_BYTES: Final = 1 << 20
 
 
 class SnapshotService(WaitingService):
-    """Implements the Maintenance.Snapshot method."""
-
     async def snapshot(self, request: SnapshotRequest, call: Call) -> None:
         """Send a snapshot with every write that was acknowledged before the request."""
         charge(call, _ENCODER_BYTES)
@@ -102,7 +100,8 @@ def _encode(file: DatabaseFile, frozen: FrozenStore) -> Iterator[SnapshotRespons
     """Yield None after each preparation step, and then the messages of the snapshot."""
     for _ in file.prepare():
         yield None
-    # From here on, compaction frees everything that is written during the download.
+    # Let compaction free versions that are written during the download. The snapshot's own versions
+    # stay pinned.
     frozen.release()
     left = file.size
     for chunk in with_digest(file.chunks()):

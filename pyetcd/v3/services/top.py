@@ -37,7 +37,6 @@ class TopService(WaitingService):
         load.user_of = self.guard.sender_of
 
     async def top(self, request: TopRequest, call: Call) -> TopResponse:
-        """Return the busiest clients and prefixes of this member."""
         if request.depth < 0:
             raise V3Error(INVALID_ARGUMENT, f"invalid depth {request.depth}: expected 1 or more")
         members = len(self.server.cluster.members)
@@ -65,7 +64,7 @@ class TopService(WaitingService):
             response.prefixes.append(_row("", "", prefix, prefixes[prefix]))
 
     def _items(self) -> Iterator[tuple[Source, Sequence[float]]]:
-        """Yield each source with its `FIGURES`, from copies because traffic continues meanwhile."""
+        """Yield each source with its `FIGURES`. Iterates over copies, because traffic continues."""
         for second in [*self._load.seconds]:
             yield from [*second.items()]
         for stream in [*self._watch.streams]:

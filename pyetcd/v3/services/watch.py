@@ -275,7 +275,6 @@ class WatchStream:
             )
 
     def _notify_idle_watches(self) -> None:
-        """Send a progress notification to each idle watch that has `progress_notify` set."""
         self._progress_timer = None
         self.service.scheduler.add(self._notify([*self._watches]), self.call)
 

@@ -98,7 +98,6 @@ class Delivery:
         return not self._is_sending and (self._reservation is None or self._reservation.has_room)
 
     def send_events(self, response: Encoded) -> None:
-        """Send an encoded response, unless the stream is closed."""
         if self.is_open:
             self._sent_bytes += len(response.prefixed)
             self.call.send(response)
@@ -118,7 +117,7 @@ class Delivery:
         elif self.is_open:
             self._is_sending, self._sending_revision = True, changes[0].kv.mod_revision
             response.is_reserved = reservation is not None
-            # Pin only the first revision, as large batches never span several; see `History.read`.
+            # Pin a single revision, because a large batch never spans several; see `History.read`.
             revision, store = self._sending_revision, self.service.store
             key, range_end = watcher.key, watcher.range_end
             if len(changes) <= HISTORY_LIMIT:
@@ -214,8 +213,6 @@ class Delivery:
 
 
 class OneWatch:
-    """A single watch on a key or range, with its event options."""
-
     def __init__(
         self,
         owner: Owner,

@@ -90,7 +90,6 @@ class Database:
         return None
 
     def _find_meta(self) -> _Meta:
-        """Return the newest valid meta page."""
         first = self._load_meta(0)
         # The second meta page's offset is the page size, so try all sizes if the first is invalid.
         sizes = _PAGE_SIZES if first is None else (first.page_size,)

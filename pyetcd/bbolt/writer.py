@@ -27,11 +27,11 @@ PAGE_BYTES: Final = 4096
 # The size of the chunks that `chunks` yields, each of which takes about 1 ms to encode
 CHUNK_BYTES: Final = 8 * PAGE_BYTES
 _MEASURED_AT_ONCE: Final[StepSize] = 8
-# Rows are added to a page, which overflows into the following pages, until at most a sixteenth of
-# it is padding. Otherwise, rows of just over 4 KiB would double the file size.
+# A page takes more rows, overflowing into the following pages, until its padding is at most a
+# sixteenth of its size. Otherwise, rows of just over 4 KiB would double the file size.
 _PADDING_DIVISOR: Final = 16
 
-# A leaf row with its flags, or a page's first key with its page number
+# An item of a page: (key, value, flags) in a leaf, or (first key, b"", page number) in a branch
 _Item: TypeAlias = tuple[bytes, bytes, int]
 
 
@@ -43,7 +43,7 @@ class DatabaseWriter:
     """
 
     def __init__(self, buckets: Mapping[bytes, Callable[[], Iterable[Row]]]) -> None:
-        """Take a function for each bucket that returns its rows in key order.
+        """Create a writer from one function per bucket, which returns the rows in key order.
 
         Each function is called twice, and must return the same rows both times.
         """

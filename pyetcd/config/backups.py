@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 from pyetcd.config.command_line import ConfigError, Settings
 from pyetcd.parsers.backup_location import S3Url, parse_backup_location
 
-# The shortest intervals for full and continuous backups. Shorter ones would merely copy the log.
+# The shortest intervals allowed for full and for continuous backups
 MIN_SECONDS: Final = 1.0
 MIN_CHANGES_SECONDS: Final = 0.1
 S3_EXTRA_MISSING: Final = "s3:// requires boto3; install it with: pip install 'pyetcd-server[s3]'"
@@ -27,7 +27,6 @@ class BackupConfig(NamedTuple):
 
 
 def read_backups(settings: Settings, data_dir: Path) -> BackupConfig | None:
-    """Return the backup settings, or None without `--backup-dir`. Raises ConfigError."""
     text = settings.text("backup-dir")
     if not text:
         return None

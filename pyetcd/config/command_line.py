@@ -64,7 +64,7 @@ _UNIT_PARSERS: Final[dict[str, Callable[[str], int] | None]] = {
 }
 
 
-# Maps prerequisite flags to the flags that have no effect unless one prerequisite is set.
+# Flags that have no effect unless at least one of the flags in their key is set
 _DEPENDENT: Final = {
     ("discovery",): "discovery-fallback discovery-proxy",
     ("discovery-srv",): "discovery-srv-name insecure-discovery",
@@ -109,8 +109,6 @@ class Note(NamedTuple):
 
 @dataclass(slots=True, eq=False, repr=False)
 class Settings:
-    """The value of every flag."""
-
     values: dict[str, Value]
     # Flags that the command line or the environment set.
     explicit: set[str] = field(default_factory=set)
@@ -120,31 +118,26 @@ class Settings:
     flags: Mapping[str, Flag] = field(default_factory=lambda: FLAGS)
 
     def text(self, name: str) -> str:
-        """Return the value of a flag of kind TEXT, CHOICE or ADDRESS."""
         value = self.values[name]
         assert isinstance(value, str), f"--{name} is {value!r}, not a string"
         return value
 
     def number(self, name: str) -> int:
-        """Return the value of a flag of kind NUMBER or LIMIT."""
         value = self.values[name]
         assert isinstance(value, int), f"--{name} is {value!r}, not a number"
         return value
 
     def seconds(self, name: str) -> float:
-        """Return the value of a flag of kind DURATION."""
         value = self.values[name]
         assert isinstance(value, float), f"--{name} is {value!r}, not a duration"
         return value
 
     def switch(self, name: str) -> bool:
-        """Return the value of a flag of kind SWITCH."""
         value = self.values[name]
         assert isinstance(value, bool), f"--{name} is {value!r}, not a switch"
         return value
 
     def urls(self, name: str) -> Urls:
-        """Return the value of a flag of kind URLS."""
         value = self.values[name]
         assert isinstance(value, tuple), f"--{name} is {value!r}, not URLs"
         return value
@@ -163,8 +156,8 @@ class Settings:
     def set(self, row: Flag, text: str) -> None:
         """Set a flag. Raises ValueError with a description of the valid values.
 
-        An empty value is ignored, because scripts often pass unset variables. A TEXT flag accepts
-        it, however, and a switch rejects it, since the switch may control a security feature.
+        An empty value is usually ignored, because scripts often pass unset variables. A TEXT flag
+        stores it, and a switch rejects it because the switch may control a security feature.
         """
         if row.kind not in (Kind.TEXT, Kind.SWITCH, Kind.IGNORED) and not _unquoted(text).strip():
             return
@@ -509,7 +502,7 @@ def _closest(word: str, known: Iterable[str], *, similarity: float = 0.6) -> str
 
 
 def _stray(word: str) -> str:
-    """Return the error for a word that is neither a flag nor a value, with the likely reason."""
+    """Return the error for a word that is neither a flag nor a value, with the likely cause."""
     line = f"'{word}' is not a valid flag"
     if word.lower() in _TRUE or word.lower() in _FALSE:
         return f"{line}; set a boolean flag with an equals sign, as in --debug={word}"

@@ -51,7 +51,7 @@ from pyetcd.parsers.urls import (
 )
 from pyetcd.system.log_outputs import Rotation
 
-# A longer election timeout is probably a mistake in the unit.
+# The longest election timeout allowed. A larger value was probably given in the wrong unit.
 MAX_ELECTION_MILLISECONDS: Final = 50_000
 # With fewer heartbeats per election timeout, one lost heartbeat could cause an election.
 MIN_HEARTBEATS_PER_ELECTION: Final = 5
@@ -73,8 +73,6 @@ _WILDCARDS: Final = ("", "0.0.0.0", "::")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ProxyConfig:
-    """The `--proxy` flags."""
-
     enabled: bool
     # Whether to forward only GET requests
     readonly: bool
@@ -102,7 +100,7 @@ class Config:
     data_dir: Path
     # The WAL directory, or None if it is inside data_dir
     dedicated_wal_dir: Path | None
-    # Log entries between two snapshots; > 0.
+    # The number of log entries between snapshots, always positive
     snapshot_count: int
     # The number of log entries kept in memory after a snapshot
     catch_up_entries: int
@@ -110,7 +108,7 @@ class Config:
     election_milliseconds: int
     listen_peer_urls: Urls
     listen_client_urls: Urls
-    # For metrics and health checks only; may be empty.
+    # URLs that serve only metrics and health checks; may be empty
     listen_metrics_urls: Urls
     # Number of files to keep; 0 keeps all.
     max_snapshots: int
@@ -133,7 +131,7 @@ class Config:
     strict_reconfig_check: bool
     max_learners: int
     leader_priority: int
-    # Either of these replaces `initial_cluster` if it is not empty.
+    # If either of these is set, discovery replaces `initial_cluster`.
     discovery_url: str
     discovery_srv: str
     # The suffix after etcd-server in the SRV record names; usually empty
@@ -156,7 +154,7 @@ class Config:
     # A negative value means no limit.
     quota_bytes: int
     connection_quota_bytes: int
-    # At most one of these is nonzero. It limits the history in addition to the history budget.
+    # A limit on the history in addition to the history budget. At most one of the three is nonzero.
     history_bytes: int
     history_revisions: int
     history_seconds: float
@@ -175,7 +173,7 @@ class Config:
 
     # Log levels by etcd package name, for `pyetcd.system.logs.setup`; "*" means all other packages.
     log_package_levels: Mapping[str, int]
-    # Passed to `pyetcd.system.log_outputs`
+    # The log destinations: "stderr", "stdout", the journal or file paths
     log_outputs: tuple[str, ...]
     log_as_json: bool
     log_rotation: Rotation | None
@@ -190,7 +188,7 @@ class Config:
 
     @property
     def min_connection_quota_bytes(self) -> int:
-        """The smallest budget for connections in which the largest request always fits."""
+        """The smallest connection budget that always has room for the largest request."""
         return _CONNECTION_QUOTA_REQUESTS * self.max_request_bytes
 
     @property
@@ -209,7 +207,6 @@ class Config:
 
     @property
     def election_ticks(self) -> int:
-        """Number of heartbeat intervals in the election timeout."""
         return self.election_milliseconds // self.heartbeat_milliseconds
 
     @property
@@ -517,7 +514,7 @@ def _if_backups_exist(settings: Settings) -> str:
 def _initial_cluster(settings: Settings, name: str) -> UrlsMap:
     ways = ("discovery", "discovery-srv", "discovery-endpoints")
     text = settings.text("initial-cluster")
-    # An explicit flag with the default value counts as not given, as in etcd. With discovery,
+    # As in etcd, an --initial-cluster with the default value is treated as unset. With discovery,
     # `pyetcd.bootstrap` finds the other members later.
     if any(map(settings.text, ways)) or text.strip() in ("", FLAGS["initial-cluster"].default):
         return {name: _urls(settings, "initial-advertise-peer-urls", "peer-addr")}

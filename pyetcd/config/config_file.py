@@ -39,10 +39,10 @@ _NAMES: Final = {
     "experimental-snapshot-catch-up-entries": "experimental-snapshot-catchup-entries",
 }
 _EMPTY: Final = ("", "~", "null", "Null", "NULL")
-# Numbers such as 1e4 and 1.5e9
+# Matches numbers in YAML syntax, such as 1e4 and 1.5e9
 _YAML_NUMBER: Final = re.compile(r"[1-9][0-9_]*(\.[0-9]+)?([eE]\+?[0-9]{1,2})?")
 MAX_FILE_BYTES: Final = 16 << 20
-# The limit on values after expanding aliases, which could turn a small file into billions of them
+# The limit on the number of values after expanding aliases, which can make a small file enormous
 _MAX_VALUES: Final = 1_000_000
 # At most this many unknown settings are logged individually.
 _MAX_UNKNOWN: Final = 20
@@ -55,8 +55,6 @@ class FileError(ValueError):
 
 
 class Setting(NamedTuple):
-    """One setting from the file."""
-
     # Its location in the file, such as `peer-transport-security: cert-file`
     where: str
     # None if the setting is ignored
@@ -203,6 +201,5 @@ def _syntax_error(error: yaml.YAMLError, content: bytes) -> str:
 
 
 def advice_for(key: str) -> str:
-    """Suggest a replacement for an unknown setting."""
     close = get_close_matches(key.lower(), [*FLAGS, *_SECTIONS], n=1)
     return f"did you mean {close[0]}?" if close else "see pyetcd --help for the names"

@@ -67,7 +67,6 @@ def read_discovery_v3(settings: Settings) -> DiscoveryV3 | None:
 
 
 def check_one_way_to_bootstrap(settings: Settings) -> None:
-    """Raise ConfigError if more than one bootstrap method is configured."""
     given = [
         f"--{name}"
         for name in ("initial-cluster", "discovery", "discovery-srv", "discovery-endpoints")

@@ -52,8 +52,6 @@ class Support(Enum):
 
 
 class Flag(NamedTuple):
-    """One row of the table."""
-
     # The name without leading dashes
     name: str
     kind: Kind
@@ -64,7 +62,7 @@ class Flag(NamedTuple):
     about: str
     support: Support = Support.WORKS
     choices: tuple[str, ...] = ()
-    # The unit of a plain NUMBER or LIMIT, if values such as 64MiB or 5s are also accepted
+    # The unit of a NUMBER or LIMIT. If it is set, values such as 64MiB or 5s are also accepted.
     unit: str = ""
 
     @property
@@ -92,8 +90,6 @@ class Flag(NamedTuple):
 
 
 class Section(NamedTuple):
-    """A group of flags in the help."""
-
     title: str
     flags: tuple[Flag, ...]
     about: str = ""

@@ -122,8 +122,6 @@ class Discovery(NamedTuple):
 
 
 class GatewayConfig(NamedTuple):
-    """The flags of `pyetcd gateway start`."""
-
     listen: str
     endpoints: Urls
     # Replaces `endpoints` if set.
@@ -133,13 +131,11 @@ class GatewayConfig(NamedTuple):
 
 
 class GrpcProxyConfig(NamedTuple):
-    """The flags of `pyetcd grpc-proxy start`."""
-
     listen: str
     endpoints: Urls
     # Replaces `endpoints` if set.
     discovery: Discovery | None
-    # 0 disables syncing.
+    # The interval between refreshes of the member list, or 0 to disable them
     sync_seconds: float
     metrics_urls: Urls
     # The TLS settings for client connections, and for connections to members

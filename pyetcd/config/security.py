@@ -93,7 +93,7 @@ def read_tls_files(
     files = _files(settings, prefix)
     has_tls = any(map(is_secure, urls))
     if not prefix and not has_tls and not files.is_empty:
-        # No URL uses the files, so they need not exist, as in etcd.
+        # No URL uses TLS, so the files are dropped. As in etcd, they need not exist.
         _note_plain_urls(settings, files, listen_urls)
         return TlsFiles(protocol=files.protocol)
     files = _with_auto_tls(settings, files, urls, data_dir)

@@ -39,10 +39,8 @@ key-file TEXT
 
 
 class Options(NamedTuple):
-    """The service's parsed command-line options."""
-
     listen: str
-    # URL of an etcd v2 store; "" starts one in `data_dir`.
+    # The URL of the etcd v2 store, or "" to run an embedded store in `data_dir`
     etcd: str
     data_dir: Path
     # The base URL for new tokens; "" derives it from the Host header.

@@ -26,8 +26,9 @@ DEFAULT_SIZE: Final = 3
 MAX_VALUE_BYTES: Final = 4096
 # How many registrations may exceed the cluster size, as happens when many members start at once.
 MAX_EXTRA_REGISTRATIONS: Final = 10
-# The per-client rate limit. A waiting member sends one request a minute.
+# The rate limit per client. A member that waits for the others sends only one request a minute.
 REQUESTS_PER_MINUTE: Final = 1200
+# The maximum number of concurrent requests per client
 MAX_WAITING: Final = 64
 # The maximum number of clients that the rate limiter tracks.
 MAX_CLIENTS: Final = 10_000

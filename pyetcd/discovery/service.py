@@ -21,8 +21,6 @@ _LIMITS: Final = TimeLimits(connect_seconds=2, write_seconds=5, read_seconds=0)
 
 
 class DiscoveryService:
-    """A running discovery service."""
-
     def __init__(self, listener: Listener, relay: Relay, certificates: Certificates) -> None:
         self._listener = listener
         self._relay = relay

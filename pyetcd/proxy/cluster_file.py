@@ -20,8 +20,6 @@ _FIELD: Final = "PeerURLs"
 
 
 class ClusterFile:
-    """The cluster file of a proxy's data directory."""
-
     def __init__(self, data_dir: Path) -> None:
         self.path = data_dir / DIRECTORY / _FILE
 

@@ -32,15 +32,13 @@ FAILURE_WAIT_SECONDS: Final = 5.0
 
 
 class TcpGateway:
-    """A running `pyetcd gateway`."""
-
     def __init__(self, server: asyncio.Server, tunnels: Tunnels) -> None:
         self._server = server
         self._tunnels = tunnels
 
     @classmethod
     async def start(cls, config: GatewayConfig) -> "TcpGateway":
-        """Accept connections. Raises ListenError."""
+        """Start accepting connections. Raises ListenError."""
         endpoints = ListedEndpoints(
             await _client_urls(config.endpoints, config.discovery),
             failure_wait_seconds=config.retry_seconds,
@@ -55,7 +53,6 @@ class TcpGateway:
         return cls(server, tunnels)
 
     async def stop(self) -> None:
-        """Close all connections."""
         await close_ports([self._server])
         await self._tunnels.close()
 
@@ -90,7 +87,7 @@ async def _connect(endpoint: Endpoint) -> Connection:
 
 
 async def _client_urls(listed: Urls, discovery: Discovery | None) -> Sequence[str]:
-    """Return the client URLs of the members. Raises ListenError if DNS has none."""
+    """Return the URLs that DNS lists, or `listed` without discovery. Raises ListenError."""
     if discovery is None:
         return listed
     try:

@@ -31,8 +31,6 @@ Sleep: TypeAlias = Callable[[float], Awaitable[None]]
 
 @dataclass(slots=True)
 class Endpoint:
-    """One client URL of a member."""
-
     url: str
     # The event-loop time until which this endpoint is skipped.
     retry_at: float = 0.0
@@ -84,7 +82,6 @@ class Endpoints(ABC):
             log.warning("marked endpoint %s unavailable", endpoint.url)
 
     def succeeded(self, endpoint: Endpoint) -> None:
-        """Record a successful response from an endpoint."""
         endpoint.retry_at = 0
         if endpoint.failing:
             endpoint.failing = False
@@ -190,7 +187,6 @@ class ListedEndpoints(Endpoints):
         return super().available() or self._endpoints
 
     async def refresh(self) -> None:
-        """Fetch the member list once, if `list_members` was given."""
         if self._list_members is not None:
             self.update(await self._list_members([endpoint.url for endpoint in self._endpoints]))
 

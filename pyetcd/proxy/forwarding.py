@@ -55,7 +55,7 @@ BUFFER_CHECK_SECONDS: Final = 0.02
 
 # The v2 API's watch parameter, in every spelling that Go parses as true
 _WAITS: Final = re.compile(rb"(?:^|&)wait=(?:1|t|T|true|True|TRUE)(?:&|$)")
-# Other requests that are cancelled on disconnect, because they wait for events or do heavy work
+# Paths that, like v2 watches, are cancelled on disconnect because they block or are expensive
 _CANCELED: Final = re.compile(
     rb"/ui/live|/v3(?:beta)?/(?:watch|lock/lock|election/(?:campaign|observe)|auth/authenticate)"
 )
@@ -123,7 +123,7 @@ class Relay:
         task = asyncio.get_running_loop().create_task(answering)
         self._tasks.add(task)
         task.add_done_callback(partial(self._done, request))
-        # A streamed response replaces this callback.
+        # If the response is streamed, the stream's own callback replaces this one.
         request.on_disconnect = task.cancel
         request.is_finite = not (_WAITS.search(request.query) or _CANCELED.fullmatch(request.path))
         return task
@@ -165,7 +165,6 @@ class Relay:
         return response
 
     async def close(self) -> None:
-        """Cancel the requests in flight, and close all connections."""
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
@@ -213,7 +212,7 @@ def request_headers(request: Request) -> list[tuple[str, str]]:
         if name in _NOT_SENT_ON or name in named:
             continue
         if name == b"origin" and request.method not in SAFE_METHODS:
-            continue  # Already checked; the server would compare it with its own host name.
+            continue  # The proxy has checked it, and the server would expect a different host.
         text = value.strip().decode("utf-8", "replace")
         if name == b"x-forwarded-for":
             forwarded.append(text)
@@ -228,7 +227,6 @@ def request_headers(request: Request) -> list[tuple[str, str]]:
 
 
 def response_head(response: ClientResponse, *, drops_cors: bool) -> bytes:
-    """Return the header lines to forward to the client."""
     raw = [(name.lower(), name, value) for name, value in response.raw_headers]
     named = _named_by_connection((lower, value) for lower, _, value in raw)
     lines = (
@@ -282,7 +280,7 @@ def _reschedule(limit: asyncio.Timeout, when: float | None) -> None:
     try:
         limit.reschedule(when)
     except RuntimeError:
-        pass  # The response arrived before the body was fully sent, so the timeout is gone.
+        pass  # The response arrived before the whole body was sent, so the timeout has exited.
 
 
 def _named_by_connection(headers: Iterable[tuple[bytes, bytes]]) -> frozenset[bytes]:

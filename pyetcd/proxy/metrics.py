@@ -16,7 +16,7 @@ from pyetcd.proxy.endpoints import Endpoints
 # The second path is the one that `etcd grpc-proxy` uses.
 METRICS_PATHS: Final = (b"/metrics", b"/proxy/metrics")
 
-# Reasons for dropped requests, with etcd's names except for the last one.
+# The reasons why a request is dropped. All but `LOOP` have the same names as in etcd.
 ZERO_ENDPOINTS: Final = "zero_endpoints"
 NOT_SENT: Final = "failed_sending_request"
 NO_RESPONSE: Final = "failed_getting_response"
@@ -28,8 +28,6 @@ _METHODS: Final = frozenset(("GET", "HEAD", "OPTIONS", "PUT", "POST", "DELETE"))
 
 @dataclass(slots=True)
 class Counts:
-    """Request counts by method."""
-
     received: Counter[str] = field(default_factory=Counter)
     # Requests that a member responded to.
     handled: Counter[str] = field(default_factory=Counter)
@@ -44,7 +42,6 @@ def method_of(request: Request) -> str:
 
 
 def proxy_metrics(counts: Counts, endpoints: Endpoints) -> Iterator[Metric]:
-    """Yield the metrics of a proxy."""
     for name, text, figures in (
         ("etcd_proxy_requests_total", "Client requests, by method.", counts.received),
         ("etcd_proxy_handled_total", "Handled by a member, by method.", counts.handled),

@@ -45,7 +45,7 @@ from raft.transport.dialing import open_stream
 log = logging.getLogger(__name__)
 
 CONFIG_PATH: Final = b"/v2/config/local/proxy"
-# Reports the members' health as seen through this proxy.
+# Requests for this path are forwarded to a member's `/health`.
 HEALTH_PATH: Final = b"/proxy/health"
 # The paths served on the metrics ports
 PAGES: Final = (*metrics.METRICS_PATHS, HEALTH_PATH, b"/health")
@@ -54,8 +54,6 @@ GRACE_SECONDS: Final = 1.0
 
 
 class Forwarder:
-    """Handles client requests."""
-
     def __init__(
         self,
         endpoints: Endpoints,
@@ -117,7 +115,6 @@ class Forwarder:
         return _is_from_loop(response)
 
     async def drain(self, seconds: float) -> None:
-        """Wait up to `seconds` for in-flight writes to complete."""
         if self._writes:
             await asyncio.wait(self._writes, timeout=seconds)
 
@@ -159,9 +156,9 @@ class Forwarder:
             answer_message(request, status, text)
 
     async def _try(self, request: Request, endpoint: Endpoint, headers: Headers) -> bool:
-        """Forward a request to one endpoint; return False if that leads back to this proxy.
+        """Forward a request to one endpoint. Return False if the endpoint loops back to this proxy.
 
-        Raises NotSent or MaybeSent if the request is still unanswered.
+        Raises NotSent or MaybeSent if no response could be relayed to the client.
         """
         url = endpoint.url + _target(request)
         method = request.method.decode("latin-1")
@@ -194,8 +191,6 @@ class Forwarder:
 
 
 class Proxy:
-    """A running proxy."""
-
     def __init__(
         self,
         endpoints: Endpoints,

@@ -38,7 +38,6 @@ class Tunnels:
         self._tasks: set[asyncio.Task[None]] = set()
 
     def start(self, reader: StreamReader, writer: StreamWriter) -> None:
-        """Start relaying a client connection."""
         task = asyncio.get_running_loop().create_task(self._carry(reader, writer))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
@@ -54,7 +53,6 @@ class Tunnels:
         self.start(reader, StreamWriter(transport, protocol, reader, loop))
 
     async def close(self) -> None:
-        """Close all connections."""
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)

@@ -25,7 +25,7 @@ _HEAD: Final = (
     b"Referrer-Policy: no-referrer\r\n"
     b"X-Content-Type-Options: nosniff\r\n"
 )
-# Trusted types turn every assignment to `innerHTML` into an error.
+# The Content Security Policy. Requiring trusted types makes any assignment to `innerHTML` fail.
 _POLICY: Final = (
     b"Content-Security-Policy: default-src 'none'; script-src 'self'; style-src 'self';"
     b" img-src 'self' data:; connect-src %b; base-uri 'none'; form-action 'none';"
@@ -57,7 +57,6 @@ class Files:
         redirect(request, b"/ui/")
 
     def settings(self, request: Request) -> None:
-        """Serve `settings.js`."""
         settings = {
             "canEdit": self._can_edit,
             "hasButtons": self._has_buttons,
@@ -67,7 +66,6 @@ class Files:
         request.respond(200, _HEAD % _MEDIA_TYPES["js"], "".join(lines).encode())
 
     def file(self, request: Request) -> None:
-        """Serve a file from `static`."""
         name = request.path.removeprefix(b"/ui/").decode("ascii", "replace") or "index.html"
         found = re.fullmatch(_FILE_NAME, name)
         media_type = _MEDIA_TYPES.get(found[1]) if found else None

@@ -51,7 +51,6 @@ class Live:
                 )
 
     def on_leadership(self, leadership: Leadership) -> None:
-        """Record a new role, term or leader."""
         self._add_step(
             role=leadership.role, term=leadership.term, leader=_member(leadership.leader)
         )

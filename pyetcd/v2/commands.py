@@ -9,15 +9,14 @@ _NANOSECONDS: Final = 1_000_000_000
 _INT64_MAX: Final = (1 << 63) - 1
 _UINT64: Final = 1 << 64
 
-# Names in the order that the client sent them. None is JSON null, which etcd distinguishes from [].
+# A list of names in the order that the client sent them. None stands for JSON null, which etcd
+# distinguishes from [].
 Names: TypeAlias = tuple[str, ...] | None
-# The patterns of readable keys and of writable keys
+# A role's key patterns: first those that it may read, then those that it may write
 Permissions: TypeAlias = tuple[Names, Names]
 
 
 class Ttl(NamedTuple):
-    """The time to live of a key."""
-
     seconds: int  # as sent by the client, from 0 to 2**64 - 1
     # The wall clock of the member that received the request, as Unix time in nanoseconds. It is
     # used only to show clients an expiration time, and does not affect when the key expires.
@@ -25,8 +24,6 @@ class Ttl(NamedTuple):
 
 
 class Set(NamedTuple):
-    """Create or replace a key."""
-
     path: str
     value: str
     directory: bool
@@ -53,8 +50,6 @@ class CreateInOrder(NamedTuple):
 
 
 class Update(NamedTuple):
-    """Update an existing key."""
-
     path: str
     value: str
     ttl: Ttl | None
@@ -62,7 +57,7 @@ class Update(NamedTuple):
 
 
 class CompareAndSwap(NamedTuple):
-    """Update a key if its value and index match. "" and 0 match anything."""
+    """Update a key if it has `prev_value` and `prev_index`. "" and 0 match anything."""
 
     path: str
     value: str
@@ -73,15 +68,13 @@ class CompareAndSwap(NamedTuple):
 
 
 class Delete(NamedTuple):
-    """Remove a key or a directory."""
-
     path: str
     directory: bool
     recursive: bool
 
 
 class CompareAndDelete(NamedTuple):
-    """Remove a key if its value and index match. "" and 0 match anything."""
+    """Remove a key if it has `prev_value` and `prev_index`. "" and 0 match anything."""
 
     path: str
     prev_value: str
@@ -92,31 +85,25 @@ class CreateUser(NamedTuple):
     """Create a user, or set the password of an existing one if `may_exist`."""
 
     name: str
-    # "" keeps the password of an existing user, and is rejected for a new one.
+    # An empty hash keeps the password of an existing user, and is rejected for a new one.
     password_hash: str
     roles: Names
     may_exist: bool
 
 
 class UpdateUser(NamedTuple):
-    """Change the password or the roles of a user."""
-
     name: str
-    # "" keeps the password.
+    # An empty hash keeps the current password.
     password_hash: str
     grant: tuple[str, ...]
     revoke: tuple[str, ...]
 
 
 class DeleteUser(NamedTuple):
-    """Remove a user."""
-
     name: str
 
 
 class CreateRole(NamedTuple):
-    """Create a role."""
-
     name: str
     permissions: Permissions
     # Fields of the request that etcd stores but otherwise ignores
@@ -125,8 +112,6 @@ class CreateRole(NamedTuple):
 
 
 class UpdateRole(NamedTuple):
-    """Change the permissions of a role."""
-
     name: str
     grant_read: tuple[str, ...]
     grant_write: tuple[str, ...]
@@ -135,8 +120,6 @@ class UpdateRole(NamedTuple):
 
 
 class DeleteRole(NamedTuple):
-    """Remove a role."""
-
     name: str
 
 

@@ -46,7 +46,6 @@ class V2State:
 
     @property
     def history_size(self) -> int:
-        """The size of the event history in bytes."""
         return self.store.events.size
 
     def execute(self, command: Any, now: int, user: str = "") -> Any:
@@ -59,8 +58,8 @@ class V2State:
     def outcome(self, result: object) -> tuple[int, str]:
         """Return the values that the consistency check digests for this result.
 
-        They cover the store's index and the replaced value or error code, and are equal on members
-        with equal state. Increment DIGEST_VERSION if you change how they are computed.
+        They are derived from the store's index and from either the replaced value or the error
+        code. Increment DIGEST_VERSION if you change how they are computed.
         """
         index = self.store.index
         if type(result) is Event:
@@ -80,7 +79,6 @@ class V2State:
     # ------------------------------------------------------------------------------- expiration
 
     def next_expiration(self) -> int | None:
-        """Return the cluster time of the next key expiration, or None if no key has a TTL."""
         return self.store.next_expiration()
 
     def expire(self, now: int, limit: int) -> None:

@@ -75,7 +75,6 @@ def self_document(standing: Standing, traffic: Traffic, *, loop_now: float) -> b
 
 
 def leader_document(leader: int, followers: Mapping[int, PeerStats], traffic: Traffic) -> bytes:
-    """Return the body of `/v2/stats/leader`."""
     documents: dict[str, object] = {}
     # Sort by the hexadecimal ID, because Go sorts map keys as strings.
     for name, follower, stats in sorted((f"{it:x}", it, stats) for it, stats in followers.items()):
@@ -94,7 +93,7 @@ def leader_document(leader: int, followers: Mapping[int, PeerStats], traffic: Tr
 
 
 def _number(value: float) -> float | int:
-    """Return an int if there is no fraction, because Go's JSON omits ".0"."""
+    """Convert a whole number to an int, because Go writes it to JSON without ".0"."""
     return int(value) if value.is_integer() else value
 
 

@@ -29,7 +29,7 @@ class EventTrimming:
         self._pending = 0
 
     def start(self) -> None:
-        """Check the history each time entries are applied."""
+        """Check the size of the history each time entries are applied."""
         self._server.budget.listeners += [self._check, self._limit_readers]
 
     def _limit_readers(self) -> None:

@@ -45,7 +45,7 @@ class User:
     name: str
     # A bcrypt hash, which includes the salt and cost
     password_hash: str = field(repr=False)
-    # Names of roles, which need not exist. Clients see None and () as null and [].
+    # The names of the user's roles, which need not exist. In JSON, None is null and () is [].
     roles: Names
 
     def document(self) -> dict[str, object]:
@@ -58,7 +58,7 @@ class Role(NamedTuple):
 
     name: str
     permissions: Permissions
-    # Copied from the request that created the role. They have no effect, but etcd returns them.
+    # Fields of the request that created the role. They have no effect, but etcd returns them.
     grant: Permissions | None = None
     revoke: Permissions | None = None
 
@@ -148,20 +148,18 @@ class V2Auth:
         return role
 
     def listed_users(self) -> list[User]:
-        """Return the visible users, sorted by name."""
+        """Return the users whose names do not begin with "_", sorted by name."""
         return [self.user(name) for name in _listed(self.users)]
 
     def listed_roles(self) -> list[Role]:
-        """Return the visible roles, sorted by name."""
+        """Return the roles whose names do not begin with "_", sorted by name."""
         return [self.role(name) for name in _listed((*self.roles, ROOT))]
 
     def roles_of(self, user: User) -> list[Role]:
-        """Return the existing roles of a user."""
         names = _with_root_role(user).roles or ()
         return [self.role(name) for name in names if name in self.roles or name == ROOT]
 
     def password_hash(self, user: str) -> str | None:
-        """Return a user's password hash, or None if the user does not exist."""
         found = self.users.get(user)
         return None if found is None else found.password_hash
 
@@ -175,7 +173,6 @@ class V2Auth:
         return self.roles.get(GUEST) == Role(GUEST, _EVERYTHING)
 
     def guest_access(self) -> Access:
-        """Return the permissions of requests without credentials."""
         guest = self.roles.get(GUEST)
         return _compile([] if guest is None else [guest])
 
@@ -326,7 +323,6 @@ class V2Auth:
         self._is_prepared = other._is_prepared
 
     def check(self) -> None:
-        """Assert the invariants."""
         in_force = self.revision if self.enabled else 0
         assert self.revision_in_force == in_force, f"{self.revision_in_force} is not {in_force}"
         assert ROOT not in self.roles, "role root was changed"

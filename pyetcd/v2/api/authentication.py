@@ -22,12 +22,10 @@ _READING: Final = frozenset((b"GET", b"HEAD"))
 
 
 class Guard:
-    """Admits or rejects requests according to the sender's permissions."""
-
     def __init__(self, auth: V2Auth, passwords: Passwords, administrators: Users[Rights]) -> None:
         """Create a guard. `administrators` are the users of the v3 API.
 
-        While v3 auth is enabled, those users control access to everything except keys.
+        While v3 auth is enabled, they replace the v2 users for every request that requires root.
         """
         self.auth = auth
         self.passwords = passwords
@@ -109,5 +107,4 @@ class Guard:
 
 
 def refuse_access(request: Request) -> None:
-    """Reject a request whose sender lacks the root role."""
     answer_message(request, 401, "Insufficient credentials")

@@ -49,7 +49,8 @@ from pyetcd.v2.store import Event, Store
 PREFIX: Final = "/v2/keys"
 _PREFIX_BYTES: Final = len(PREFIX)
 _SLASH: Final = 0x2F
-# Requests with a larger body take several tenths of a millisecond, so they use the scheduler.
+# A body larger than this takes several tenths of a millisecond to handle, so its request goes
+# through the scheduler.
 _LARGE_BYTES: Final[StepSize] = 64 << 10
 
 
@@ -142,7 +143,6 @@ class Keys:
         self._write(request, command, wanted)
 
     def delete(self, request: Request) -> None:
-        """Handle DELETE: delete or compare-and-delete."""
         try:
             wanted = read_parameters(request)
         except EtcdError as error:
@@ -273,7 +273,6 @@ class Keys:
     # ------------------------------------------------------------------------------ permission
 
     def _is_permitted(self, request: Request, wanted: Parameters, again: Handler) -> bool:
-        """Return whether the request may proceed now; see `Guard.admits`."""
         return self._guard.admits(
             request,
             request.path[len(PREFIX) :],

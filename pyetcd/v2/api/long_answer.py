@@ -36,8 +36,8 @@ def send_pieces(
 ) -> None:
     """Send the pieces in later time slices, and then finish the response.
 
-    Each function in `sources` registers the response as a reader of one store. That store can abort
-    the response if the data that the response retains causes memory pressure.
+    Each function in `sources` registers the response as a reader of one store, which can abort the
+    response if it keeps too much old data in memory.
     """
     readers: list[PastReader] = []
     rest = _then_release(pieces, readers)
@@ -48,7 +48,7 @@ def send_pieces(
         if not must_give_way(seconds, is_stalled=stream.is_stalled):
             return
         stream.give_up(reason)
-        # Free the data now, as many new responses can start before this one runs again.
+        # Free the data now, because many other responses may start before this one is resumed.
         if (it := find_rest()) is not None:
             it.close()
 

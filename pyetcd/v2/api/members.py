@@ -34,8 +34,6 @@ _HEX: Final = rb"0*([0-9A-Fa-f]{1,16})"
 
 
 class Members:
-    """The handlers of `/v2/members`, one for each HTTP method."""
-
     def __init__(self, server: MemberServer) -> None:
         self._server = server
         self._cluster_head = b"X-Etcd-Cluster-Id: %x\r\n" % server.cluster_id

@@ -25,7 +25,7 @@ _BOOLEANS: Final[Mapping[bytes, bool]] = {
     **dict.fromkeys((b"0", b"f", b"F", b"FALSE", b"false", b"False"), False),
 }
 _UINT64_MAX: Final = (1 << 64) - 1
-# Byte values as ints, because `in` is ten times slower with a one-byte string
+# The special characters of a form, as ints because `in` is ten times slower with a one-byte string
 _PERCENT: Final = 0x25
 _AMPERSAND: Final = 0x26
 _PLUS: Final = 0x2B
@@ -50,7 +50,7 @@ class Parameters:
     quorum: bool
     stream: bool
     refresh: bool
-    # `noValueOnSuccess`, as in etcd 3.4
+    # The `noValueOnSuccess` parameter of etcd 3.4
     no_value: bool
 
     # Written by hand, because mypyc does not compile the `__init__` that `dataclass` generates.

@@ -29,8 +29,6 @@ _MEMBERS_ALLOW: Final = b"GET,POST,DELETE,PUT"
 
 
 class V2Api:
-    """The v2 API of one member."""
-
     def __init__(
         self,
         server: MemberServer,

@@ -27,8 +27,6 @@ _BASE64: Final = re.compile(rb"(?:[0-9A-Za-z+/]{4})*(?:[0-9A-Za-z+/]{2}==|[0-9A-
 
 
 class Rights(Protocol):
-    """The permissions of a user."""
-
     @property
     def is_root(self) -> bool:
         """Whether the user has the root role, which permits everything."""
@@ -142,8 +140,6 @@ class Sessions(Generic[A_co]):
 
 
 class _Session(Generic[A_co]):
-    """An authenticated user."""
-
     __slots__ = ("access", "name", "password_hash", "revision")
 
     def __init__(self, name: str, password_hash: str) -> None:

@@ -10,8 +10,6 @@ from pyetcd.v2.store import Store
 
 
 class Statistics:
-    """The handlers of the statistics endpoints, one for each path."""
-
     def __init__(self, server: MemberServer, store: Store, loop_time: Callable[[], float]) -> None:
         self._server = server
         self._store = store
@@ -56,5 +54,4 @@ class Statistics:
         request.respond(200, JSON_HEAD, document)
 
     def of_store(self, request: Request) -> None:
-        """Handle `/v2/stats/store`."""
         request.respond(200, JSON_HEAD, self._store.stats_body())

@@ -86,7 +86,6 @@ class Accounts:
             self._propose(request, EnableAuth() if request.method == b"PUT" else DisableAuth())
 
     def users(self, request: Request) -> None:
-        """Handle `/v2/auth/users` and the paths below it."""
         name = _name_in(request, USERS)
         if name is None or not self._admits(request, name, self.users):
             return
@@ -100,7 +99,6 @@ class Accounts:
             self._propose(request, DeleteUser(name))
 
     def roles(self, request: Request) -> None:
-        """Handle `/v2/auth/roles` and the paths below it."""
         name = _name_in(request, ROLES)
         if name is None or not self._admits(request, name, self.roles):
             return

@@ -155,7 +155,6 @@ class _Poll:
         watches.scheduler.call_later(HEAD_SECONDS, partial(watches.queue.add, self))
 
     def on_event(self, event: Event) -> None:
-        """Queue the response that carries the event."""
         assert self._request is not None, "a poll received a second event"
         # The response no longer depends on further events, so let a graceful shutdown wait for it.
         self._request.on_disconnect = None
@@ -225,10 +224,11 @@ class _Stream:
         self.is_due = False
         self._waiting: list[bytes] = []
         self.waiting_bytes = 0
-        # Events to send after `_waiting`, as (size, pieces): a large one and all that follow it
+        # The events to send after `_waiting`, as (size, pieces). Once a large event is queued here,
+        # all later events follow it to preserve their order.
         self._long: deque[tuple[int, Iterator[bytes]]] = deque()
         self._long_size = 0
-        # The part of `_long_size` that has been charged to the client
+        # The part of `_long_size` that has been charged to the client's budget
         self._held_size = 0
 
     def begin(self, head: bytes, watcher: PathWatcher) -> None:

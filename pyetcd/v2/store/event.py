@@ -79,7 +79,6 @@ class Event:
 
     @property
     def removes_directory(self) -> bool:
-        """Whether the change removed a directory and its contents."""
         return self.node is None and self.prev_node is not None and self.prev_node.value is None
 
     @property
@@ -98,7 +97,6 @@ class Event:
         return size
 
     def chunks(self) -> Iterator[bytes]:
-        """Yield the JSON in pieces."""
         return map(str.encode, self._texts())
 
     def _texts(self) -> Iterator[str]:

@@ -79,7 +79,6 @@ class EventHistory:
 
     @classmethod
     def restore(cls, first_index: int, events: list[Event | None]) -> "EventHistory":
-        """Build a history from consecutive events that start at `first_index`."""
         history = cls()
         if events:
             history.first_index = first_index

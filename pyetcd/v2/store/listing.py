@@ -121,8 +121,6 @@ def lent_nodes(tree: Tree) -> Iterator[KeyNode]:
 
 @dataclass(slots=True, eq=False, repr=False)
 class _Level:
-    """A directory that is being rendered."""
-
     directory: KeyNode
     children: Iterator[KeyNode] | None = None
     # The text before the next child. The initial value opens `nodes`, which empty directories omit.

@@ -14,13 +14,11 @@ from pyetcd.errors import SMALL_CHARACTERS, escape, escape_in_pieces
 from pyetcd.server.sizes import text_size
 from pyetcd.v2.store.go_json import time_text, ttl_seconds
 
-# The memory that a node needs besides its path and value
+# The memory overhead of a node in bytes, excluding its path and value
 NODE_BYTES: Final = 200
 
 
 class Expiration(NamedTuple):
-    """The time at which a key expires."""
-
     time: int  # cluster time in nanoseconds
     # The expiration shown to clients, in nanoseconds since the epoch: the wall clock of the member
     # that received the request, plus the TTL. It does not affect when the key expires.

@@ -40,7 +40,6 @@ class Readers:
         return reader
 
     def remove(self, reader_id: int) -> None:
-        """Unregister a reader, if it is still registered."""
         if (entry := self._entries.pop(reader_id, None)) is not None:
             self._size -= entry.size
 
@@ -61,7 +60,6 @@ class ListingPin:
         self._readers = readers
 
     def release(self) -> None:
-        """Unregister the reader. A second call does nothing."""
         self._readers.remove(id(self))
 
     def __del__(self) -> None:

@@ -28,7 +28,7 @@ from pyetcd.v2.store.node import Expiration, KeyNode
 from pyetcd.v2.store.stats import WRITE_COUNTERS, StoreStats
 from pyetcd.v2.store.tree import Tree
 
-# The size limits of a chunk (about 1 ms of work). A single large node can exceed them.
+# The limits on the size of a chunk (about 1 ms of work). One large node can exceed the byte limit.
 _CHUNK_BYTES: StepSize = 131_072
 _CHUNK_NODES: StepSize = 1024
 # The approximate size of a record without its strings.
@@ -46,13 +46,11 @@ class CorruptSnapshot(ValueError):
 
 @dataclass(slots=True, eq=False, repr=False)
 class Capture:
-    """The state of a store at one point in time."""
-
     index: int
     # All nodes except the root
     nodes: Iterator[KeyNode]
     events: list[Event | None]
-    # The write counters of `StoreStats`
+    # The result of `StoreStats.writes`
     counters: tuple[int, ...]
 
     def encode(self) -> Iterator[bytes]:

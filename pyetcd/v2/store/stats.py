@@ -34,7 +34,6 @@ class StoreStats:
         return {**counters, "watchers": watchers}
 
     def body(self, *, watchers: int) -> bytes:
-        """Return the JSON, without a trailing newline."""
         return json.dumps(self.as_dict(watchers=watchers), separators=(",", ":")).encode()
 
     def writes(self) -> tuple[int, ...]:

@@ -46,7 +46,7 @@ from pyetcd.v2.store.watch import PathWatcher, WatcherHub
 # The year 2000. As in etcd, `set` and `create` ignore an earlier expiration, which can result from
 # an overflowing TTL.
 _EARLIEST_EXPIRATION = 946_684_800 * 1_000_000_000
-# Values longer than this take several tenths of a millisecond to encode.
+# The length above which a value takes several tenths of a millisecond to encode
 _LONG_CHARACTERS: StepSize = 32 << 10
 
 
@@ -154,7 +154,6 @@ class Store:
         return self._hub.history
 
     def stats_body(self) -> bytes:
-        """Return the statistics as JSON, without a trailing newline."""
         return self.stats.body(watchers=self._hub.count)
 
     def nodes(self) -> Iterator[KeyNode]:
@@ -289,7 +288,7 @@ class Store:
         expiration: Expiration | None = None,
         refresh: bool = False,
     ) -> Event:
-        """Update a key if its value and `modified_index` match. "" and 0 match anything."""
+        """Update a key if it has `prev_value` and `prev_index`. "" and 0 match anything."""
         if path == "/":
             self.stats.compare_and_swap_success += 1
             raise self._root_read_only()
@@ -308,7 +307,7 @@ class Store:
     def delete(
         self, path: str, now: int, *, directory: bool = False, recursive: bool = False
     ) -> Event:
-        """Remove a key, an empty directory (`directory`), or any directory (`recursive`)."""
+        """Remove a key. `directory` also allows an empty directory, and `recursive` any other."""
         if path == "/":
             self.stats.delete_success += 1
             raise self._root_read_only()
@@ -330,7 +329,7 @@ class Store:
     def compare_and_delete(
         self, path: str, now: int, *, prev_value: str = "", prev_index: int = 0
     ) -> Event:
-        """Remove a key if its value and `modified_index` match. "" and 0 match anything."""
+        """Remove a key if it has `prev_value` and `prev_index`. "" and 0 match anything."""
         try:
             prev_node = self._compared(path, prev_value, prev_index)
         except EtcdError:
@@ -357,7 +356,6 @@ class Store:
         return events
 
     def next_expiration(self) -> int | None:
-        """Return the cluster time at which the first key expires, or None."""
         first = self._tree.expirations.first()
         return None if first is None else first[0]
 
@@ -377,7 +375,7 @@ class Store:
         history = self._hub.history
         events = list(history.events(max(1, history.first_index)))
         nodes = lent_nodes(self._tree)
-        next(nodes)  # Fix the point in time, and skip the root, which is not encoded.
+        next(nodes)  # Freeze the view now, and skip the root, which is not encoded.
         return Capture(self.index, nodes, events, self.stats.writes())
 
     @classmethod

@@ -19,8 +19,8 @@ from pyetcd.v2.store.readers import Readers
 # The maximum depth of a key. Each directory stores its whole path, so memory grows with the square
 # of the depth.
 MAX_DEPTH: Final = 256
-# A removed directory's subdirectories are found by set intersection if its children outnumber the
-# tree's directories by this factor.
+# If a removed directory has this many times more children than the tree has directories, its
+# subdirectories are found by set intersection rather than by testing each child.
 _FILES_PER_DIRECTORY: Final = 8
 # The number of nodes that `free_removed` frees per call, which is more than one command can add.
 # Freeing a large directory all at once would block the event loop.
@@ -58,7 +58,7 @@ class Tree:
 
     def __init__(self) -> None:
         self.root = KeyNode("/", None, 0, 0, None)
-        # Directory -> path -> node.
+        # The children of each directory, keyed by their full paths
         self.children: dict[str, dict[str, KeyNode]] = {}
         self.expirations: ExpirationQueue[str] = ExpirationQueue()
         self.size = 0
@@ -76,7 +76,6 @@ class Tree:
         return sum(map(len, self.children.values()))
 
     def nodes(self) -> Iterator[KeyNode]:
-        """Yield all nodes, the root first."""
         groups = map(dict[str, KeyNode].values, self.children.values())
         return chain((self.root,), chain.from_iterable(groups))
 
@@ -182,8 +181,9 @@ class Tree:
         while level:
             paths: Iterable[str] = chain.from_iterable(level)
             if len(level) == 1 and _FILES_PER_DIRECTORY * len(children) < len(level[0]):
-                # Most children are files, which an intersection skips. Each intersection also scans
-                # the dict slots of removed directories, so use it only on single-directory levels.
+                # Most children are files, which an intersection skips without visiting them. It
+                # does scan the dict slots of removed directories, so use it only if the level has a
+                # single directory.
                 paths = sorted(children.keys() & level[0].keys())
             directories = list(filter(children.__contains__, paths))
             self.size -= sum(map(self._sizes.pop, directories))
@@ -223,7 +223,6 @@ class Tree:
         return self.children.copy()
 
     def end_loan(self) -> None:
-        """Release a view that `lend` returned."""
         self._loans -= 1
         if not self._loans:
             self._copied.clear()

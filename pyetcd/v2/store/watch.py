@@ -27,8 +27,6 @@ _NEVER = 1 << 64
 
 @dataclass(slots=True, eq=False, init=False)
 class PathWatcher:
-    """A client's watch on one path."""
-
     path: str
     recursive: bool
     # A stream receives all events. Other watchers are removed after their first event.
@@ -41,8 +39,8 @@ class PathWatcher:
     # Called if installing a snapshot has skipped events that are no longer in the history
     on_lost: Callable[[], None]
     hub: "WatcherHub"
-    # A matching event from the history, if any. A watcher that has one is never registered, even if
-    # it is a stream, because etcd sends a stream that one event and nothing more.
+    # A matching event from the history, if any. A watcher with such an event is never registered,
+    # even if it is a stream, because etcd sends a stream that event and nothing more.
     history_event: Event | None
 
     # Written by hand, because mypyc does not compile the `__init__` that `dataclass` generates.
@@ -104,7 +102,6 @@ class WatcherHub:
             self.count += 1
 
     def remove(self, watcher: PathWatcher) -> None:
-        """Remove a watcher, if it is registered."""
         groups = self._recursive if watcher.recursive else self._exact
         group = groups.get(watcher.path)
         if group is None or watcher not in group:
@@ -173,7 +170,6 @@ class WatcherHub:
             self._notify_upward(event)
 
     def check(self) -> None:
-        """Assert the invariants."""
         groups = [*self._exact.values(), *self._recursive.values()]
         assert all(groups), "an empty group was left behind"
         counted = sum(map(len, groups))

@@ -2,8 +2,6 @@
 
 import asyncio
 import logging
-import random
-import ssl
 from collections.abc import Sequence
 from contextlib import ExitStack
 from functools import partial
@@ -43,8 +41,6 @@ class TcpGateway:
             await _client_urls(config.endpoints, config.discovery),
             failure_wait_seconds=config.retry_seconds,
             refresh_seconds=0,
-            clock=asyncio.get_running_loop().time,
-            rng=random.Random(),
         )
         tunnels = Tunnels(endpoints, _connect, connect_seconds=CONNECT_SECONDS)
         bound = bind_tcp(*address(config.listen))
@@ -68,8 +64,6 @@ async def start_grpc_proxy(config: GrpcProxyConfig) -> Proxy:
         partial(_list_members, members) if config.sync_seconds else None,
         failure_wait_seconds=FAILURE_WAIT_SECONDS,
         refresh_seconds=config.sync_seconds,
-        clock=asyncio.get_running_loop().time,
-        rng=random.Random(),
     )
     with ExitStack() as opened:
         ports = bind_urls((config.listen,), opened)
@@ -104,7 +98,7 @@ async def _client_urls(listed: Urls, discovery: Discovery | None) -> Sequence[st
 
 async def _list_members(certificates: Certificates, urls: Sequence[str]) -> Sequence[str]:
     """Return the client URLs of all members, or an empty list if no member responds."""
-    tls: ssl.SSLContext | None = certificates.client() if any(map(is_secure, urls)) else None
+    tls = certificates.client() if any(map(is_secure, urls)) else None
     try:
         async with AsyncClient(urls, tls=tls, timeout_seconds=CONNECT_SECONDS) as client:
             members = await client.member_list()

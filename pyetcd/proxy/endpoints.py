@@ -6,11 +6,12 @@ the same member.
 
 import asyncio
 import logging
+import time
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from random import Random
-from typing import Final, TypeAlias, TypedDict, Unpack
+from typing import Final, TypeAlias
 
 from pyetcd.bootstrap.remote import Network, first_cluster
 from pyetcd.parsers.urls import UrlError, Urls, parse_urls
@@ -38,26 +39,17 @@ class Endpoint:
     failing: bool = False
 
 
-class Options(TypedDict):
-    """The arguments common to all `Endpoints` subclasses."""
-
-    # How long a failed member is skipped.
-    failure_wait_seconds: float
-    # The interval between refreshes of the list.
-    refresh_seconds: float
-    clock: Callable[[], float]
-    rng: Random
-
-
+@dataclass(eq=False, kw_only=True)
 class Endpoints(ABC):
     """The client URLs of the members, and which of them are available."""
 
-    def __init__(self, **options: Unpack[Options]) -> None:
-        self._failure_wait_seconds = options["failure_wait_seconds"]
-        self._refresh_seconds = options["refresh_seconds"]
-        self._clock = options["clock"]
-        self._rng = options["rng"]
-        self._endpoints: list[Endpoint] = []
+    # How long a failed member is skipped
+    failure_wait_seconds: float
+    # The interval between refreshes of the list
+    refresh_seconds: float
+    clock: Callable[[], float] = time.monotonic
+    rng: Random = field(default_factory=Random)
+    _endpoints: list[Endpoint] = field(default_factory=list, init=False)
 
     @abstractmethod
     async def refresh(self) -> None:
@@ -70,12 +62,12 @@ class Endpoints(ABC):
 
     def available(self) -> list[Endpoint]:
         """Return the available endpoints, in the order in which to try them."""
-        now = self._clock()
+        now = self.clock()
         return [endpoint for endpoint in self._endpoints if endpoint.retry_at <= now]
 
     def failed(self, endpoint: Endpoint, reason: str) -> None:
         """Mark an endpoint as temporarily unavailable after it failed to respond."""
-        endpoint.retry_at = self._clock() + self._failure_wait_seconds
+        endpoint.retry_at = self.clock() + self.failure_wait_seconds
         if not endpoint.failing:
             endpoint.failing = True
             log.warning("failed to direct request to %s: %s", endpoint.url, reason)
@@ -90,7 +82,7 @@ class Endpoints(ABC):
     async def run(self, sleep: Sleep = asyncio.sleep) -> None:
         """Refresh the list periodically until cancelled. Call `refresh` once first."""
         while True:
-            seconds = max(self._refresh_seconds, MIN_REFRESH_SECONDS)
+            seconds = max(self.refresh_seconds, MIN_REFRESH_SECONDS)
             if not self.available():
                 seconds = min(seconds, MAX_REFRESH_SECONDS_WITHOUT_ENDPOINTS)
             await sleep(seconds)
@@ -106,41 +98,32 @@ class Endpoints(ABC):
     def update(self, client_urls: Sequence[str]) -> None:
         """Replace the client URLs, unless none of the new URLs is valid."""
         known = {endpoint.url: endpoint for endpoint in self._endpoints}
-        endpoints: dict[str, Endpoint] = {}
-        for url in _usable(client_urls):
-            endpoints[url] = known.get(url) or Endpoint(url)
+        endpoints = {url: known.get(url) or Endpoint(url) for url in _usable(client_urls)}
         # Ignore an empty list: a new cluster's members take a moment to publish their URLs.
         if endpoints and endpoints.keys() != known.keys():
             self._endpoints = list(endpoints.values())
-            self._rng.shuffle(self._endpoints)
+            self.rng.shuffle(self._endpoints)
             urls = " ".join(f'"{endpoint.url}"' for endpoint in self._endpoints)
             log.info("endpoints found [%s]", urls)
 
 
+@dataclass(eq=False)
 class MemberEndpoints(Endpoints):
     """Fetches the member list from the peer URLs, and saves those URLs for the next start.
 
     If no member responds, the last list is kept, because the client ports may still work.
     """
 
-    def __init__(
-        self,
-        peer_urls: Urls,
-        network: Network,
-        file: ClusterFile,
-        **options: Unpack[Options],
-    ) -> None:
-        super().__init__(**options)
-        self._peer_urls = peer_urls
-        self._network = network
-        self._file = file
-        # Whether the last update failed. Only the first of several failures is logged.
-        self._refresh_failed = False
+    peer_urls: Urls
+    network: Network
+    file: ClusterFile
+    # Whether the last refresh failed. Only the first of several failures is logged.
+    _refresh_failed: bool = field(default=False, init=False)
 
     async def refresh(self) -> None:
         cluster = await first_cluster(
-            self._peer_urls,
-            self._network,
+            self.peer_urls,
+            self.network,
             timeout_seconds=LIST_SECONDS,
             failure_level=logging.DEBUG if self._refresh_failed else logging.WARNING,
         )
@@ -153,42 +136,39 @@ class MemberEndpoints(Endpoints):
         self.update(client_urls)
 
     def _store(self, peer_urls: Urls) -> None:
-        if not peer_urls or peer_urls == self._peer_urls:
+        if not peer_urls or peer_urls == self.peer_urls:
             return
         try:
-            self._file.write(peer_urls)
+            self.file.write(peer_urls)
         except OSError as error:
-            log.warning("error on updating clusterfile %s: %s", self._file.path, error)
+            log.warning("error on updating clusterfile %s: %s", self.file.path, error)
         log.log(
             NOTICE,
             "updated peer urls in cluster file from [%s] to [%s]",
-            " ".join(self._peer_urls),
+            " ".join(self.peer_urls),
             " ".join(peer_urls),
         )
-        self._peer_urls = peer_urls
+        self.peer_urls = peer_urls
 
 
+@dataclass(eq=False)
 class ListedEndpoints(Endpoints):
     """The endpoints given on the command line, or the members that they report."""
 
-    def __init__(
-        self,
-        client_urls: Sequence[str],
-        list_members: Callable[[Sequence[str]], Awaitable[Sequence[str]]] | None = None,
-        **options: Unpack[Options],
-    ) -> None:
-        """`list_members` returns the client URLs of all members, and raises no errors."""
-        super().__init__(**options)
-        self._list_members = list_members
-        self.update(client_urls)
+    initial_urls: Sequence[str]
+    # Asks the given URLs for the client URLs of all members. It must not raise.
+    list_members: Callable[[Sequence[str]], Awaitable[Sequence[str]]] | None = None
+
+    def __post_init__(self) -> None:
+        self.update(self.initial_urls)
 
     def available(self) -> list[Endpoint]:
         """Return the available endpoints, or else all of them, since one may have recovered."""
         return super().available() or self._endpoints
 
     async def refresh(self) -> None:
-        if self._list_members is not None:
-            self.update(await self._list_members([endpoint.url for endpoint in self._endpoints]))
+        if self.list_members is not None:
+            self.update(await self.list_members([endpoint.url for endpoint in self._endpoints]))
 
 
 def _usable(texts: Sequence[str]) -> list[str]:

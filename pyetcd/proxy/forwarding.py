@@ -22,7 +22,7 @@ from yarl import URL
 
 from pyetcd.certificates.clients import context_for
 from pyetcd.certificates.tls import Certificates
-from pyetcd.http import SAFE_METHODS, Request, StreamedResponse
+from pyetcd.http import SAFE_METHODS, Request
 from pyetcd.http.response import BODYLESS
 from pyetcd.parsers.urls import with_plain_zone
 from pyetcd.step_size import StepSize
@@ -229,14 +229,13 @@ def request_headers(request: Request) -> list[tuple[str, str]]:
 def response_head(response: ClientResponse, *, drops_cors: bool) -> bytes:
     raw = [(name.lower(), name, value) for name, value in response.raw_headers]
     named = _named_by_connection((lower, value) for lower, _, value in raw)
-    lines = (
+    return b"".join(
         b"%b: %b\r\n" % (name, value)
         for lower, name, value in raw
         if lower not in _NOT_SENT_BACK
         and lower not in named
         and not (drops_cors and lower.startswith(b"access-control-"))
     )
-    return b"".join(lines)
 
 
 async def _once(request: ClientRequest, handler: ClientHandlerType) -> ClientResponse:
@@ -261,19 +260,14 @@ async def _stream(request: Request, response: ClientResponse, head: bytes) -> No
     try:
         async for piece in response.content.iter_any():
             stream.write(piece)
-            await _wait_for_client(stream)
+            # Poll until the client has caught up, because the stream offers no event to wait on.
+            while stream.is_backlogged:  # noqa: ASYNC110
+                await asyncio.sleep(BUFFER_CHECK_SECONDS)
     except (aiohttp.ClientError, OSError):
         stream.on_disconnect = None
         stream.reset()
     else:
         stream.finish()
-
-
-async def _wait_for_client(stream: StreamedResponse) -> None:
-    """Wait until the client has read most of the stream."""
-    # Poll, because the stream offers no event to wait on.
-    while stream.is_backlogged:  # noqa: ASYNC110
-        await asyncio.sleep(BUFFER_CHECK_SECONDS)
 
 
 def _reschedule(limit: asyncio.Timeout, when: float | None) -> None:

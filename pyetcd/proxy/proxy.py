@@ -10,10 +10,10 @@ HTTP/2 connections, such as those of gRPC clients, are tunneled to one member; s
 import asyncio
 import json
 import logging
-import random
+import secrets
 import time
 from collections.abc import Iterable, Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from functools import partial
 from typing import Final
 
@@ -71,9 +71,8 @@ class Forwarder:
         # Whether the proxy writes the CORS headers itself, instead of the members.
         self._drops_cors = drops_cors
         self._counts = metrics.Counts()
-        call_later = asyncio.get_running_loop().call_later
         self._metrics = MetricsPage(
-            call_later,
+            asyncio.get_running_loop().call_later,
             partial(metrics.proxy_metrics, self._counts, endpoints),
             partial(certificate_metrics, *certificates),
         )
@@ -124,11 +123,9 @@ class Forwarder:
             answer_message(request, 503, "proxy: zero endpoints currently available")
             self._count_dropped(request, metrics.ZERO_ENDPOINTS)
             return
-        headers = request_headers(request)
-        passed = [*_passed(request), self._proxy_id]
         name = PROXY_HEADER.decode()
-        headers = [pair for pair in headers if pair[0] != name]
-        headers.append((name, ",".join(passed)))
+        headers = [pair for pair in request_headers(request) if pair[0] != name]
+        headers.append((name, ",".join([*_passed(request), self._proxy_id])))
         status = 503
         for endpoint in endpoints:
             try:
@@ -163,15 +160,13 @@ class Forwarder:
         url = endpoint.url + _target(request)
         method = request.method.decode("latin-1")
         response = await self._relay.send(method, url, headers, request.body)
-        try:
+        with closing(response):
             if _is_from_loop(response):
                 self._endpoints.failed(endpoint, "the URL leads back to this proxy")
                 return False
             self._endpoints.succeeded(endpoint)
             await answer(request, response, drops_cors=self._drops_cors)
             return True
-        finally:
-            response.close()
 
     def _refuse_loop(self, request: Request, text: str) -> None:
         """Reject a request, adding the header that lets the previous proxy detect the loop."""
@@ -209,8 +204,7 @@ class Proxy:
         self._forwarder = Forwarder(
             endpoints,
             self._relay,
-            # Use the system's randomness, because two proxies must never share an ID.
-            proxy_id=f"{random.SystemRandom().getrandbits(64):016x}",
+            proxy_id=secrets.token_hex(8),
             readonly=readonly,
             drops_cors=bool(cors_origins),
             certificates=self._certificates,
@@ -261,14 +255,14 @@ class Proxy:
 
         On failure, closes everything and raises TlsError or ListenError.
         """
-        clients, members = self._certificates
+        clients, _ = self._certificates
         try:
             await serve(self._listener, ports, clients)
             await serve(self._metrics, metrics_ports, clients)
         except BaseException:
             await self.stop()
             raise
-        for certificates in (clients, members):
+        for certificates in self._certificates:
             certificates.start()
         self._refreshing = asyncio.create_task(self._endpoints.run())
 
@@ -311,8 +305,6 @@ async def _find_endpoints(config: Config, peers: Certificates) -> Endpoints:
         file,
         failure_wait_seconds=config.proxy.failure_wait_seconds,
         refresh_seconds=config.proxy.refresh_seconds,
-        clock=asyncio.get_running_loop().time,
-        rng=random.Random(),
     )
     await endpoints.refresh()
     return endpoints

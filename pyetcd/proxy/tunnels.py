@@ -8,6 +8,7 @@ import asyncio
 import logging
 from asyncio import StreamReader, StreamWriter
 from collections.abc import Awaitable, Callable
+from contextlib import closing
 from typing import Final, TypeAlias
 
 from pyetcd.certificates.tls import TlsError
@@ -58,30 +59,24 @@ class Tunnels:
         await asyncio.gather(*self._tasks, return_exceptions=True)
 
     async def _carry(self, reader: StreamReader, writer: StreamWriter) -> None:
-        try:
-            try:
-                connection = await self._connect_first()
-            except TlsError as error:
-                log.warning("rejected an HTTP/2 client connection: %s", error)
-                return
+        with closing(writer):
+            connection = await self._connect_first()
             if connection is None:
                 return
             from_member, to_member = connection
+            # An error means that one side has disconnected. uvloop raises RuntimeError on a write
+            # to a closed connection.
             try:
                 async with asyncio.TaskGroup() as directions:
                     directions.create_task(_copy(reader, to_member))
                     directions.create_task(_copy(from_member, writer))
             except* (OSError, RuntimeError):
-                # One side disconnected, so close the other. uvloop raises RuntimeError on a write
-                # to a closed connection.
                 pass
             finally:
                 to_member.close()
-        finally:
-            writer.close()
 
     async def _connect_first(self) -> Connection | None:
-        """Connect to the first reachable endpoint, or return None if there is none."""
+        """Connect to the first reachable endpoint, or log why not and return None."""
         endpoints = self._endpoints.available()
         self._count += 1
         first = self._count % len(endpoints) if endpoints else 0
@@ -89,6 +84,9 @@ class Tunnels:
             try:
                 async with asyncio.timeout(self._connect_seconds):
                     reader, writer = await self._connect(endpoint)
+            except TlsError as error:
+                log.warning("rejected an HTTP/2 client connection: %s", error)
+                return None
             except OSError as error:  # includes TimeoutError
                 self._endpoints.failed(endpoint, str(error) or "timeout")
             else:

@@ -4,6 +4,7 @@ import json
 import pkgutil
 import re
 from collections.abc import Callable, Iterable
+from dataclasses import KW_ONLY, dataclass
 from typing import Final
 
 from pyetcd.http import Request, not_found, redirect
@@ -33,24 +34,16 @@ _POLICY: Final = (
 )
 
 
+@dataclass(eq=False)
 class Files:
     """Serves the static files, and `settings.js`, which describes the server to the UI."""
 
-    def __init__(
-        self,
-        member_urls: Callable[[], Iterable[str]],
-        *,
-        can_edit: bool = True,
-        has_buttons: bool = False,
-    ) -> None:
-        """`member_urls` returns the client URLs of all members.
-
-        Without `can_edit`, the UI is read-only. With `has_buttons`, the server is
-        `scripts/local_cluster.py`, which can stop and start members.
-        """
-        self._member_urls = member_urls
-        self._can_edit = can_edit
-        self._has_buttons = has_buttons
+    # Returns the client URLs of all members.
+    member_urls: Callable[[], Iterable[str]]
+    _: KW_ONLY
+    can_edit: bool = True
+    # Whether the server is `scripts/local_cluster.py`, which can stop and start members
+    has_buttons: bool = False
 
     def add_slash(self, request: Request) -> None:
         """Redirect `/ui` to `/ui/`, against which the files' relative links resolve."""
@@ -58,9 +51,9 @@ class Files:
 
     def settings(self, request: Request) -> None:
         settings = {
-            "canEdit": self._can_edit,
-            "hasButtons": self._has_buttons,
-            "memberUrls": list(self._member_urls()),
+            "canEdit": self.can_edit,
+            "hasButtons": self.has_buttons,
+            "memberUrls": list(self.member_urls()),
         }
         lines = (f"export const {name} = {json.dumps(it)};\n" for name, it in settings.items())
         request.respond(200, _HEAD % _MEDIA_TYPES["js"], "".join(lines).encode())
@@ -82,7 +75,7 @@ class Files:
             return
         head = _HEAD % media_type
         if name == "index.html":
-            head += _POLICY % " ".join(("'self'", *map(_source, self._member_urls()))).encode()
+            head += _POLICY % " ".join(("'self'", *map(_source, self.member_urls()))).encode()
         request.respond(200, head, body)
 
 

@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from textwrap import wrap
-from typing import Final, NamedTuple, TypeAlias, assert_never
+from typing import Final, NamedTuple, TypeAlias, TypeVar, assert_never
 
 from pyetcd.config.flags import (
     DEFAULT_CLIENT_URLS,
@@ -44,14 +44,38 @@ from pyetcd.version import ETCD_VERSION, IS_COMPILED, VERSION
 # A flag's parsed value: a str for TEXT, CHOICE and ADDRESS, an int for NUMBER and LIMIT, a bool for
 # SWITCH, a tuple for URLS, and seconds for DURATION
 Value: TypeAlias = str | int | float | bool | Urls
+T = TypeVar("T")
 
 # Exit status of Go programs for a syntax error in the command line.
 SYNTAX_STATUS: Final = 2
 
 HELP_COLUMNS: Final = 80
+_USAGE: Final = """\
+usage: pyetcd [flags]
+       run a member of an etcd cluster, or a proxy
 
-_TRUE: Final = frozenset(("1", "t", "true", "y", "yes", "on"))
-_FALSE: Final = frozenset(("0", "f", "false", "n", "no", "off"))
+       pyetcd gateway --help
+       forward client connections to the members
+
+       pyetcd grpc-proxy --help
+       forward requests to the members, optionally terminating TLS
+
+       pyetcd discovery --help
+       run a discovery service, through which new clusters find their members
+
+       pyetcd run --help
+       run a command, such as a test suite, with a temporary etcd server
+
+       pyetcd --version
+       pyetcd -h | --help
+
+Flags take one dash or two, and can also be set with environment variables:
+ETCD_DATA_DIR sets --data-dir."""
+
+_BOOLEANS: Final = {
+    **dict.fromkeys(("1", "t", "true", "y", "yes", "on"), True),
+    **dict.fromkeys(("0", "f", "false", "n", "no", "off"), False),
+}
 _DIGITS: Final = re.compile("[0-9][0-9a-zA-Z_]*")
 _MAX_NUMBER: Final = 2**64 - 1
 # Parsers for numbers with a unit, such as 64MiB, keyed by `Flag.unit`
@@ -86,9 +110,14 @@ _DEPENDENT: Final = {
 class ConfigError(Exception):
     """A configuration error. The one-line message says what is wrong and how to fix it."""
 
-    def __init__(self, line: str, *, exit_status: int = 1) -> None:
+    exit_status = 1
+
+    def __init__(self, line: str) -> None:
         super().__init__(one_line(without_credentials(line)))
-        self.exit_status = exit_status
+
+
+class FlagSyntaxError(ConfigError):
+    exit_status = SYNTAX_STATUS
 
 
 class ShowAndExit(Exception):
@@ -118,28 +147,23 @@ class Settings:
     flags: Mapping[str, Flag] = field(default_factory=lambda: FLAGS)
 
     def text(self, name: str) -> str:
-        value = self.values[name]
-        assert isinstance(value, str), f"--{name} is {value!r}, not a string"
-        return value
+        return self._get(name, str)
 
     def number(self, name: str) -> int:
-        value = self.values[name]
-        assert isinstance(value, int), f"--{name} is {value!r}, not a number"
-        return value
+        return self._get(name, int)
 
     def seconds(self, name: str) -> float:
-        value = self.values[name]
-        assert isinstance(value, float), f"--{name} is {value!r}, not a duration"
-        return value
+        return self._get(name, float)
 
     def switch(self, name: str) -> bool:
-        value = self.values[name]
-        assert isinstance(value, bool), f"--{name} is {value!r}, not a switch"
-        return value
+        return self._get(name, bool)
 
     def urls(self, name: str) -> Urls:
+        return self._get(name, tuple)
+
+    def _get(self, name: str, kind: type[T]) -> T:
         value = self.values[name]
-        assert isinstance(value, tuple), f"--{name} is {value!r}, not URLs"
+        assert isinstance(value, kind), f"--{name} is {value!r}, not of type {kind.__name__}"
         return value
 
     def words(self, name: str) -> frozenset[str]:
@@ -215,9 +239,8 @@ def read(argv: Sequence[str], environ: Mapping[str, str]) -> Settings:
     for name in sorted(settings.explicit):
         newer = name.removeprefix("experimental-")
         if newer != name and newer in settings.explicit:
-            raise ConfigError(
-                f"cannot set --{name} and --{newer} at the same time, please use --{newer} only",
-                exit_status=SYNTAX_STATUS,
+            raise FlagSyntaxError(
+                f"cannot set --{name} and --{newer} at the same time, please use --{newer} only"
             )
     return settings
 
@@ -231,7 +254,7 @@ def read_command(argv: Sequence[str], section: Section, verb: str = "start") -> 
     if verb and verb in words:
         words.remove(verb)
     elif verb and not {"-h", "-help", "--help"} & set(words):
-        raise ConfigError(f"use pyetcd {section.title} {verb}", exit_status=SYNTAX_STATUS)
+        raise FlagSyntaxError(f"use pyetcd {section.title} {verb}")
     usage = " ".join(filter(None, ("usage: pyetcd", section.title, verb, "[flags]")))
     settings = _defaults({row.name: row for row in section.flags})
     _read_arguments(words, settings, lambda: "\n".join([usage, *_help_lines(section), ""]))
@@ -260,28 +283,7 @@ def version_text() -> str:
 
 
 def help_text() -> str:
-    lines = [
-        "usage: pyetcd [flags]",
-        "       run a member of an etcd cluster, or a proxy",
-        "",
-        "       pyetcd gateway --help",
-        "       forward client connections to the members",
-        "",
-        "       pyetcd grpc-proxy --help",
-        "       forward requests to the members, optionally terminating TLS",
-        "",
-        "       pyetcd discovery --help",
-        "       run a discovery service, through which new clusters find their members",
-        "",
-        "       pyetcd run --help",
-        "       run a command, such as a test suite, with a temporary etcd server",
-        "",
-        "       pyetcd --version",
-        "       pyetcd -h | --help",
-        "",
-        "Flags take one dash or two, and can also be set with environment variables:",
-        "ETCD_DATA_DIR sets --data-dir.",
-    ]
+    lines = [_USAGE]
     for section in SECTIONS:
         if section.in_help:
             lines += ["", f"{section.title} flags:", *_help_lines(section)]
@@ -305,33 +307,29 @@ def _read_arguments(
     words = iter(argv)
     for word in words:
         if len(word) < 2 or not word.startswith("-"):
-            raise ConfigError(_stray(word), exit_status=SYNTAX_STATUS)
+            raise FlagSyntaxError(_stray(word))
         if word == "--":
             rest = next(words, None)
             if rest is not None:
-                raise ConfigError(_stray(rest), exit_status=SYNTAX_STATUS)
+                raise FlagSyntaxError(_stray(rest))
             return
         name, equals, text = word.removeprefix("-").removeprefix("-").partition("=")
         if not name or name.startswith("-"):
-            raise ConfigError(
-                f"bad flag syntax: {word}; expected --name", exit_status=SYNTAX_STATUS
-            )
+            raise FlagSyntaxError(f"bad flag syntax: {word}; expected --name")
         row = flag_named(name, settings.flags)
         if row is None:
             if name in ("h", "help"):
                 raise ShowAndExit(help_text())
-            raise ConfigError(_unknown(name, settings.flags), exit_status=SYNTAX_STATUS)
+            raise FlagSyntaxError(_unknown(name, settings.flags))
         if not equals:
             given = "true" if row.is_switch else next(words, None)
             if given is None:
-                line = f"flag needs an argument: -{name}; use --{name}=VALUE"
-                raise ConfigError(line, exit_status=SYNTAX_STATUS)
+                raise FlagSyntaxError(f"flag needs an argument: -{name}; use --{name}=VALUE")
             text = given
         try:
             settings.set(row, text)
         except ValueError as error:
-            line = f'invalid value "{text}" for flag -{name}: {error}'
-            raise ConfigError(line, exit_status=SYNTAX_STATUS) from None
+            raise FlagSyntaxError(f'invalid value "{text}" for flag -{name}: {error}') from None
 
 
 def _read_file(path: str, flags: set[str], environ: Mapping[str, str]) -> Settings:
@@ -423,8 +421,8 @@ def _value(row: Flag, text: str) -> Value:
         case Kind.DURATION:
             return parse_seconds(text)
         case Kind.SWITCH:
-            if text.lower() in _TRUE or text.lower() in _FALSE:
-                return text.lower() in _TRUE
+            if text.lower() in _BOOLEANS:
+                return _BOOLEANS[text.lower()]
             raise ValueError("expected true or false")
         case Kind.URLS:
             if not text and not row.default:
@@ -435,8 +433,9 @@ def _value(row: Flag, text: str) -> Value:
                 example = (row.default or DEFAULT_CLIENT_URLS).split(",")[0]
                 raise ValueError(f"{error}; expected a URL such as {example}") from None
         case Kind.CHOICE:
-            if text.lower() in map(str.lower, row.choices):
-                return next(choice for choice in row.choices if choice.lower() == text.lower())
+            for choice in row.choices:
+                if choice.lower() == text.lower():
+                    return choice
             raise ValueError(f"expected {' or '.join(filter(None, row.choices))}")
         case Kind.ADDRESS:
             return _address(text) if text else ""
@@ -504,7 +503,7 @@ def _closest(word: str, known: Iterable[str], *, similarity: float = 0.6) -> str
 def _stray(word: str) -> str:
     """Return the error for a word that is neither a flag nor a value, with the likely cause."""
     line = f"'{word}' is not a valid flag"
-    if word.lower() in _TRUE or word.lower() in _FALSE:
+    if word.lower() in _BOOLEANS:
         return f"{line}; set a boolean flag with an equals sign, as in --debug={word}"
     if "://" in word:
         return f"{line}; separate URLs with commas and no spaces"

@@ -25,9 +25,9 @@ from pyetcd.config.command_line import (
     read,
 )
 from pyetcd.config.discovery import (
+    DISCOVERY_FLAGS,
     DiscoveryV3,
     check_discovery,
-    check_one_way_to_bootstrap,
     read_discovery_proxy,
     read_discovery_v3,
     read_token,
@@ -246,7 +246,6 @@ def parse(argv: Sequence[str], environ: Mapping[str, str]) -> Config:
     Raises ConfigError for invalid input, and ShowAndExit for `--help` and `--version`.
     """
     settings = read(argv, environ)
-    check_one_way_to_bootstrap(settings)
     check_discovery(settings)
     settings.check_support()
     _check_times(settings)
@@ -415,8 +414,7 @@ def _check_times(settings: Settings) -> None:
     election = settings.number("election-timeout")
     if heartbeat == 0:
         raise ConfigError("--heartbeat-interval[0ms] must be at least 1ms; the default is 100")
-    least = MIN_HEARTBEATS_PER_ELECTION * heartbeat
-    if least > election:
+    if MIN_HEARTBEATS_PER_ELECTION * heartbeat > election:
         raise ConfigError(
             f"--election-timeout[{election}ms] should be at least as 5 times as"
             f" --heartbeat-interval[{heartbeat}ms]; {_time_advice(heartbeat, election)}"
@@ -443,15 +441,14 @@ def _urls(settings: Settings, name: str, old: str, bind_default: str = "") -> Ur
     `bind_default` names the deprecated flag for the advertised address. If only that flag is set,
     the member listens on all interfaces at the advertised port, as in etcd.
     """
-    urls = settings.urls(name)
     if settings.text(old):
         if name in settings.explicit:
             raise ConfigError(f"Set only one of flags --{name} and --{old}")
-        urls = parse_urls([f"http://{settings.text(old)}"])
-    elif name not in settings.explicit and bind_default and settings.text(bind_default):
+        return parse_urls([f"http://{settings.text(old)}"])
+    if name not in settings.explicit and bind_default and settings.text(bind_default):
         port = settings.text(bind_default).rpartition(":")[2]
-        urls = parse_urls([f"http://[::]:{port}"])
-    return urls
+        return parse_urls([f"http://[::]:{port}"])
+    return settings.urls(name)
 
 
 def _advertise_client_urls(settings: Settings) -> Urls:
@@ -466,10 +463,9 @@ def _advertise_client_urls(settings: Settings) -> Urls:
             " the file"
         )
     elif "listen-client-urls" in settings.explicit and not is_given and not may_be_proxy:
-        example = parse_url_list(DEFAULT_CLIENT_URLS)[0]
-        listening = settings.urls("listen-client-urls")[0]
-        if address(listening)[0] not in _WILDCARDS:
-            example = listening
+        example = settings.urls("listen-client-urls")[0]
+        if address(example)[0] in _WILDCARDS:
+            example = parse_url_list(DEFAULT_CLIENT_URLS)[0]
         raise ConfigError(
             "--advertise-client-urls is required when --listen-client-urls is set explicitly; set"
             f" --advertise-client-urls to the URL that clients use, such as {example}"
@@ -512,11 +508,11 @@ def _if_backups_exist(settings: Settings) -> str:
 
 
 def _initial_cluster(settings: Settings, name: str) -> UrlsMap:
-    ways = ("discovery", "discovery-srv", "discovery-endpoints")
     text = settings.text("initial-cluster")
     # As in etcd, an --initial-cluster with the default value is treated as unset. With discovery,
     # `pyetcd.bootstrap` finds the other members later.
-    if any(map(settings.text, ways)) or text.strip() in ("", FLAGS["initial-cluster"].default):
+    is_unset = text.strip() in ("", FLAGS["initial-cluster"].default)
+    if is_unset or any(map(settings.text, DISCOVERY_FLAGS)):
         return {name: _urls(settings, "initial-advertise-peer-urls", "peer-addr")}
     try:
         return parse_urls_map(without_slashes(text))

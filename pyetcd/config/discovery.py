@@ -7,6 +7,8 @@ from pyetcd.config.command_line import ConfigError, Settings
 from pyetcd.config.flags import AUTO
 from pyetcd.parsers.urls import parse_urls, without_credentials
 
+# The flags that find the members without --initial-cluster
+DISCOVERY_FLAGS: Final = ("discovery", "discovery-srv", "discovery-endpoints")
 _TOKEN_EXAMPLE: Final = "set --discovery-endpoints http://HOST:2379 --discovery-token TOKEN"
 
 
@@ -66,10 +68,11 @@ def read_discovery_v3(settings: Settings) -> DiscoveryV3 | None:
     )
 
 
-def check_one_way_to_bootstrap(settings: Settings) -> None:
+def check_discovery(settings: Settings) -> None:
+    """Reject conflicting ways to find the members, and an invalid discovery URL."""
     given = [
         f"--{name}"
-        for name in ("initial-cluster", "discovery", "discovery-srv", "discovery-endpoints")
+        for name in ("initial-cluster", *DISCOVERY_FLAGS)
         if name in settings.explicit and settings.text(name)
     ]
     if len(given) > 1:
@@ -79,9 +82,6 @@ def check_one_way_to_bootstrap(settings: Settings) -> None:
             f" {' and '.join(given)} are given"
         )
 
-
-def check_discovery(settings: Settings) -> None:
-    """Reject an invalid discovery URL, and discovery when joining an existing cluster."""
     text = settings.text("discovery")
     if not text:
         return

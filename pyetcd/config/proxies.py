@@ -148,7 +148,7 @@ class GrpcProxyConfig(NamedTuple):
 def parse_gateway(argv: Sequence[str]) -> GatewayConfig:
     """Parse the arguments after `gateway`. Raises the same errors as `read_command`."""
     settings = read_command(argv, GATEWAY)
-    listen = _url(settings, "listen-addr", settings.text("listen-addr"), "http")
+    listen = _url("listen-addr", settings.text("listen-addr"), "http")
     endpoints = _endpoints(settings, listen, "http")
     retry_seconds = settings.seconds("retry-delay")
     discovery = _discovery(settings)
@@ -161,10 +161,8 @@ def parse_grpc_proxy(argv: Sequence[str]) -> GrpcProxyConfig:
     for name in _UNNAMED_TLS:
         settings.values[name] = False if FLAGS[name].kind is Kind.SWITCH else ""
     settings.values["cipher-suites"] = settings.text("listen-cipher-suites")
-    is_secure_port = bool(settings.text("cert-file") or settings.switch("auto-tls"))
-    listen = _url(
-        settings, "listen-addr", settings.text("listen-addr"), "https" if is_secure_port else "http"
-    )
+    scheme = "https" if settings.text("cert-file") or settings.switch("auto-tls") else "http"
+    listen = _url("listen-addr", settings.text("listen-addr"), scheme)
     cert, key = settings.text("cert"), settings.text("key")
     if bool(cert) != bool(key):
         raise ConfigError("--cert and --key must be set together")
@@ -172,10 +170,8 @@ def parse_grpc_proxy(argv: Sequence[str]) -> GrpcProxyConfig:
     uses_tls = bool(cert or settings.text("cacert") or skips_verification)
     metrics = settings.text("metrics-addr")
     data_dir = Path(settings.text("data-dir"))
-    endpoints, discovery = (
-        _endpoints(settings, listen, "https" if uses_tls else "http"),
-        _discovery(settings),
-    )
+    endpoints = _endpoints(settings, listen, "https" if uses_tls else "http")
+    discovery = _discovery(settings)
     if uses_tls and discovery is None and not any(map(is_secure, endpoints)):
         settings.note(
             logging.WARNING,
@@ -187,7 +183,7 @@ def parse_grpc_proxy(argv: Sequence[str]) -> GrpcProxyConfig:
         endpoints=endpoints,
         discovery=discovery,
         sync_seconds=settings.seconds("endpoints-auto-sync-interval"),
-        metrics_urls=(_url(settings, "metrics-addr", metrics, "http"),) if metrics else (),
+        metrics_urls=(_url("metrics-addr", metrics, "http"),) if metrics else (),
         client_tls=read_tls_files(settings, (listen,), "", data_dir)._replace(prefers_http1=True),
         member_tls=TlsFiles(
             trusted_ca_file=settings.text("cacert"),
@@ -212,7 +208,7 @@ def _discovery(settings: Settings) -> Discovery | None:
 
 def _endpoints(settings: Settings, listen: str, scheme: str) -> Urls:
     words = settings.words("endpoints")
-    urls = tuple(sorted(_url(settings, "endpoints", word, scheme) for word in words))
+    urls = tuple(sorted(_url("endpoints", word, scheme) for word in words))
     if not urls and not settings.text("discovery-srv"):
         raise ConfigError("--endpoints is empty; specify the HOST:PORT of a member")
     for url in urls:
@@ -224,7 +220,7 @@ def _endpoints(settings: Settings, listen: str, scheme: str) -> Urls:
     return urls
 
 
-def _url(settings: Settings, name: str, text: str, scheme: str) -> str:
+def _url(name: str, text: str, scheme: str) -> str:
     """Return the URL for an address, which may lack the scheme and the port."""
     url = text if "://" in text else f"{scheme}://{text}"
     url = url.rstrip("/")

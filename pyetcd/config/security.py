@@ -77,8 +77,7 @@ def read_jwt(settings: Settings) -> JwtConfig | None:
             " or sign-method=RS256"
         )
     if "auth-token-ttl" in settings.explicit:
-        text = "--auth-token-ttl has no effect on signed tokens; set ttl= in --auth-token"
-        settings.warn(text)
+        settings.warn("--auth-token-ttl has no effect on signed tokens; set ttl= in --auth-token")
     return jwt
 
 
@@ -168,8 +167,8 @@ def _check_authorities(settings: Settings, files: TlsFiles) -> None:
         if prefix:
             raise ConfigError(line)
         settings.warn(line)
-    is_new_command = settings.flags is not FLAGS
-    if files.trusted_ca_file and not files.names_users and not is_new_command:
+    is_member = settings.flags is FLAGS
+    if files.trusted_ca_file and not files.names_users and is_member:
         sender = "member" if prefix else "client"
         settings.note(
             logs.NOTICE,

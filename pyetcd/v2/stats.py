@@ -6,10 +6,10 @@ The store has its own counters, which `/v2/stats/store` shows.
 from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Final, NamedTuple
 
 from pyetcd.errors import go_json
 from pyetcd.parsers.go_duration import to_text
+from pyetcd.server.server import MemberServer
 from pyetcd.server.traffic import Latency, Traffic
 from pyetcd.v2.store.go_json import time_text
 from raft.transport import PeerStats
@@ -25,40 +25,26 @@ class KeyRequests:
     watches: int = 0
     # Writes by HTTP method
     writes: Counter[bytes] = field(default_factory=Counter)
-    # Error responses by HTTP method and status
-    refused: dict[tuple[str, int], int] = field(default_factory=dict)
-
-    def count_refused(self, method: bytes, status: int) -> None:
-        # The router accepts only known methods, so clients cannot grow this dict without bound.
-        key = method.decode(), status
-        self.refused[key] = self.refused.get(key, 0) + 1
+    # Error responses by HTTP method and status. The router accepts only known methods, so clients
+    # cannot grow this without bound.
+    refused: Counter[tuple[str, int]] = field(default_factory=Counter)
 
 
-class Standing(NamedTuple):
-    """A member's identity and its view of the leader. Times are nanoseconds since the epoch."""
-
-    name: str
-    member_id: int
-    started_at: int
-    # The leader's ID, or 0 if it is unknown
-    leader: int
-    # Equal to `started_at` until there has been a leader
-    leader_since: int
-    now: int
-
-
-def self_document(standing: Standing, traffic: Traffic, *, loop_now: float) -> bytes:
+def self_document(server: MemberServer, loop_now: float) -> bytes:
     """Return the body of `/v2/stats/self`. As in etcd, rates of 0 are omitted."""
-    leads = standing.leader == standing.member_id
+    now, traffic = server.wall_clock(), server.traffic
+    leader_since = server.started_at
+    if server.leader_since > 0:
+        leader_since = now - round((loop_now - server.leader_since) * 1e9)
     fields: dict[str, object] = {
-        "name": standing.name,
-        "id": f"{standing.member_id:x}",
-        "state": "StateLeader" if leads else "StateFollower",
-        "startTime": time_text(standing.started_at),
+        "name": server.name,
+        "id": f"{server.member_id:x}",
+        "state": "StateLeader" if server.leader == server.member_id else "StateFollower",
+        "startTime": time_text(server.started_at),
         "leaderInfo": {
-            "leader": f"{standing.leader:x}" if standing.leader else "",
-            "uptime": to_text(standing.now - standing.leader_since),
-            "startTime": time_text(standing.leader_since),
+            "leader": f"{server.leader:x}" if server.leader else "",
+            "uptime": to_text(now - leader_since),
+            "startTime": time_text(leader_since),
         },
     }
     for name, count, rate in (
@@ -71,14 +57,14 @@ def self_document(standing: Standing, traffic: Traffic, *, loop_now: float) -> b
             fields[f"{name}PkgRate"] = _number(messages)
         if size_bytes > 0:
             fields[f"{name}BandwidthRate"] = _number(size_bytes)
-    return _encode(fields)
+    return go_json(fields).encode()
 
 
 def leader_document(leader: int, followers: Mapping[int, PeerStats], traffic: Traffic) -> bytes:
     documents: dict[str, object] = {}
     # Sort by the hexadecimal ID, because Go sorts map keys as strings.
     for name, follower, stats in sorted((f"{it:x}", it, stats) for it, stats in followers.items()):
-        latency = traffic.latencies.get(follower, _NO_LATENCY)
+        latency = traffic.latencies.get(follower, Latency())
         documents[name] = {
             "latency": {
                 "current": _number(latency.current),
@@ -89,16 +75,9 @@ def leader_document(leader: int, followers: Mapping[int, PeerStats], traffic: Tr
             },
             "counts": {"fail": stats.messages_dropped, "success": stats.messages_sent},
         }
-    return _encode({"leader": f"{leader:x}", "followers": documents})
+    return go_json({"leader": f"{leader:x}", "followers": documents}).encode()
 
 
 def _number(value: float) -> float | int:
     """Convert a whole number to an int, because Go writes it to JSON without ".0"."""
     return int(value) if value.is_integer() else value
-
-
-def _encode(fields: Mapping[str, object]) -> bytes:
-    return go_json(fields).encode()
-
-
-_NO_LATENCY: Final = Latency()

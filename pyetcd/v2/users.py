@@ -188,7 +188,6 @@ class V2Auth:
             raise AuthError(409, f"User {name} already exists.")
         user = _with_root_role(User(name, password_hash, roles))
         self._store(self.users, user)
-        self._write_key()
         return Written(user, created=True)
 
     def update_user(self, name: str, password_hash: str, grant: Names, revoke: Names) -> Written:
@@ -204,10 +203,8 @@ class V2Auth:
             roles.remove(role)
         new = User(name, password_hash or old.password_hash, tuple(sorted(roles)))
         if new == old:
-            what = "Use grant/revoke/password to update the user."
-            raise AuthError(400, f"User not updated. {what}")
+            raise AuthError(400, "User not updated. Use grant/revoke/password to update the user.")
         self._store(self.users, new)
-        self._write_key()
         return Written(new, created=False)
 
     def delete_user(self, name: str) -> None:
@@ -226,7 +223,6 @@ class V2Auth:
         if role.name in self.roles:
             raise AuthError(409, f"Role {role.name} already exists.")
         self._store(self.roles, role)
-        self._write_key()
         return Written(role, created=True)
 
     def update_role(self, name: str, *changes: tuple[str, ...]) -> Written:
@@ -239,7 +235,6 @@ class V2Auth:
         if new == old:
             raise AuthError(400, "Role not updated. Use grant/revoke to update the role.")
         self._store(self.roles, new)
-        self._write_key()
         return Written(new, created=False)
 
     def delete_role(self, name: str) -> None:
@@ -258,7 +253,6 @@ class V2Auth:
         if GUEST not in self.roles:
             # As in etcd, guests keep full access until root changes this role.
             self._store(self.roles, Role(GUEST, _EVERYTHING))
-            self._write_key()
         self.enabled = True
         self._write_key()
 
@@ -271,6 +265,7 @@ class V2Auth:
     def _store(self, subjects: dict[str, S], subject: S) -> None:
         self.size += size_of(subject) - size_of(subjects.get(subject.name))
         subjects[subject.name] = subject
+        self._write_key()
 
     def _measure(self) -> int:
         return sum(map(size_of, (*self.users.values(), *self.roles.values())))

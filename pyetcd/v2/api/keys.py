@@ -213,13 +213,7 @@ class Keys:
             self._server.read_index(done, request)
         elif wanted.wait:
             self.requests.watches += 1
-            self._watches.begin(
-                request,
-                path,
-                recursive=wanted.recursive,
-                stream=wanted.stream,
-                since_index=wanted.wait_index,
-            )
+            self._watches.begin(request, path, wanted)
         else:
             self.requests.gets += 1
             if self._store.is_long(path):
@@ -233,7 +227,7 @@ class Keys:
                 )
                 self._schedule(read, request)
             else:
-                self._read(request, path, recursive=wanted.recursive, sort=wanted.sort)
+                self._read(request, path, wanted)
 
     def _read_confirmed(
         self,
@@ -248,18 +242,18 @@ class Keys:
         elif auth_revision != self._auth.revision_in_force:
             self._read_if_permitted(request, path, wanted)
         else:
-            self._read(request, path, recursive=wanted.recursive, sort=wanted.sort)
+            self._read(request, path, wanted)
 
     def _read_if_permitted(self, request: Request, path: str, wanted: Parameters) -> None:
         """Read a key after rechecking permissions, which changed while the read was waiting."""
         again = partial(self._read_if_permitted, path=path, wanted=wanted)
         if not self._auth.enabled or self._is_permitted(request, wanted, again):
-            self._read(request, path, recursive=wanted.recursive, sort=wanted.sort)
+            self._read(request, path, wanted)
 
-    def _read(self, request: Request, path: str, *, recursive: bool, sort: bool) -> None:
-        server = self._server
+    def _read(self, request: Request, path: str, wanted: Parameters) -> None:
+        now = self._server.cluster_time()
         try:
-            found = self._store.get(path, server.cluster_time(), recursive=recursive, sort=sort)
+            found = self._store.get(path, now, recursive=wanted.recursive, sort=wanted.sort)
         except EtcdError as error:
             self._refuse(request, error)
             return
@@ -275,7 +269,7 @@ class Keys:
     def _is_permitted(self, request: Request, wanted: Parameters, again: Handler) -> bool:
         return self._guard.admits(
             request,
-            request.path[len(PREFIX) :],
+            request.path[_PREFIX_BYTES:],
             recursive=wanted.recursive,
             again=again,
             refuse=self._refuse_access,
@@ -306,7 +300,7 @@ class Keys:
             respond_with_error(request, 429, TOO_MANY_REQUESTS)
 
     def _refuse(self, request: Request, error: EtcdError) -> None:
-        self.requests.count_refused(request.method, error.status)
+        self.requests.refused[request.method.decode(), error.status] += 1
         head = b"%bX-Etcd-Index: %d\r\n" % (self._error_head, error.index)
         self._send(request, error.status, head, error)
 

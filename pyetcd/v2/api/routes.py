@@ -41,16 +41,13 @@ class V2Api:
         self._auth = state.auth
         self._store = state.store
         self._keys = Keys(server, state.store, guard)
+        backups = Backups(server, state.store)
         EventTrimming(server, state.store).start()
         # The routes that `pyetcdctl` needs for `cluster-health` and `snapshot save`
         self.administration = _after_start(
             server,
             *_members_routes(Members(server), guard),
-            Route(
-                b"/v2/admin/snapshot",
-                {b"GET": guard.root_only(Backups(server, state.store).snapshot)},
-                b"GET",
-            ),
+            Route(b"/v2/admin/snapshot", {b"GET": guard.root_only(backups.snapshot)}, b"GET"),
         )
         self.routes = [
             # Keys come first, because the router tries the prefixes in this order.

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from pyetcd.http import TEXT_PLAIN, Request
 from pyetcd.http.json_body import JSON_HEAD, answer_message
 from pyetcd.server.server import MemberServer
-from pyetcd.v2.stats import Standing, leader_document, self_document
+from pyetcd.v2.stats import leader_document, self_document
 from pyetcd.v2.store import Store
 
 
@@ -22,21 +22,7 @@ class Statistics:
 
     def of_member(self, request: Request) -> None:
         """Handle `/v2/stats/self`."""
-        server = self._server
-        now, loop_now = server.wall_clock(), self._loop_time()
-        leader_since = server.started_at
-        if server.leader_since > 0:
-            leader_since = now - round((loop_now - server.leader_since) * 1e9)
-        standing = Standing(
-            server.name,
-            server.member_id,
-            server.started_at,
-            leader=server.leader,
-            leader_since=leader_since,
-            now=now,
-        )
-        document = self_document(standing, server.traffic, loop_now=loop_now)
-        request.respond(200, JSON_HEAD, document)
+        request.respond(200, JSON_HEAD, self_document(self._server, self._loop_time()))
 
     def of_leader(self, request: Request) -> None:
         """Handle `/v2/stats/leader`. Followers reject it, because only the leader has the data."""

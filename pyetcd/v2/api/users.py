@@ -90,7 +90,7 @@ class Accounts:
         if name is None or not self._admits(request, name, self.users):
             return
         if not name:
-            self._list_users(request)
+            self._list(request, "users", map(self._user_document, self._auth.listed_users()))
         elif request.method == b"GET":
             self._show_user(request, name)
         elif request.method == b"PUT":
@@ -103,7 +103,7 @@ class Accounts:
         if name is None or not self._admits(request, name, self.roles):
             return
         if not name:
-            self._list_roles(request)
+            self._list(request, "roles", map(Role.document, self._auth.listed_roles()))
         elif request.method == b"GET":
             self._show_role(request, name)
         elif request.method == b"PUT":
@@ -116,11 +116,6 @@ class Accounts:
         return _is_allowed(request, allowed) and self._guard.admits_root(request, again)
 
     # ----------------------------------------------------------------------------------- users
-
-    def _list_users(self, request: Request) -> None:
-        if self._has_form(request):
-            users = map(self._user_document, self._auth.listed_users())
-            self._answer_list(request, "users", users)
 
     def _show_user(self, request: Request, name: str) -> None:
         try:
@@ -170,10 +165,6 @@ class Accounts:
         self._propose(request, command, created_status)
 
     # ----------------------------------------------------------------------------------- roles
-
-    def _list_roles(self, request: Request) -> None:
-        if self._has_form(request):
-            self._answer_list(request, "roles", map(Role.document, self._auth.listed_roles()))
 
     def _show_role(self, request: Request, name: str) -> None:
         try:
@@ -262,12 +253,10 @@ class Accounts:
     def _answer(self, request: Request, status: int, document: dict[str, object]) -> None:
         request.respond(status, self._head, go_json(document).encode() + b"\n")
 
-    def _answer_list(
-        self, request: Request, name: str, documents: Iterator[dict[str, object]]
-    ) -> None:
-        answer_in_pieces(
-            self._scheduler, request, 200, self._head, _list_in_pieces(name, documents)
-        )
+    def _list(self, request: Request, name: str, documents: Iterator[dict[str, object]]) -> None:
+        if self._has_form(request):
+            pieces = _list_in_pieces(name, documents)
+            answer_in_pieces(self._scheduler, request, 200, self._head, pieces)
 
     def _answer_message(self, request: Request, status: int, message: str) -> None:
         answer_message(request, status, message, self._cluster_head)
@@ -299,14 +288,13 @@ class _UserBody:
 
 
 def _read_user(body: bytes) -> _UserBody:
-    fields = fields_of(
-        read_value(body, whole=False), "user", "password", "roles", "grant", "revoke"
-    )
+    value = read_value(body, whole=False)
+    fields = fields_of(value, "user", "password", "roles", "grant", "revoke")
     name, password, roles, grant, revoke = fields
     return _UserBody(
         to_text(name),
         to_text(password),
-        None if roles is None else tuple(to_texts(roles)),
+        _to_names(roles),
         tuple(to_texts(grant)),
         tuple(to_texts(revoke)),
     )
@@ -326,10 +314,11 @@ def _read_role(body: bytes) -> CreateRole:
 def _to_permissions(value: object) -> Permissions:
     (keys,) = fields_of(value, "kv")
     read, write = fields_of(keys, "read", "write")
-    return (
-        None if read is None else tuple(to_texts(read)),
-        None if write is None else tuple(to_texts(write)),
-    )
+    return _to_names(read), _to_names(write)
+
+
+def _to_names(value: object) -> Names:
+    return None if value is None else tuple(to_texts(value))
 
 
 def _name_in(request: Request, prefix: bytes) -> str | None:

@@ -22,6 +22,7 @@ from pyetcd.http.response import TOO_MANY_REQUESTS
 from pyetcd.scheduler import Scheduler, Work
 from pyetcd.step_size import StepSize
 from pyetcd.v2.api.long_answer import send_pieces
+from pyetcd.v2.api.parameters import Parameters
 from pyetcd.v2.store import Event, PathWatcher, Store
 from pyetcd.v2.store.history import CAPACITY
 
@@ -61,21 +62,19 @@ class Watches:
         self._long_event: Event | None = None
         self._pieces: Iterator[bytes] = iter(())
 
-    def begin(
-        self, request: Request, path: str, *, recursive: bool, stream: bool, since_index: int
-    ) -> None:
-        """Start a poll or a stream at `since_index`, where 0 means the next index."""
+    def begin(self, request: Request, path: str, wanted: Parameters) -> None:
+        """Start a poll or a stream."""
         if not request.hold(WATCH_BYTES + len(path)):
             error(request, 429, TOO_MANY_REQUESTS)
             return
-        watch = _Stream(self, request) if stream else _Poll(self, request)
+        watch = _Stream(self, request) if wanted.stream else _Poll(self, request)
         try:
             watcher = self._store.watch(
                 path,
                 watch.on_event,
-                recursive=recursive,
-                stream=stream,
-                since_index=since_index,
+                recursive=wanted.recursive,
+                stream=wanted.stream,
+                since_index=wanted.wait_index,
                 on_lost=watch.on_events_lost,
             )
         except EtcdError as refusal:
@@ -83,7 +82,7 @@ class Watches:
             return
         head = self._format_head(watcher.start_index)
         event = watcher.history_event
-        if event is not None and not stream:
+        if event is not None and not wanted.stream:
             self.answer(request, None, head, event)
             return
         watch.begin(head, watcher)

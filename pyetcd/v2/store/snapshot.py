@@ -218,7 +218,7 @@ def _event_of(record: object) -> Event | None:
             return None
         case (str(action), bool(refresh), int(now), node_fields, prev_fields):
             _require(action in WRITES, "an unknown action")
-            _require(_in_range((now,)), "a time out of range")
+            _require(_is_time(now), "a time out of range")
             node, prev_node = _node_of(node_fields), _node_of(prev_fields)
             present = node or prev_node
             if present is None or (node is None and action not in REMOVALS):
@@ -250,14 +250,14 @@ def _expiration_of(fields: object) -> Expiration | None:
         case None:
             return None
         case (int(time), int(shown)):
-            _require(_in_range((time, shown)), "an expiration out of range")
+            _require(_is_time(time) and _is_time(shown), "an expiration out of range")
             return Expiration(time, shown)
         case _:
             raise CorruptSnapshot("not an expiration")
 
 
-def _in_range(times: tuple[int, ...]) -> bool:
-    return not times or (min(times) >= -_MAX_TIME - 1 and max(times) <= _MAX_TIME)
+def _is_time(time: int) -> bool:
+    return -_MAX_TIME - 1 <= time <= _MAX_TIME
 
 
 def _require(condition: bool, complaint: str) -> None:

@@ -4,7 +4,6 @@ They match those of etcd 2.3.8, including its mistakes (see `store.py`). Only th
 replicated and included in snapshots. Each member counts its own reads.
 """
 
-import json
 from dataclasses import asdict, astuple, dataclass
 
 
@@ -32,9 +31,6 @@ class StoreStats:
         """Return the counters with etcd's names."""
         counters = {_camel_case(name): count for name, count in asdict(self).items()}
         return {**counters, "watchers": watchers}
-
-    def body(self, *, watchers: int) -> bytes:
-        return json.dumps(self.as_dict(watchers=watchers), separators=(",", ":")).encode()
 
     def writes(self) -> tuple[int, ...]:
         counters: tuple[int, ...] = astuple(self)

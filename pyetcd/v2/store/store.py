@@ -10,6 +10,7 @@ of the root, an `update` that gives a value to a directory, and every rejected `
 of an existing key.
 """
 
+import json
 from collections.abc import Callable, Iterable, Iterator
 
 from pyetcd.errors import (
@@ -37,7 +38,7 @@ from pyetcd.v2.store.event import (
 )
 from pyetcd.v2.store.history import CAPACITY, EventHistory
 from pyetcd.v2.store.listing import Listing, lent_nodes
-from pyetcd.v2.store.node import Expiration, KeyNode
+from pyetcd.v2.store.node import Expiration, KeyNode, parent_path
 from pyetcd.v2.store.snapshot import Capture, Restorer
 from pyetcd.v2.store.stats import StoreStats
 from pyetcd.v2.store.tree import Tree
@@ -137,7 +138,7 @@ class Store:
     @property
     def node_count(self) -> int:
         """The number of keys and directories, without the root."""
-        return sum(map(len, self._tree.children.values()))
+        return len(self._tree)
 
     @property
     def watcher_count(self) -> int:
@@ -154,7 +155,8 @@ class Store:
         return self._hub.history
 
     def stats_body(self) -> bytes:
-        return self.stats.body(watchers=self._hub.count)
+        counters = self.stats.as_dict(watchers=self._hub.count)
+        return json.dumps(counters, separators=(",", ":")).encode()
 
     def nodes(self) -> Iterator[KeyNode]:
         """Yield all nodes, the root first, in an order that is the same on all members."""
@@ -207,16 +209,12 @@ class Store:
         expiration: Expiration | None = None,
     ) -> Event:
         """Create a new key and any missing parent directories. Fails if the key exists."""
-        if path == "/":
+        if self._tree.find(path) is not None:
             self.stats.create_fail += 1
-            raise self._root_read_only()
+            raise self._root_read_only() if path == "/" else KeyExists(path, self.index)
         index = self.index + 1
-        present = self._tree.find(path)
-        if present is not None:
-            self.stats.create_fail += 1
-            raise KeyExists(path, self.index)
         try:
-            self._tree.make_directories(path[: path.rindex("/")] or "/", index)
+            self._tree.make_directories(parent_path(path), index)
         except EtcdError:
             self.stats.create_fail += 1
             self.stats.sets_fail += 1  # etcd counts this failure as both a create and a set.
@@ -372,8 +370,7 @@ class Store:
 
     def capture(self) -> Capture:
         """Return the current state, which can be encoded later while the store changes."""
-        history = self._hub.history
-        events = list(history.events(max(1, history.first_index)))
+        events = list(self.history(1))
         nodes = lent_nodes(self._tree)
         next(nodes)  # Freeze the view now, and skip the root, which is not encoded.
         return Capture(self.index, nodes, events, self.stats.writes())
@@ -459,7 +456,7 @@ class Store:
         try:
             if refresh:
                 raise self._missing(path)
-            self._tree.make_directories(path[: path.rindex("/")] or "/", self.index + 1)
+            self._tree.make_directories(parent_path(path), self.index + 1)
         except EtcdError:
             self.stats.sets_fail += 1
             raise

@@ -105,8 +105,7 @@ def test_metrics_have_no_open_files_without_proc(monkeypatch: pytest.MonkeyPatch
 def test_metrics_show_counters_of_server_and_api():
     server, requests = MeasuredServer(), KeyRequests(gets=3, quorum_gets=1, watches=2)
     requests.writes[b"PUT"] = 5
-    requests.count_refused(b"GET", 404)
-    requests.count_refused(b"GET", 404)
+    requests.refused["GET", 404] = 2
     server.store.set("/a", "1", NOW)
     server.node.disk_durations.writes.add(0.003)
     server.node.disk_durations.snapshots.add(1.5)

@@ -6,31 +6,23 @@ import pytest
 
 from pyetcd.parsers.go_duration import to_text
 from pyetcd.server.traffic import Traffic
-from pyetcd.v2.stats import (
-    Standing,
-    leader_document,
-    self_document,
-)
+from pyetcd.v2.stats import leader_document, self_document
 from raft.transport import PeerStats
+from tests.pyetcd.fake_server import FakeServer
 
 SECOND = 1_000_000_000
 NOW = 1_453_748_472_500_000_000
 
 
-def standing(**changes):
-    fields = {
-        "name": "n",
-        "member_id": 0xA,
-        "started_at": NOW - 90 * SECOND,
-        "leader": 0xA,
-        "leader_since": NOW - 61 * SECOND - SECOND // 2,
-        "now": NOW,
-    }
-    return Standing(**{**fields, **changes})
+def document_of(*, name="n", leader=0xA, traffic=None, loop_now=62.5):
+    """Return the document of a member that started 90 s ago, and has had a leader since 1.0."""
+    server = FakeServer(name=name, leader=leader, leader_since=1.0, traffic=traffic or Traffic())
+    server.started_at, server.wall_time = NOW - 90 * SECOND, NOW
+    return self_document(server, loop_now)
 
 
 def test_idle_leader_shows_no_rates():
-    assert self_document(standing(), Traffic(), loop_now=5.0) == (
+    assert document_of() == (
         b'{"name":"n","id":"a","state":"StateLeader","startTime":"2016-01-25T18:59:42.5Z",'
         b'"leaderInfo":{"leader":"a","uptime":"1m1.5s","startTime":"2016-01-25T19:00:11Z"},'
         b'"recvAppendRequestCnt":0,"sendAppendRequestCnt":0}'
@@ -38,14 +30,14 @@ def test_idle_leader_shows_no_rates():
 
 
 def test_follower_shows_its_leader():
-    document = json.loads(self_document(standing(leader=0xB), Traffic(), loop_now=5.0))
+    document = json.loads(document_of(leader=0xB))
     assert (document["state"], document["leaderInfo"]["leader"]) == ("StateFollower", "b")
-    document = json.loads(self_document(standing(leader=0), Traffic(), loop_now=5.0))
+    document = json.loads(document_of(leader=0))
     assert (document["state"], document["leaderInfo"]["leader"]) == ("StateFollower", "")
 
 
 def test_name_is_escaped_like_go_does():
-    assert rb'"name":"\u003cb\u003e"' in self_document(standing(name="<b>"), Traffic(), loop_now=5)
+    assert rb'"name":"\u003cb\u003e"' in document_of(name="<b>")
 
 
 def test_counts_and_rates_are_shown_in_both_directions():
@@ -54,7 +46,7 @@ def test_counts_and_rates_are_shown_in_both_directions():
         traffic.on_append_received(100, 4 + tenth / 4)
         traffic.on_append_sent(0xB, 0, 50, 4 + tenth / 4)
         traffic.on_append_sent(0xC, 0, 50, 4 + tenth / 4)
-    text = self_document(standing(), traffic, loop_now=5.0)
+    text = document_of(traffic=traffic, loop_now=5.0)
     document = json.loads(text)
     assert (document["recvAppendRequestCnt"], document["sendAppendRequestCnt"]) == (3, 6)
     assert (document["recvPkgRate"], document["recvBandwidthRate"]) == (4, 400)

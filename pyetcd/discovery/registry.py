@@ -15,7 +15,7 @@ from pyetcd.discovery.options import Options
 from pyetcd.http import TEXT_PLAIN, FormError, Request, read_form
 from pyetcd.http.json_body import answer_message
 from pyetcd.parsers.urls import UrlError, is_secure, parse_urls_map
-from pyetcd.proxy.forwarding import Relay, Relayed, RelayError, answer
+from pyetcd.proxy.forwarding import Relay, Relayed, RelayError, answer, read_body
 
 log = logging.getLogger(__name__)
 
@@ -219,7 +219,7 @@ class Registry:
     async def _read(self, path: str) -> dict[str, object] | None:
         async with self._ask("GET", path) as response:
             try:
-                parsed = json.loads(await response.read()) if response.status == 200 else None
+                parsed = json.loads(await read_body(response)) if response.status == 200 else None
             except ValueError:
                 return None
         node = parsed.get("node") if isinstance(parsed, dict) else None

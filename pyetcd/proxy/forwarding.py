@@ -194,13 +194,17 @@ async def answer(request: Request, response: ClientResponse, *, drops_cors: bool
         # A response to HEAD has a length but no body.
         request.respond(status, head, bytes(length or 0) if request.method == b"HEAD" else b"")
     elif length is not None:
-        try:
-            body = await response.read()
-        except (aiohttp.ClientError, OSError) as error:
-            raise MaybeSent(_reason(error)) from error
-        request.respond(status, head, body)
+        request.respond(status, head, await read_body(response))
     else:
         await _stream(request, response, head)
+
+
+async def read_body(response: ClientResponse) -> bytes:
+    """Return the whole body of a response. Raises MaybeSent if it is truncated."""
+    try:
+        return await response.read()
+    except (aiohttp.ClientError, OSError) as error:
+        raise MaybeSent(_reason(error)) from error
 
 
 def request_headers(request: Request) -> list[tuple[str, str]]:

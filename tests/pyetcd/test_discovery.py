@@ -225,6 +225,17 @@ async def test_invalid_host_header_is_refused() -> None:
 
 
 @pytest.mark.asyncio
+async def test_registration_is_503_if_the_store_disconnects_during_its_response() -> None:
+    async def cut(_: bytes, writer: asyncio.StreamWriter) -> None:
+        writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\n{")
+        raise ConnectionResetError
+
+    async with Upstream(cut) as upstream, service_on(upstream.url) as port:
+        status, body = await ask(port, "PUT", f"/{TOKEN}/ab", {"value": VALUE})
+    assert (status, json.loads(body)["message"]) == (503, "discovery: the store is not responding")
+
+
+@pytest.mark.asyncio
 async def test_number_of_registrations_is_limited() -> None:
     store = FakeStore()
     async with Upstream(store.act) as upstream, service_on(f"{upstream.url}/base") as port:

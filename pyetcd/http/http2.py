@@ -94,35 +94,6 @@ class Http2Connection:
     2. `_continued` is not empty while a header block is incomplete.
     """
 
-    __slots__ = (
-        "_account",
-        "_block",
-        "_connections",
-        "_continued",
-        "_empty_frames",
-        "_has_deferred",
-        "_has_pong_timer",
-        "_has_preface",
-        "_has_settings",
-        "_highest",
-        "_ignores_input",
-        "_input_bytes",
-        "_is_draining",
-        "_is_shutting_down",
-        "_open_stream",
-        "_partial",
-        "_pong",
-        "_position",
-        "_reading_paused",
-        "_received",
-        "_shared",
-        "_started",
-        "_streams",
-        "_transport",
-        "_waiting",
-        "_waiting_seconds",
-    )
-
     # Set by `connection_made`.
     _transport: asyncio.Transport
     _account: Account
@@ -562,7 +533,7 @@ class Http2Connection:
             return None
         stream = self._open_stream(streams, stream_id, headers)
         if stream is None:
-            stream = RequestStream(streams, stream_id, headers, self._transport, self._shared)
+            stream = RequestStream(streams, stream_id, headers, self._shared)
         if stream.state == DELIVERED:
             return None
         streams.open[stream_id] = stream

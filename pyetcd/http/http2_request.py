@@ -1,13 +1,12 @@
 """Serves plain HTTP requests over HTTP/2, using the same handlers as HTTP/1.1."""
 
-import asyncio
 from collections.abc import Callable
 
 from pyetcd.http import request_head
 from pyetcd.http.budget import BACKLOG_BYTES
 from pyetcd.http.frames import INTERNAL_ERROR, PROTOCOL_ERROR, RST_STREAM, frame, number
 from pyetcd.http.hpack import TIMEOUT
-from pyetcd.http.outbox import ABORTED, FOREVER
+from pyetcd.http.outbox import FOREVER
 from pyetcd.http.pipeline import Shared
 from pyetcd.http.request import Request
 from pyetcd.http.response import (
@@ -34,19 +33,13 @@ class RequestStream(Http2Stream):
        response is complete. Both are None after a refusal.
     """
 
-    __slots__ = ("_body", "_incoming", "_shared", "_size", "_started", "_transport")
+    __slots__ = ("_body", "_incoming", "_shared", "_size", "_started")
 
     def __init__(
-        self,
-        streams: Streams,
-        stream_id: bytes,
-        headers: dict[bytes, bytes],
-        transport: asyncio.Transport,
-        shared: Shared,
+        self, streams: Streams, stream_id: bytes, headers: dict[bytes, bytes], shared: Shared
     ) -> None:
         super().__init__(streams, stream_id, headers)
         self._shared = shared
-        self._transport = transport
         self._body = bytearray()
         # The announced size of the body, or 0
         self._size = 0
@@ -141,20 +134,8 @@ class RequestStream(Http2Stream):
     # --- RequestConnection: called by the request ---
 
     @property
-    def remote_address(self) -> str:
-        return self.streams.remote_address
-
-    @property
-    def common_name(self) -> str:
-        return self.streams.common_name
-
-    @property
     def is_secure(self) -> bool:
-        return self._transport.get_extra_info("sslcontext") is not None
-
-    @property
-    def has_left(self) -> bool:
-        return self.state == ABORTED
+        return self.streams.transport.get_extra_info("sslcontext") is not None
 
     def crash(self, exc: BaseException) -> None:
         self.drop()

@@ -32,7 +32,7 @@ from pyetcd.http.frames import (
     number,
 )
 from pyetcd.http.hpack import Decoder, Encoder, Field
-from pyetcd.http.outbox import OPEN, Outbox
+from pyetcd.http.outbox import ABORTED, OPEN, Outbox
 from pyetcd.http.uploads import Upload, Uploads
 from pyetcd.step_size import StepSize
 from raft.transport.addresses import address_text, host_of
@@ -86,6 +86,18 @@ class Http2Stream(Outbox):
         # This stream's send window, relative to the initial window size
         self.window_change = 0
         self._trailers: tuple[Field, ...] = ()
+
+    @property
+    def remote_address(self) -> str:
+        return peer_address(self.streams.transport)
+
+    @property
+    def common_name(self) -> str:
+        return common_name(self.streams.transport)
+
+    @property
+    def has_left(self) -> bool:
+        return self.state == ABORTED
 
     # --- implemented by applications ---
 
@@ -228,7 +240,7 @@ class Streams:
         on_iteration: Callable[[], None],
     ) -> None:
         """`on_iteration` is called when there is something to send; it has to call `write`."""
-        self._transport = transport
+        self.transport = transport
         self.account = account
         self.uploads = uploads
         self._call_soon = call_soon
@@ -269,16 +281,6 @@ class Streams:
         self._awaits_flush = False
         # Whether `write` will be called later in this iteration
         self._is_held = False
-
-    @property
-    def remote_address(self) -> str:
-        """The client's `host:port`; empty for a unix socket or a lost connection."""
-        return peer_address(self._transport)
-
-    @property
-    def common_name(self) -> str:
-        """The common name of the client's certificate; empty without a verified one."""
-        return common_name(self._transport)
 
     @property
     def has_output(self) -> bool:
@@ -366,9 +368,9 @@ class Streams:
             data = b"".join(self._frames)
             self._frames.clear()
             self.direct_bytes = 0
-            self._transport.write(data)
+            self.transport.write(data)
             if self.is_paused:
-                self.account.count_socket(self._transport.get_write_buffer_size())
+                self.account.count_socket(self.transport.get_write_buffer_size())
         self._is_held = False
         if ready and self.window > 0 and not self.is_paused:
             self.schedule()

@@ -164,18 +164,6 @@ class GrpcCall(Http2Stream):
         # The request of a unary call, kept until the call finishes
         self._request: object = None
 
-    @property
-    def remote_address(self) -> str:
-        return self.streams.remote_address
-
-    @property
-    def common_name(self) -> str:
-        return self.streams.common_name
-
-    @property
-    def has_left(self) -> bool:
-        return self.state == ABORTED
-
     def metadata(self, name: str) -> str:
         return self.headers.get(name.encode(), b"").decode("utf-8", "replace")
 

@@ -16,7 +16,7 @@ from pyetcd.http.budget import BACKLOG_BYTES, DEFAULT_BUDGET_BYTES, Account, Con
 from pyetcd.http.departures import Departures
 from pyetcd.http.flushes import Flushes
 from pyetcd.http.request import Request
-from pyetcd.http.response import BODYLESS, CONTINUE, STATUS_LINES, StreamedResponse, status_line
+from pyetcd.http.response import BODYLESS, CONTINUE, STATUS_LINES, StreamedResponse
 from pyetcd.http.streams import peer_address
 from pyetcd.http.uploads import Upload
 
@@ -198,7 +198,9 @@ class Pipeline:
 
     def _head(self, request: Request, status: int, head: bytes, last: bytes) -> bytes:
         """Build the head of a response that cannot use the fast path in `respond`."""
-        line = status_line(status, http10=request.http10)
+        line = STATUS_LINES[status]
+        if request.http10:
+            line = line.replace(b"HTTP/1.1", b"HTTP/1.0")
         if not request.keep_alive:
             last += b"Connection: close\r\n"
         elif request.http10:
@@ -384,9 +386,7 @@ class Pipeline:
         for request in list(self._pending):
             stream = request.stream
             if stream is not None and not stream.is_finite:
-                notify, stream.on_disconnect = stream.on_disconnect, None
-                if notify is not None:
-                    self.call(notify)
+                self._notify(stream)
                 stream.finish()
         if any(request.waits_for_event for request in self._pending):
             self.end()
@@ -424,15 +424,14 @@ class Pipeline:
         for request in pending:
             if request.stream is not None:
                 request.stream.abort()
-            told = request if request.stream is None else request.stream
-            notify, told.on_disconnect = told.on_disconnect, None
-            if notify is not None:
-                self.call(notify)
+            self._notify(request if request.stream is None else request.stream)
 
-    def call(self, notify: Callable[[], object]) -> None:
-        """Call an `on_disconnect` callback, and report any exception as a crash."""
+    def _notify(self, told: Request | StreamedResponse) -> None:
+        """Call `on_disconnect` at most once, and report any exception as a crash."""
+        notify, told.on_disconnect = told.on_disconnect, None
         try:
-            notify()
+            if notify is not None:
+                notify()
         except Exception as exc:
             self.crash(exc)
 

@@ -210,11 +210,6 @@ def date_line(seconds: float) -> bytes:
     return strftime("Date: %a, %d %b %Y %H:%M:%S GMT\r\n", gmtime(seconds)).encode()
 
 
-def status_line(status: int, *, http10: bool) -> bytes:
-    line = STATUS_LINES[status]
-    return b"HTTP/1.0" + line[8:] if http10 else line
-
-
 def refusal(status: int, detail: bytes, date: bytes) -> bytes:
     """Return the complete response to a malformed request, which closes the connection."""
     text = refusal_text(status, detail)

@@ -173,7 +173,9 @@ class Listener:
         """Stop accepting, wait for requests in progress, and then drop all connections."""
         await addresses.close_ports(self._servers)
         while self._tls_ports:
-            await self._tls_ports.pop().close()
+            port = self._tls_ports.pop()
+            port.close()
+            await port.wait_closed()
         connections = self._connections
         connections.is_ending = True
         empty = asyncio.Event()

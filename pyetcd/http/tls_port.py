@@ -34,7 +34,10 @@ _HANDSHAKE: Final = b"\x16"
 
 
 class TlsPort:
-    """One listening socket. `close` cancels handshakes but leaves established connections."""
+    """One listening socket, which can stand in for an `asyncio.Server`."""
+
+    # Empty, so that `close_ports` leaves it to `close` to stop accepting connections
+    sockets: tuple[socket.socket, ...] = ()
 
     def __init__(
         self,
@@ -61,8 +64,8 @@ class TlsPort:
         bound.listen(backlog)
         self._listen()
 
-    def stop(self) -> None:
-        """Release the address immediately, and cancel the incomplete handshakes."""
+    def close(self) -> None:
+        """Release the address, and cancel incomplete handshakes. Established connections stay."""
         if self._retry is not None:
             self._retry.cancel()
         if self._bound.fileno() >= 0:
@@ -71,9 +74,8 @@ class TlsPort:
         for task in self._handshakes:
             task.cancel()
 
-    async def close(self) -> None:
-        """Stop, and wait until the connections without a complete handshake are closed."""
-        self.stop()
+    async def wait_closed(self) -> None:
+        """Wait until the connections without a complete handshake are closed."""
         await asyncio.gather(*self._handshakes, return_exceptions=True)
 
     def _listen(self) -> None:
@@ -149,19 +151,7 @@ class PeerNetwork(Tcp):
             handshake_seconds=handshake_seconds,
             shutdown_seconds=handshake_seconds,
         )
-        return cast(asyncio.Server, _PeerPort(port))
-
-
-class _PeerPort:
-    """A port with the methods of `asyncio.Server` that the transport needs."""
-
-    sockets: tuple[socket.socket, ...] = ()
-
-    def __init__(self, port: TlsPort) -> None:
-        self._port = port
-
-    def close(self) -> None:
-        self._port.stop()
+        return cast(asyncio.Server, port)
 
 
 async def _first_byte(accepted: socket.socket) -> bytes:

@@ -48,31 +48,6 @@ def wrap(
     `member_urls` returns the client URLs of all members, or none for a proxy. While `has_v3_auth`
     returns true, v3 GET requests skip the DNS rebinding check, because a foreign page has no token.
     """
-    return _check_hosts(_check_origins(handler, origins, hosts, member_urls, has_v3_auth), hosts)
-
-
-def allow_options(routes: Iterable[Route], other_paths: Handler = not_found) -> list[Route]:
-    """Return routes that also respond to OPTIONS on any path, with an empty 200.
-
-    `other_paths` handles all other requests whose path matches no route.
-    """
-
-    def answer(request: Request) -> None:
-        request.respond(200)
-
-    return [
-        Route(pattern, {**handlers, b"OPTIONS": answer}, allow)
-        for pattern, handlers, allow in (*routes, Route(b"/", {None: other_paths}))
-    ]
-
-
-def _check_origins(
-    handler: Handler,
-    origins: frozenset[str],
-    hosts: frozenset[str],
-    member_urls: Callable[[], Iterable[str]],
-    has_v3_auth: Callable[[], bool],
-) -> Handler:
     if ANY in origins:
         head = _HEAD % ANY.encode()
 
@@ -80,7 +55,7 @@ def _check_origins(
             request.add_head(head)
             handler(request)
 
-        return handle_any
+        return _check_hosts(handle_any, hosts)
     allowed = frozenset(map(_encode, origins))
 
     def may_be_rebound(request: Request) -> bool:
@@ -108,7 +83,22 @@ def _check_origins(
                 return
         handler(request)
 
-    return handle
+    return _check_hosts(handle, hosts)
+
+
+def allow_options(routes: Iterable[Route], other_paths: Handler = not_found) -> list[Route]:
+    """Return routes that also respond to OPTIONS on any path, with an empty 200.
+
+    `other_paths` handles all other requests whose path matches no route.
+    """
+
+    def answer(request: Request) -> None:
+        request.respond(200)
+
+    return [
+        Route(pattern, {**handlers, b"OPTIONS": answer}, allow)
+        for pattern, handlers, allow in (*routes, Route(b"/", {None: other_paths}))
+    ]
 
 
 def _check_hosts(handler: Handler, hosts: frozenset[str]) -> Handler:

@@ -20,6 +20,15 @@ _SURROGATE: Final = r"[\ud800-\udfff]"
 _BRACKETS: Final = re.compile(r'[\[\]{}]|"(?:[^"\\]|\\.)*"', re.DOTALL)
 # JSON allows fewer whitespace characters than `str.strip` removes.
 _BLANKS: Final = " \t\r\n"
+# Go's name for each type of decoded value
+_KINDS: Final[dict[type, str]] = {
+    bool: "bool",
+    int: "number",
+    float: "number",
+    str: "string",
+    list: "array",
+    tuple: "object",
+}
 
 
 class BadBody(Exception):
@@ -37,10 +46,7 @@ def read_field(body: bytes, name: str, *, whole: bool = True, go_type: str = "st
     Unless `whole` is set, data after the object is ignored. `go_type` is the type name that etcd
     uses for the object in error messages.
     """
-    value = read_value(body, whole=whole)
-    if value is not None and not isinstance(value, _Pairs):
-        raise BadBody(f"json: cannot unmarshal {kind_of(value)} into Go value of type {go_type}")
-    (found,) = fields_of(value, name)
+    (found,) = fields_of(read_value(body, whole=whole), name, go_type=go_type)
     return found
 
 
@@ -64,17 +70,16 @@ def read_value(body: bytes, *, whole: bool = True) -> object:
     rest = text[end:].lstrip(_BLANKS)
     if whole and rest:
         raise BadBody(f"invalid character {_go_quote(rest[0])} after top-level value")
-    result: object = value
-    return result
+    return value
 
 
-def fields_of(value: object, *names: str) -> list[object]:
+def fields_of(value: object, *names: str, go_type: str = "struct") -> list[object]:
     """Return the named fields of an object, with None for missing ones. Raises BadBody."""
     found: dict[str, object] = {name.casefold(): None for name in names}
     if value is not None:
-        if not isinstance(value, _Pairs):
-            raise BadBody(f"json: cannot unmarshal {kind_of(value)} into Go value of type struct")
-        for key, item in value.items:
+        if not isinstance(value, tuple):
+            raise _wrong_type(value, go_type)
+        for key, item in value:
             if key.casefold() in found:
                 found[key.casefold()] = item
     return [found[name.casefold()] for name in names]
@@ -86,7 +91,7 @@ def to_text(value: object) -> str:
         return ""
     if isinstance(value, str):
         return re.sub(_SURROGATE, "\ufffd", value)
-    raise BadBody(f"json: cannot unmarshal {kind_of(value)} into Go value of type string")
+    raise _wrong_type(value, "string")
 
 
 def to_texts(value: object) -> list[str]:
@@ -95,31 +100,11 @@ def to_texts(value: object) -> list[str]:
         return []
     if isinstance(value, list):
         return [to_text(item) for item in value]
-    raise BadBody(f"json: cannot unmarshal {kind_of(value)} into Go value of type []string")
+    raise _wrong_type(value, "[]string")
 
 
-def kind_of(value: object) -> str:
-    """Return Go's name for the type of a value."""
-    match value:
-        case bool():
-            return "bool"
-        case int() | float():
-            return "number"
-        case str():
-            return "string"
-        case list():
-            return "array"
-        case _:
-            return "object"
-
-
-class _Pairs:
-    """The fields of an object in their original order, including duplicates."""
-
-    __slots__ = ("items",)
-
-    def __init__(self, items: list[tuple[str, object]]) -> None:
-        self.items = items
+def _wrong_type(value: object, go_type: str) -> BadBody:
+    return BadBody(f"json: cannot unmarshal {_KINDS[type(value)]} into Go value of type {go_type}")
 
 
 # Maps Python's error messages to Go's wording.
@@ -168,4 +153,5 @@ def _refuse_constant(name: str) -> NoReturn:
     raise ValueError(f"{name} is not valid JSON")
 
 
-_DECODER: Final = json.JSONDecoder(object_pairs_hook=_Pairs, parse_constant=_refuse_constant)
+# Decodes an object as a tuple of pairs, which preserves the order of its fields and any duplicates.
+_DECODER: Final = json.JSONDecoder(object_pairs_hook=tuple, parse_constant=_refuse_constant)

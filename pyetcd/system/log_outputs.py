@@ -160,27 +160,15 @@ class JournalHandler(LineHandler):
             self._socket.close()
             raise OSError(error.errno, error.strerror, path) from None
 
-    def emit(self, record: logging.LogRecord) -> None:
-        """Send one record. As in `LineHandler`, errors never reach the caller."""
-        try:
-            message = self._message(record)
-        except Exception:
-            self.handleError(record)
-            return
-        try:
-            self._socket.send(message)
-        except OSError:
-            pass  # There is nowhere else to log this error.
-
-    def _message(self, record: logging.LogRecord) -> bytes:
-        text = self.line(record).partition(" | ")[2].rstrip("\n").encode(errors="backslashreplace")
+    def write(self, line: str, level: int) -> None:
+        text = line.partition(" | ")[2].rstrip("\n").encode(errors="backslashreplace")
         if len(text) > _MAX_JOURNAL_BYTES:
             text = b"%b... (%d bytes)" % (text[:_MAX_JOURNAL_BYTES], len(text))
-        priority = next((it for it, level in _PRIORITIES if record.levelno >= level), 7)
+        priority = next((it for it, lowest in _PRIORITIES if level >= lowest), 7)
         name = Path(sys.argv[0]).name
         head = b"PRIORITY=%d\nSYSLOG_IDENTIFIER=%b\n" % (priority, os.fsencode(name))
         # Use the length-prefixed encoding, because the message may span several lines.
-        return head + b"MESSAGE\n%b%b\n" % (len(text).to_bytes(8, "little"), text)
+        self._socket.send(head + b"MESSAGE\n%b%b\n" % (len(text).to_bytes(8, "little"), text))
 
     def close(self) -> None:
         self._socket.close()

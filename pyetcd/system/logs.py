@@ -89,10 +89,13 @@ class LineHandler(logging.Handler):
             self.handleError(record)  # reports a log call whose arguments don't match its format
             return
         try:
-            self._stream.write(line)
-            self._stream.flush()
+            self.write(line, record.levelno)
         except (OSError, ValueError):
-            pass  # The stream is closed, so this error cannot be logged either.
+            pass  # The output is closed, so this error cannot be logged either.
+
+    def write(self, line: str, level: int) -> None:
+        self._stream.write(line)
+        self._stream.flush()
 
     def close(self) -> None:
         """Close the stream, unless it is stdout or stderr."""

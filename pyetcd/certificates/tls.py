@@ -252,9 +252,8 @@ def _read_checks(files: TlsFiles) -> Checks:
     revoked: frozenset[int] = frozenset()
     if files.crl_file:
         flag = f"--{files.prefix}{files.crl_flag}"
-        _read(flag, files.crl_file)
         try:
-            revoked = read_revoked(Path(files.crl_file).read_bytes())
+            revoked = read_revoked(_read(flag, files.crl_file))
         except ValueError:
             raise TlsError(
                 f"{flag} {files.crl_file}: not a certificate revocation list (CRL) in PEM or DER"
@@ -341,11 +340,10 @@ def _load_pair(context: ssl.SSLContext, prefix: str, cert_file: str, key_file: s
         raise TlsError(f"{cert_flag} {cert_file}: {_reason(error)}") from None
 
 
-def _read(flag: str, path: str) -> None:
-    """Raise TlsError if a file cannot be read; OpenSSL's errors do not name the file."""
+def _read(flag: str, path: str) -> bytes:
+    """Read a file, or raise a TlsError that names it, which OpenSSL's errors do not."""
     try:
-        with open(path, "rb") as file:
-            file.read(1)
+        return Path(path).read_bytes()
     except OSError as error:
         raise TlsError(f"{flag}: open {path}: {_reason(error)}") from None
 

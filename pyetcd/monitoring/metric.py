@@ -8,6 +8,9 @@ from typing import NamedTuple, TypeAlias
 
 from raft import Durations
 
+# Pairs of label values and the corresponding metric value
+Rows: TypeAlias = Iterable[tuple[tuple[str, ...], float]]
+
 
 class Metric(NamedTuple):
     """One metric, with a value for each combination of labels."""
@@ -17,8 +20,7 @@ class Metric(NamedTuple):
     name: str
     text: str
     labels: tuple[str, ...]
-    # Pairs of label values and the corresponding metric value
-    rows: Iterable[tuple[tuple[str, ...], float]]
+    rows: Rows
 
 
 class Histogram(NamedTuple):
@@ -39,9 +41,7 @@ def gauge(name: str, text: str, value: float) -> Metric:
     return Metric("gauge", name, text, (), [((), value)])
 
 
-def gauges(
-    name: str, text: str, labels: tuple[str, ...], rows: Iterable[tuple[tuple[str, ...], float]]
-) -> Metric:
+def gauges(name: str, text: str, labels: tuple[str, ...], rows: Rows) -> Metric:
     return Metric("gauge", name, text, labels, rows)
 
 
@@ -49,9 +49,7 @@ def counter(name: str, text: str, value: float) -> Metric:
     return Metric("counter", name, text, (), [((), value)])
 
 
-def counters(
-    name: str, text: str, labels: tuple[str, ...], rows: Iterable[tuple[tuple[str, ...], float]]
-) -> Metric:
+def counters(name: str, text: str, labels: tuple[str, ...], rows: Rows) -> Metric:
     return Metric("counter", name, text, labels, rows)
 
 

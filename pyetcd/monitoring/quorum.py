@@ -78,9 +78,7 @@ def assess(own: Report, members: Sequence[Observed]) -> Quorum:
     )
     # Release 1.2 does not report stalled disks, so also check for reports that writes have stopped.
     writes = {it.writes for it in reports if it.leader == leader and it.writes}
-    if not leader or writes == {STOPPED}:
-        return quorum
-    if _tolerance(quorum, quorum.working, reports) < 0:
+    if not leader or writes == {STOPPED} or _tolerance(quorum, quorum.working, reports) < 0:
         return quorum
     # The leader may be the next to fail, so count only voters fast enough to elect another.
     electors = quorum.working - {it.id for it in reports if it.is_too_slow_to_vote}

@@ -25,7 +25,6 @@ MODULES: Final = {
         "pyetcd/http/outbox.py",
         ["tests/pyetcd/http/test_outbox.py", "tests/pyetcd/http/test_budget.py"],
     ),
-    "assembly": ("pyetcd/http/assembly.py", ["tests/pyetcd/http/test_outbox.py"]),
     "scheduler": ("pyetcd/scheduler.py", ["tests/pyetcd/test_scheduler.py"]),
     "proposals": ("pyetcd/server/proposals.py", ["tests/pyetcd/server/test_proposals.py"]),
     "replacement": ("pyetcd/server/replacement.py", ["tests/pyetcd/server/test_replacement.py"]),

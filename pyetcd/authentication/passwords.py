@@ -14,9 +14,8 @@ from typing import Final, NamedTuple, Protocol, TypeAlias
 
 import bcrypt
 
-# The number of hashing threads, which leaves one CPU for the event loop
 THREADS: Final = max(1, (os.cpu_count() or 1) - 1)
-# The cost and prefix match etcd's. bcrypt ignores everything after the first 72 bytes.
+# The cost and prefix match etcd's. bcrypt uses only the first 72 bytes of a password.
 ROUNDS: Final = 10
 _PREFIX: Final = b"2a"
 VISIBLE_BYTES: Final = 72
@@ -42,8 +41,6 @@ def hash_and_requester(stored: str | None, remote_address: str, user: str) -> tu
 
 
 class Passwords(Protocol):
-    """Hashes and checks passwords."""
-
     def hash(self, password: bytes, done: Callable[[str], None]) -> None:
         """Hash a password, and call `done` later with the hash."""
 

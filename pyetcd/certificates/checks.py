@@ -73,7 +73,7 @@ class CheckedContext(ssl.SSLContext):
     def wrap_bio(
         self, incoming: ssl.MemoryBIO, outgoing: ssl.MemoryBIO, *args: Any, **options: Any
     ) -> ssl.SSLObject:
-        """Wrap a new connection. asyncio and uvloop call this method for each one."""
+        """asyncio and uvloop call this method for each new connection."""
         connection = super().wrap_bio(incoming, outgoing, *args, **options)
         assert isinstance(connection, _Connection), "it has the class of this context"
         connection.outgoing, connection.remote = outgoing, remote_address.get()

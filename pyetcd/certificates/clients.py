@@ -85,7 +85,6 @@ class RenewingContext(ssl.SSLContext):
         return ssl.SSLContext.wrap_socket(self._newest(), *args, **options)
 
     def read_state(self) -> "list[FileState]":
-        """Return the state of all files that were loaded."""
         defaults = ssl.get_default_verify_paths()
         paths: list[Any] = [defaults.cafile, defaults.openssl_cafile]
         for method, args, options in self.calls:

@@ -45,8 +45,6 @@ FileState = tuple[int, int, int] | None
 
 
 class TlsProtocol(NamedTuple):
-    """The versions and ciphers that connections may use."""
-
     lowest: ssl.TLSVersion = ssl.TLSVersion.TLSv1_2
     highest: ssl.TLSVersion = ssl.TLSVersion.TLSv1_3
     # Colon-separated OpenSSL cipher names for TLS 1.2, or "" for OpenSSL's default
@@ -121,7 +119,7 @@ class TlsFiles(NamedTuple):
         return [(f"--{self.prefix}{name}", path) for name, path in pairs if path]
 
     def with_certificates(self) -> list[tuple[str, str]]:
-        """Return the flag and the path of every file that contains certificates."""
+        """Like `named`, but without keys and revocation lists."""
         return [pair for pair in self.named() if pair[0].endswith(("cert-file", "ca-file"))]
 
     def with_absolute_paths(self) -> "TlsFiles":

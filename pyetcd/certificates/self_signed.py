@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 class SelfSigned(NamedTuple):
-    """The parameters of a certificate to generate."""
+    """The parameters of a self-signed certificate to generate."""
 
     # The subject alternative names
     hosts: tuple[str, ...]
@@ -53,7 +53,6 @@ def create_if_needed(wanted: SelfSigned, cert_file: Path, key_file: Path) -> Non
     )
     cert_file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     content = key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
-    # Only the server's own user may read the key.
     with open(os.open(key_file, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb") as file:
         file.write(content)
     cert_file.write_bytes(certificate.public_bytes(Encoding.PEM))

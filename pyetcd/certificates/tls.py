@@ -66,7 +66,7 @@ class _NewestContext(ssl.SSLContext):
         return context
 
     def wrap_bio(self, *args: Any, **options: Any) -> ssl.SSLObject:
-        """Wrap a new connection. asyncio and uvloop call this method for each one."""
+        """asyncio and uvloop call this method for each new connection."""
         return self.newest.wrap_bio(*args, **options)
 
 
@@ -84,7 +84,7 @@ class Certificates:
             create_if_needed(files.self_signed, Path(files.cert_file), Path(files.key_file))
         self._files = files
         self._timer: asyncio.TimerHandle | None = None
-        # The last error that was logged, so that it is logged only once.
+        # The last reload error, which is not logged again while it repeats
         self._logged_error = ""
         # Contexts for outgoing connections, keyed by the ALPN protocol they offer, or "" for none
         self._clients: dict[str, ssl.SSLContext] = {}
@@ -126,7 +126,6 @@ class Certificates:
             self._timer = None
 
     def renew(self) -> None:
-        """Read the files again if they have changed."""
         state = _state_of(self._files)
         if state == self._state:
             return
@@ -236,7 +235,6 @@ def _refuse_common_name(files: TlsFiles) -> None:
 
 
 def has_alternative_names(path: str) -> bool:
-    """Return whether the first certificate in a file has subject alternative names."""
     text = read_pem(path).decode("latin-1")
     begin, end = text.find(ssl.PEM_HEADER), text.find(ssl.PEM_FOOTER)
     encoded = ssl.PEM_cert_to_DER_cert(text[begin : end + len(ssl.PEM_FOOTER)])

@@ -46,7 +46,7 @@ class ChunkedBody(Body):
         super().__init__(0)
         self._limit = limit
         self._line = b""
-        # The total size of the framing so far
+        # The total size of the chunk framing so far
         self._overhead = 0
         self._in_trailers = False
 

@@ -39,7 +39,7 @@ REQUEST_BYTES: Final = 1000
 # decoded copies, for example of a token.
 HEADER_FIELD_BYTES: Final = 100
 
-# The keys of `ConnectionBudget.refusals`
+# The causes that `ConnectionBudget.refusals` counts
 OVER_SHARE: Final = "connection_quota"
 DISCONNECTED: Final = "connection_closed"
 TOO_SLOW: Final = "slow_reader"
@@ -92,7 +92,6 @@ class ConnectionBudget:
         self.is_wanted = False
         # Refused requests, failed responses and closed connections, by cause
         self.refusals: dict[str, int] = {OVER_SHARE: 0, DISCONNECTED: 0, TOO_SLOW: 0}
-        # The host that holds the most memory, computed at most once per tick
         self._largest_host: str | None = None
         self._seconds = 0.0
 
@@ -198,7 +197,7 @@ class Account:
         # The total charge, and the part of it for unread responses
         self.used = 0
         self.unsent = 0
-        # `unsent` is the larger of the buffered and the reserved bytes, plus the encoder bytes.
+        # `unsent` is the encoder bytes plus the larger of the buffered and the reserved bytes.
         self._buffered_bytes = 0
         self._reserved_bytes = 0
         self._encoder_bytes = 0
@@ -220,7 +219,6 @@ class Account:
 
     @property
     def address(self) -> str:
-        """The client's `host:port`, for the log."""
         return ("" if self._owner is None else self._owner.remote_address) or "(no address)"
 
     @property
@@ -236,8 +234,8 @@ class Account:
     def can_spare(self, size: int) -> bool:
         """Return whether work that needs `size` bytes may start, and log a refusal if not.
 
-        This is stricter than `admit`, which would let in many connections with one expensive
-        request each, only for rule 3 to close them.
+        This is stricter than `admit`, which would accept one expensive request from each of many
+        connections, until rule 3 had to close them.
         """
         if size <= self.budget.spare or self.host != self.budget.largest_host():
             return True
@@ -256,7 +254,6 @@ class Account:
         return True
 
     def refuse(self, size: int) -> None:
-        """Count and log the refusal of a request."""
         self.refused_at = self.budget.clock()
         self.budget.refusals[OVER_SHARE] += 1
         self.warn(
@@ -270,7 +267,6 @@ class Account:
         self._log.warning(text, self.address, first, second)
 
     def describe(self) -> str:
-        """Describe the memory usage and the limit, for a log message."""
         return (
             f"it holds {self.used} bytes and all clients hold {self.budget.used},"
             f" with --quota-connection-bytes={self.budget.limit}"
@@ -314,7 +310,6 @@ class Account:
             self.add_unsent(change)
 
     def tick(self) -> None:
-        """Advance the stall timers by one second."""
         for waiter in list(self.waiting):
             waiter.tick()
         is_stalled = self._buffered_bytes > 0 and not self.has_progress
@@ -333,5 +328,5 @@ class Account:
             return
         self._owner = None
         self.budget.remove(self)
-        # Requests that are still winding down are charged to a throwaway budget.
+        # Requests that finish later still update this account, so give it a throwaway budget.
         self.budget = ConnectionBudget(_UNLIMITED)

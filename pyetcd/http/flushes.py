@@ -13,7 +13,7 @@ from pyetcd.step_size import StepSize
 
 # How many connections to flush per iteration: about a tenth of a millisecond of work
 FLUSHED_PER_ITERATION: Final[StepSize] = 8
-# The longest wait for a flush. It overrides the limit above, because a busy loop iterates slowly.
+# A flush that has waited this long ignores the limit above, because a busy loop iterates slowly.
 MAX_DELAY_SECONDS: Final = 0.005
 
 
@@ -29,7 +29,7 @@ class Flushes:
     ) -> None:
         self._call_soon = call_soon
         self._clock = clock
-        # Each callback is paired with its deadline.
+        # Pairs of a deadline and the callback that flushes a connection
         self._waiting: deque[tuple[float, Callable[[], None]]] = deque()
         self._is_scheduled = False
 

@@ -113,8 +113,8 @@ def unquote(text: bytes) -> bytes:
     # Convert to quoted-printable, which uses "=" where URLs use "%", because its decoder is written
     # in C. `unquote_to_bytes` would take a second for a few megabytes.
     decoded = a2b_qp(text.replace(b"=", b"=3D").translate(_QUOTED_PRINTABLE))
-    # Detect malformed escapes, which the decoder keeps, except for a "%" before a line break or at
-    # the end. The second line of checks is ten times slower, so the first lets most inputs skip it.
+    # Detect malformed escapes. The decoder copies them to its output, unless the "%" is last or
+    # precedes a line break. The cheap checks come first, so most inputs skip the slow ones.
     if (0x3D in decoded or 0x0A in text or 0x0D in text or text[-1] == 0x25) and (
         len(decoded) != len(text) - 2 * text.count(b"%") or b"%\n" in text or b"%\r" in text
     ):

@@ -69,13 +69,13 @@ _MAX_ABANDONED: Final = 1000
 _MAX_EMPTY_FRAMES: Final = 1000
 # The number of requests that one connection may start per event-loop iteration
 _REQUESTS_PER_ITERATION: Final[StepSize] = 128
-# Input beyond this size is deferred to the next iteration, because uvloop can read megabytes at
+# The input processed per iteration; the rest is deferred, because uvloop can read megabytes at
 # once. Applications add to `Streams.read_bytes` for work that the input size does not reflect.
 _READ_BYTES_PER_ITERATION: Final[StepSize] = 256 << 10
 # The bytes that each frame, and each opened or cancelled request, add to `Streams.read_bytes`
 _FRAME_COST: Final = 64
 _HEAD_COST: Final = 1 << 10
-# A larger header block closes the connection. Smaller ones are always decoded, even if rejected.
+# The limit on an encoded header block. A larger one closes the connection.
 _MAX_BLOCK_BYTES: Final = 256 << 10
 # How long the acknowledgement of a PING may wait for other output
 _PONG_SECONDS: Final = 0.02
@@ -105,7 +105,7 @@ class Http2Connection:
         self._open_stream = open_stream
         self._partial = b""
         self._position = 0
-        # The current charge for `_partial` and `_block`
+        # The bytes charged to the account for `_partial` and `_block`
         self._input_bytes = 0
         self._has_deferred = False
         self._has_preface = False
@@ -167,7 +167,6 @@ class Http2Connection:
             self._connections.on_empty()
 
     def data_received(self, data: bytes) -> None:
-        """Handle all frames that this data completes."""
         if self._ignores_input:
             return
         self._begin_iteration()
@@ -222,7 +221,6 @@ class Http2Connection:
     # --- called by the listener ---
 
     def check_timeout(self) -> None:
-        """Advance the timers by one second, and drop the connection if one has expired."""
         limits = self._shared.limits
         streams = self._streams
         streams.count_second()
@@ -246,12 +244,11 @@ class Http2Connection:
             self.abort()
 
     def _is_stalled(self) -> bool:
-        """Return whether the socket is stuck, with no open stream to enforce a timeout."""
+        """Return whether the client has stopped reading, and no open stream would time it out."""
         streams = self._streams
         return streams.is_paused and not streams.open and not self._account.has_progress
 
     def shut_down(self) -> None:
-        """Close the connection gracefully, after responding to the requests in progress."""
         if self._is_shutting_down:
             return
         self._is_shutting_down = True
@@ -263,7 +260,6 @@ class Http2Connection:
 
     @property
     def remote_address(self) -> str:
-        """The client's `host:port`; empty for a unix socket or a lost connection."""
         return peer_address(self._transport)
 
     def abort(self) -> None:
@@ -541,7 +537,7 @@ class Http2Connection:
             return stream
         stream.on_refused()
         if stream.state == ENDING:
-            # Reset, because flow control blocks the refusal and its memory is not charged.
+            # Flow control is blocking the refusal, which would hold uncharged memory, so reset.
             stream.reset_with(ENHANCE_YOUR_CALM)
         return None
 

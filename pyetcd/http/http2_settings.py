@@ -31,7 +31,6 @@ CONNECTION_WINDOW: Final = 16 << 20
 MAX_STREAMS: Final = 100_000
 _MAX_SETTINGS: Final = 32
 
-# The first frames that the server sends
 GREETING: Final = frame(
     SETTINGS,
     0,

@@ -24,7 +24,7 @@ from pyetcd.http.tls_port import TlsPort
 from pyetcd.system.socket_options import try_options
 from raft.transport import addresses
 
-# The accept queue length: large, since a thousand watchers may reconnect at once after a restart.
+# The accept queue length. A thousand watchers may reconnect at once after a restart.
 BACKLOG = 4096
 # The TLS handshake timeout, which keeps idle clients from holding file descriptors
 HANDSHAKE_SECONDS = 10.0
@@ -137,7 +137,6 @@ class Listener:
             self._start_timer(loop)
 
     def connect(self) -> Connection:
-        """Return the protocol of a new connection."""
         return Connection(self._shared, self._connections)
 
     def _switch_to_http2(

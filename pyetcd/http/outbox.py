@@ -19,7 +19,7 @@ from pyetcd.http.uploads import Upload
 
 # A stream whose producer cannot pause, such as a v2 watch, fails once this much of it is unread.
 MAX_BACKLOG_BYTES: Final = 16 << 20
-# How long a client may go without reading. Watches use FOREVER, as they resume from the history.
+# How long a client may go without reading. Watches use FOREVER: they catch up from the history.
 UNREAD_SECONDS: Final = 600
 FOREVER: Final = 1 << 30
 
@@ -79,7 +79,7 @@ class Outbox:
         self.patience_seconds = UNREAD_SECONDS
         self.queued_bytes = 0
         self.stalled_seconds = 0
-        # Set for a large HTTP/2 request, whose upload slot is released with this response
+        # For a large HTTP/2 request, the upload whose slot is released when this response ends
         self.upload: Upload | None = None
         self._queue: deque[bytes] | None = None
         self._position = 0
@@ -154,7 +154,6 @@ class Outbox:
 
     @property
     def is_stalled(self) -> bool:
-        """Whether the client has stopped reading this stream."""
         return self.stalled_seconds >= STALLED_SECONDS
 
     def write_data(self, data: bytes) -> None:
@@ -313,7 +312,7 @@ class Outbox:
         return deferred
 
     def _advance(self, event: int) -> bool:
-        """Apply an event, cleaning up in a final state. Return False if it is ignored."""
+        """Apply an event, and clean up if the new state is final. Return False if it is ignored."""
         state = _TRANSITIONS[self.state].get(event)
         if state is None:
             return False

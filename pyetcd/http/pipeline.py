@@ -34,7 +34,7 @@ class Limits(NamedTuple):
     connections: int = 1 << 20
     # The size limit on a request head, kept low because a connection can queue many requests
     head_bytes: int = 128 << 10
-    # The size limit on a body. Larger than any valid form, so that the API reports oversized forms.
+    # The size limit on a body. Higher than `FORM_BYTES`, so that the API reports oversized forms.
     body_bytes: int = 16 << 20
     # The memory that all clients together can use; see `budget.py`.
     budget_bytes: int = DEFAULT_BUDGET_BYTES
@@ -60,13 +60,10 @@ class Shared:
     on_crash: Callable[[BaseException], None]
     limits: Limits
     date: bytes
-    # Calls back in the next event-loop iteration; None before the listener starts.
+    # The next four fields need the event loop, so they are None until the listener starts.
     call_soon: Callable[[Callable[[], None]], object] | None = None
-    # Calls back after a delay in seconds; None before the listener starts.
     call_later: Callable[[float, Callable[[], None]], object] | None = None
-    # Closes the connections of disconnected clients; None before the listener starts.
     departures: Departures | None = None
-    # Paces the writes of HTTP/2 streams; None before the listener starts.
     flushes: Flushes | None = None
     # Takes over an HTTP/2 connection and its initial data. If None, HTTP/2 is refused.
     switch_to_http2: Callable[[asyncio.Transport, bytes], None] | None = None
@@ -87,7 +84,6 @@ class Pipeline:
         self, shared: Shared, transport: asyncio.Transport, budget: ConnectionBudget
     ) -> None:
         self._shared = shared
-        # None after the connection is lost.
         self.transport: asyncio.Transport | None = transport
         self._write: Callable[[bytes], None] = transport.write
         self._pending: deque[Request] = deque()
@@ -118,12 +114,10 @@ class Pipeline:
 
     @property
     def remote_address(self) -> str:
-        """The client's `host:port`; empty for a unix socket or a lost connection."""
         return "" if self.transport is None else peer_address(self.transport)
 
     @property
     def common_name(self) -> str:
-        """The common name of the client's certificate; empty without a verified one."""
         return "" if self.transport is None else common_name(self.transport)
 
     @property
@@ -133,7 +127,6 @@ class Pipeline:
 
     @property
     def has_left(self) -> bool:
-        """Whether the client has closed or half-closed the connection."""
         return self.transport is None or self.is_half_open
 
     def hold_for(self, request: Request, size: int) -> bool:
@@ -152,7 +145,6 @@ class Pipeline:
     def respond(
         self, request: Request, status: int, head: bytes, body: bytes, *, is_chunked: bool
     ) -> None:
-        """Send a complete response after those of earlier requests."""
         if request.is_plain and status not in BODYLESS:
             data = b"%b%b%b%b\r\n%b" % (
                 STATUS_LINES[status],
@@ -178,7 +170,6 @@ class Pipeline:
         head: bytes,
         on_disconnect: Callable[[], object] | None,
     ) -> StreamedResponse:
-        """Start a streamed response, which follows those of earlier requests."""
         if request.http10:
             # HTTP/1.0 has no chunked encoding, so closing the connection delimits the body.
             request.keep_alive = False
@@ -228,7 +219,6 @@ class Pipeline:
             self.check_progress()
 
     def end_stream(self, stream: StreamedResponse) -> None:
-        """Continue with the next request, because the current response is complete."""
         if self._pending and self._pending[0].stream is stream:
             self._go_on_after(self._pending[0])
 
@@ -262,7 +252,6 @@ class Pipeline:
 
     @property
     def has_stream(self) -> bool:
-        """Whether the first pending response is being streamed."""
         return self._stream is not None
 
     @property
@@ -270,7 +259,6 @@ class Pipeline:
         return self._pending[0].stream if self._pending else None
 
     def submit(self, request: Request) -> None:
-        """Start the request now or after earlier ones."""
         if not self._backlog and self._may_start(request):
             self._start(request)
         elif not self._is_closing:
@@ -293,7 +281,6 @@ class Pipeline:
         return True
 
     def resume_after_defer(self) -> None:
-        """Resume reading now that the deferred data has been processed."""
         self._has_deferred = False
         self.read_on()
 
@@ -309,7 +296,6 @@ class Pipeline:
             self._resume_reading()
 
     def end_upload(self) -> None:
-        """Release this connection's upload slot for other large requests."""
         upload, self.upload = self.upload, None
         if upload is not None:
             upload.end()
@@ -369,7 +355,6 @@ class Pipeline:
         return departures is not None and transport is not None and departures.add(transport.close)
 
     def close_after_last_answer(self) -> None:
-        """Close the connection after the response to the last submitted request."""
         (self._backlog or self._pending)[-1].close_after_answer()
 
     def shut_down(self) -> None:

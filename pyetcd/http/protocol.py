@@ -60,7 +60,7 @@ class Connection:
         self._request: Request | None = None
         self._body: Body | None = None
         self._ignores_input = False
-        # The current charge for the incomplete request, and the part of it for the head
+        # The bytes charged for the incomplete request, and how many of them are for its head
         self._held_bytes = 0
         self._head_bytes = 0
         # Seconds since the start of the incomplete head or body.
@@ -88,8 +88,8 @@ class Connection:
             # A timeout is needed because a disconnect goes unnoticed while reading is paused.
             limit = UNREAD_SECONDS
         elif not pipeline.is_idle:
-            # Only half-open connections time out here. A stream exempts the connection, unless a
-            # pending response is waiting for events.
+            # Pending responses time out only if the client has half-closed the connection. A stream
+            # in progress prevents even that, unless some response is waiting for an event.
             if not pipeline.is_half_open or (pipeline.has_stream and not pipeline.waits_for_events):
                 return
             limit = limits.half_open_seconds
@@ -142,7 +142,6 @@ class Connection:
             connections.on_empty()
 
     def data_received(self, data: bytes) -> None:
-        """Start all requests that this data completes."""
         if self._ignores_input:
             return
         try:
@@ -250,7 +249,7 @@ class Connection:
         return body_end
 
     def _switch_to_http2(self, data: bytes, position: int) -> bool:
-        """Hand the connection over to HTTP/2 if the client starts with its preface."""
+        """Switch to HTTP/2 and return True if the client starts with the HTTP/2 preface."""
         switch, transport = self._shared.switch_to_http2, self._pipeline.transport
         if switch is None or transport is None or not data.startswith(HTTP2_HEAD, position):
             return False
@@ -309,7 +308,7 @@ class Connection:
         return position
 
     def _submit(self, request: Request) -> None:
-        """Start a complete request now or after earlier ones. Raises Refused."""
+        """Charge for a complete request, and pass it to the pipeline. Raises Refused."""
         request.held_bytes = self._head_bytes + len(request.body)
         if not self._pipeline.account.admit(request.held_bytes):
             raise head.Refused(429, TOO_MANY_REQUESTS)

@@ -87,13 +87,13 @@ class Request:
         # In the order received, with lowercase names
         self.headers = headers
         self.body = b""
-        # Set by `pyetcd.http.long_form`: the decoded form, or its error.
+        # The decoded form or its error, if `long_form.py` has decoded it in advance
         self.form: dict[bytes, list[bytes]] | Exception | None = None
         self.http10 = False
         self.keep_alive = True
         # Header lines to send before those that the handler passes
         self.extra_head = b""
-        # False if the response needs more than the usual HTTP/1.1 header lines
+        # Whether the response can use the fast path: HTTP/1.1, with a body and no extra headers
         self.is_plain = method != b"HEAD"
         # A handler that responds later can set this to stop its work when the client disconnects.
         self.on_disconnect: Callable[[], object] | None = None
@@ -104,7 +104,6 @@ class Request:
         # An encoded response that is queued behind those of earlier requests
         self.answer: bytes | None = None
         self.stream: StreamedResponse | None = None
-        # Whether this is a placeholder for a malformed request
         self.is_refusal = False
         # The memory charged to an HTTP/1.1 connection for this request until its response is sent
         self.held_bytes = 0
@@ -170,7 +169,6 @@ class Request:
         return self._connection.account
 
     def release(self, size: int) -> None:
-        """Release memory that was charged by `hold`."""
         self._connection.release_for(self, size)
 
     def respond(self, status: int, head: bytes = b"", body: bytes = b"") -> None:

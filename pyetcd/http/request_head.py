@@ -12,7 +12,7 @@ from typing import Final
 from pyetcd.http.form import BadEscape, unquote
 from pyetcd.http.request import Request, RequestConnection
 
-# The longest request line. A head may be longer.
+# The limit on the request line. The whole head has a separate, higher limit.
 LINE_BYTES: Final = 64 << 10
 # The limit on headers per request, which bounds their memory
 MAX_HEADERS: Final = 1000

@@ -46,7 +46,7 @@ class Reservation:
             budget.is_wanted = True
             return False
         # One response at a time may collect more than the budget allows. The excess is tolerable,
-        # because the collected keys take only a fraction of the memory that they use in the store.
+        # because a collected key takes only a fraction of the memory that it uses in the store.
         self._size = _ENCODER_BYTES + min(self._collected_bytes, available)
         self._buffer_bytes = _BUFFER_BYTES + (0 if account.reservations else _SOCKET_BYTES)
         self._granted_by = budget

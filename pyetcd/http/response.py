@@ -100,7 +100,6 @@ class StreamedResponse(Outbox):
         super().__init__(account)
         self._connection = connection
         self._chunked = chunked
-        # False for HEAD, whose response has no body.
         self._body = body
         self.is_opened = False
         # Whether the stream is open and the connection accepts data
@@ -115,7 +114,6 @@ class StreamedResponse(Outbox):
     # --- called by handlers; these do nothing once the stream is closed ---
 
     def write(self, payload: bytes) -> None:
-        """Send one chunk with this payload."""
         if self._body:
             self.write_data(chunk(payload) if self._chunked else payload)
 
@@ -205,7 +203,6 @@ def unframed(framed: bytes) -> bytes:
 
 
 def date_line(seconds: float) -> bytes:
-    """Return the Date header line for a Unix time."""
     # Day and month names are English, because pyetcd never sets a locale.
     return strftime("Date: %a, %d %b %Y %H:%M:%S GMT\r\n", gmtime(seconds)).encode()
 
@@ -223,5 +220,4 @@ def refusal(status: int, detail: bytes, date: bytes) -> bytes:
 
 
 def refusal_text(status: int, detail: bytes) -> bytes:
-    """Return the body of the response to a malformed request."""
     return b"%d %b" % (status, REASONS[status]) + (b": " + detail if detail else b"")

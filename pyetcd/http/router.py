@@ -27,7 +27,7 @@ class Route(NamedTuple):
 
 
 class Router:
-    """Calls the handler for the path and the method of each request.
+    """Dispatches each request by its path and method.
 
     Invariants:
       1. No pattern occurs twice.
@@ -113,5 +113,4 @@ def not_found(request: Request) -> None:
 
 
 def method_not_allowed(request: Request, allow: bytes) -> None:
-    """Respond with 405, including an Allow header unless `allow` is empty."""
     error(request, 405, b"Method Not Allowed", b"Allow: %b\r\n" % allow if allow else b"")

@@ -102,7 +102,6 @@ class Http2Stream(Outbox):
     # --- implemented by applications ---
 
     def on_data(self, data: bytes) -> None:
-        """Receive a part of the request's body."""
         raise NotImplementedError
 
     def on_end(self) -> None:
@@ -134,7 +133,7 @@ class Http2Stream(Outbox):
             self.streams.send(header_frames(0, self.id, self.streams.encoder.encode(fields)))
 
     def finish(self, trailers: tuple[Field, ...]) -> None:
-        """Finish the response with these trailers. They may be empty, or be its only headers."""
+        """Finish the response. `trailers` may be empty, or be the response's only header block."""
         if self.state == OPEN:
             self._trailers = trailers
             self.end_output()
@@ -192,7 +191,6 @@ class Http2Stream(Outbox):
     # --- called by `Streams` and the connection ---
 
     def reset_with(self, code: int) -> None:
-        """Cancel the request, and send RST_STREAM with this error code."""
         self.streams.send(frame(RST_STREAM, 0, self.id, number(code)))
         self.cancel()
 
@@ -204,7 +202,6 @@ class Http2Stream(Outbox):
             self.streams.abandoned += 1
 
     def enlarge_window(self, size: int) -> None:
-        """Apply a WINDOW_UPDATE for this stream."""
         self.window_change += size
         if self.streams.stream_window + self.window_change > MAX_WINDOW:
             self.reset_with(FLOW_CONTROL_ERROR)
@@ -266,7 +263,6 @@ class Streams:
         self.seconds = 0
         # Streams that can send, in round-robin order.
         self._ready: deque[Http2Stream] = deque()
-        # The frames of the next write.
         self._frames: list[bytes] = []
         # The last DATA frame, while it can be extended: its stream ID (empty if there is none), its
         # size, and the index in `_frames` where `_end_data` will put its header
@@ -284,7 +280,6 @@ class Streams:
 
     @property
     def has_output(self) -> bool:
-        """Whether frames or queued data are waiting for the next write."""
         return bool(self._frames or self._ready)
 
     def count_second(self) -> None:
@@ -387,7 +382,7 @@ class Streams:
             raise Http2Error(FLOW_CONTROL_ERROR, "INITIAL_WINDOW_SIZE is too large")
         if size != self.stream_window:
             self.stream_window = size
-            # Leave the scan of all streams to `write`: one read can hold thousands of changes.
+            # Let `write` rescan the streams once, because one read can hold thousands of changes.
             self._has_new_windows = True
 
     def cancel_all(self) -> None:

@@ -76,7 +76,7 @@ class Upload:
         self._account = account
         self._resume = resume
         self._is_announced = size > 0
-        # A request at the cap already runs alone, so a larger size would only get others refused.
+        # A request at this cap already runs alone, so a larger size would only get others refused.
         self.size = min(size or _ASSUMED_BYTES, uploads.budget.limit // 8)
         self.is_complete = False
         self._received = 0
@@ -105,7 +105,7 @@ class Upload:
                 uploads.queue[self] = None
                 account.awaits_slot = True
             else:
-                # Refuse, because queued requests have already filled the budget with their data.
+                # Refuse the request, because the data of queued requests has filled the budget.
                 return False
         return True
 

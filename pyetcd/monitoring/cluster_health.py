@@ -22,15 +22,14 @@ from raft.transport.dialing import StepTimeout, step_timeout
 REPORT_SECONDS: Final = 2.0
 # A disconnected member is only probed to diagnose the cause, so it gets a shorter timeout.
 _CAUSE_SECONDS: Final = 1.0
-# A timeout in these steps suggests a frozen process, since the kernel alone completes earlier ones.
+# The steps of a request in which a timeout suggests a frozen process. The kernel completes the
+# earlier steps without the process.
 _STEPS_OF_THE_PROCESS: Final = ("TLS handshake", "HTTP request")
 # The pause between two rounds of reports, so that clients cannot flood the peers through this page
 _PAUSE_SECONDS: Final = 0.25
 
 
 class ClusterHealth:
-    """The handlers for the cluster's verdict and for this member's report."""
-
     def __init__(self, server: MemberServer, reporter: Reporter, get: Get) -> None:
         """`get` sends requests to peer URLs."""
         self._server = server
@@ -50,7 +49,6 @@ class ClusterHealth:
             self._task = asyncio.create_task(self._serve())
 
     def stop(self) -> None:
-        """Abandon the current round."""
         if self._task is not None:
             self._task.cancel()
 

@@ -38,8 +38,6 @@ CHECKS: Final = {
 
 
 class HealthChecks:
-    """A member's health check handlers, and counters of their results."""
-
     def __init__(self, server: MemberServer, alarms: Alarms) -> None:
         self._server = server
         self._alarms = alarms
@@ -50,7 +48,6 @@ class HealthChecks:
         self._results: Counter[tuple[str, str, str]] = Counter()
 
     def metrics(self) -> Iterator[Metric]:
-        """Yield the check results under etcd's metric names."""
         yield counter(
             "etcd_server_health_success", "Successful /health checks.", self._answers[True]
         )

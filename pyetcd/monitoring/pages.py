@@ -21,13 +21,10 @@ log = logging.getLogger(__name__)
 
 
 class Pages:
-    """Handlers that show the state of one member."""
-
     def __init__(self, server: MemberServer) -> None:
         self._server = server
 
     def version(self, request: Request) -> None:
-        """Serve `/version`, which reports the member's and the cluster's version."""
         version = self._server.cluster.version
         versions = {
             "etcdserver": ETCD_VERSION,

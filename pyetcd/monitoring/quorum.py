@@ -26,7 +26,6 @@ class Observed(NamedTuple):
 
     @property
     def label(self) -> str:
-        """The name to use for the member in messages."""
         return self.name or f"member {self.id:x}"
 
 
@@ -76,7 +75,7 @@ def assess(own: Report, members: Sequence[Observed]) -> Quorum:
         stalled={*newest.stalled, *(it.id for it in reports if it.id in it.stalled)},
         behind=set(newest.lagging),
     )
-    # Release 1.2 does not report stalled disks, so also check for reports that writes have stopped.
+    # Release 1.2 does not report stalled disks, so also trust members that say writes have stopped.
     writes = {it.writes for it in reports if it.leader == leader and it.writes}
     if not leader or writes == {STOPPED} or _tolerance(quorum, quorum.working, reports) < 0:
         return quorum
@@ -86,7 +85,7 @@ def assess(own: Report, members: Sequence[Observed]) -> Quorum:
 
 
 def _leader_of(report: Report) -> int:
-    """Return the reported leader, or 0 if it is unreachable. Learners may report such a leader."""
+    """Return the reported leader, or 0 if the member (usually a learner) cannot reach it."""
     return report.leader if report.leader in report.responsive else 0
 
 

@@ -36,7 +36,7 @@ class Report:
     problem: str = ""
     # Whether a quorum is making entries durable; "" from releases that do not measure it
     writes: str = ""
-    # See `tolerance.Members`.
+    # The IDs of the members in each state, as `tolerance.Members` defines them
     responsive: list[int] = field(default_factory=list)
     full: list[int] = field(default_factory=list)
     stalled: list[int] = field(default_factory=list)

@@ -46,8 +46,6 @@ class Issue(NamedTuple):
 
 
 class Verdict(NamedTuple):
-    """The health of a cluster, as one member sees it."""
-
     status: str
     summary: str
     failure_tolerance: int

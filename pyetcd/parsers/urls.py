@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 from ipaddress import AddressValueError, IPv6Address
 from typing import Final, TypeAlias
 
-# Sorted and canonical, as `parse_urls` returns them.
+# A sorted list of canonical URLs, as `parse_urls` returns it
 Urls: TypeAlias = tuple[str, ...]
 # The peer URLs of each member by name, as in `--initial-cluster`
 UrlsMap: TypeAlias = dict[str, Urls]

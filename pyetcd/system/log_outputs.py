@@ -69,7 +69,6 @@ class LogFile:
         self._open()
 
     def write(self, text: str) -> int:
-        """Append text, rotating or reopening the file first if necessary."""
         data = text.encode("utf-8", "backslashreplace")
         try:
             self._begin_file_if_due(len(data))

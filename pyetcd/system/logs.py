@@ -124,7 +124,6 @@ class JsonHandler(LineHandler):
     """Writes each record as one line of JSON, with etcd 3's field names."""
 
     def line(self, record: logging.LogRecord) -> str:
-        """Format a record as JSON, including the trailing newline."""
         time_utc = datetime.fromtimestamp(record.created, UTC).replace(tzinfo=None)
         values = {
             "level": _LEVELS.get(record.levelno, _OTHER_LEVEL)[1],

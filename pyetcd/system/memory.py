@@ -12,8 +12,8 @@ _NO_LIMIT: Final = 1 << 62
 # The parameters of glibc's mallopt
 _M_TRIM_THRESHOLD: Final = -1
 _M_MMAP_THRESHOLD: Final = -3
-# The lowest memory limit at which glibc may keep large buffers. At this limit, a member's headroom
-# is at least twice what glibc may retain.
+# The lowest memory limit at which glibc reuses large buffers. From this limit on, a member's
+# headroom is at least twice the free memory that glibc may retain.
 _ROOMY_LIMIT_BYTES: Final = 512 << 20
 
 

@@ -19,7 +19,7 @@ except ImportError:
 # The descriptor limit to assume if the real one is unknown: Linux's default, or on Windows the 512
 # sockets that Python's `select` supports.
 _USUAL_DESCRIPTORS: Final = 512 if sys.platform == "win32" else 1024
-# The highest limit that macOS accepts when the hard limit is "unlimited"
+# The highest soft limit that macOS accepts. It rejects "unlimited", its usual hard limit.
 _MACOS_DESCRIPTORS: Final = 10_240
 _UNLIMITED: Final = 2**64 - 1
 # A signal repeated within this time counts only once. The `timeout` command sends its signal twice:
@@ -162,7 +162,6 @@ def raise_descriptor_limit() -> None:
         try:
             resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
         except (OSError, ValueError):
-            # On macOS, the hard limit is usually "unlimited", which is not valid as a soft limit.
             resource.setrlimit(resource.RLIMIT_NOFILE, (max(usual, _MACOS_DESCRIPTORS), most))
     except (OSError, ValueError):
         pass  # A sandbox may forbid raising the limit; keep the current one.

@@ -28,6 +28,10 @@ from raft.transport.stream import HEADER_BYTES, PeerStream
 MAX_UNREAD_BYTES: Final = 256 * 1024
 
 
+class Unanswered(OSError):
+    """The peer closed the connection without responding to the `Hello`."""
+
+
 class Connection(asyncio.Protocol):
     """One end of a connection.
 
@@ -196,8 +200,13 @@ async def connect(
         raise describe(error, dialed(host, port)) from None
 
 
-async def greet(connection: Connection, url: str, hello: Hello) -> None:
-    """Perform the handshake. On failure, close the connection and raise PeerRejected or OSError."""
+async def greet(
+    connection: Connection, url: str, hello: Hello, *, suspect_certificate: bool = True
+) -> None:
+    """Perform the handshake. On failure, close the connection and raise PeerRejected or OSError.
+
+    With `suspect_certificate`, an `Unanswered` error over TLS suggests a rejected certificate.
+    """
     begin_step("peer handshake")
     noun, (_, _, secure) = noun_for(hello.sender), parse_url(url)
     try:
@@ -212,7 +221,8 @@ async def greet(connection: Connection, url: str, hello: Hello) -> None:
             # With TLS 1.3 the other side checks our certificate after our side of the handshake is
             # complete, and asyncio then closes the connection without an error.
             hint = f", which happens if it does not accept this {noun}'s certificate"
-            raise OSError(f"{url}: {error}{hint if secure else ''}") from None
+            has_hint = secure and suspect_certificate
+            raise Unanswered(f"{url}: {error}{hint if has_hint else ''}") from None
         if magic != MAGIC:
             hint = "is it the URL of a raft.Server?"
             if noun == "member":

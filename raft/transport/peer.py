@@ -14,7 +14,7 @@ from raft.codec import OLDEST_VERSION
 from raft.errors import PeerRejected, RaftError, show_id
 from raft.messages import Envelope, InstallSnapshot
 from raft.transport.channel import Channel
-from raft.transport.connection import Connection, connect, greet
+from raft.transport.connection import Connection, Unanswered, connect, greet
 from raft.transport.dialing import race, step_timeout
 from raft.transport.handshake import Hello, read_version
 from raft.transport.settings import Local
@@ -62,6 +62,8 @@ class Peer:
         self._snapshot_task: asyncio.Task[None] | None = None
         self._failures = 0
         self._last_failure = ""
+        # The URLs that closed the connection without a response in the latest round of attempts.
+        self._unanswered: set[str] = set()
 
     @property
     def url(self) -> str | None:
@@ -201,6 +203,9 @@ class Peer:
         """
         urls = sorted(self._urls, key=lambda it: it != self.url)
         failures: dict[str, str] = {}
+        # A peer that is stopping may leave one handshake unanswered, but a peer that rejects our
+        # certificate leaves all of them unanswered. Suspect the certificate from the second one on.
+        suspects, self._unanswered = self._unanswered, set()
         while untried := [it for it in urls if it not in failures and it in self._urls]:
             attempts = [partial(self._connect, it, failures) for it in untried]
             try:
@@ -209,7 +214,8 @@ class Peer:
                 break  # the errors are already recorded in `failures`
             with suppress(Exception), self._noting_failure(url, failures):
                 async with step_timeout(self._local.tuning.dial_seconds, url):
-                    await greet(connection, url, self._local.hello(self.peer_id))
+                    hello = self._local.hello(self.peer_id)
+                    await greet(connection, url, hello, suspect_certificate=url in suspects)
                 self._working_url = url
                 return self._activate(connection)
         text = "; ".join(failures[it] for it in urls if it in failures)
@@ -234,6 +240,8 @@ class Peer:
             failures[url] = f"dial {url}: {error!r}, which is a bug" if is_bug else str(error)
             if isinstance(error, PeerRejected):
                 self._report_rejection(url, error)
+            elif isinstance(error, Unanswered):
+                self._unanswered.add(url)
             raise
 
     def _activate(self, connection: Connection) -> PeerStream:

@@ -295,7 +295,7 @@ async def cluster(*members: Member, connect: bool = True) -> AsyncIterator[None]
 
 
 @asynccontextmanager
-async def stranger(handle: Handle) -> AsyncIterator[str]:
+async def stranger(handle: Handle, tls: SSLContext | None = None) -> AsyncIterator[str]:
     """A server that is no member of ours: `handle` gets each connection. Yields its URL."""
     tasks: set[asyncio.Task[None]] = set()
     is_open = True
@@ -306,9 +306,9 @@ async def stranger(handle: Handle) -> AsyncIterator[str]:
         else:
             writer.transport.abort()
 
-    server = await asyncio.start_server(accept, "127.0.0.1", 0)
+    server = await asyncio.start_server(accept, "127.0.0.1", 0, ssl=tls)
     try:
-        yield f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
+        yield f"{'https' if tls else 'http'}://127.0.0.1:{server.sockets[0].getsockname()[1]}"
     finally:
         is_open = False
         await close_ports([server])

@@ -8,8 +8,19 @@ from pathlib import Path
 
 import pytest
 
+from raft.transport.handshake import ACCEPTED, UNAVAILABLE
 from tests.raft.transport.conftest import Run
-from tests.raft.transport.members import QUICK, Member, cluster, heartbeat, install, until
+from tests.raft.transport.members import (
+    QUICK,
+    Member,
+    answer,
+    cluster,
+    heartbeat,
+    install,
+    read_hello,
+    stranger,
+    until,
+)
 
 # Made for these tests and good for nothing else: 127.0.0.1, signed by itself, until 2100.
 KEY_AND_CERTIFICATE = """\
@@ -29,6 +40,7 @@ IFU0GnTdriV6htfcNGxCqTARcQVEfp0pmjZ1uoB34tRMAiEA079WxB7MHs2l62tU
 SbYAzkVDXyx5K2Aw0MOUoCZ5/Po=
 -----END CERTIFICATE-----
 """
+HINT = "does not accept this server's certificate"
 
 
 @pytest.fixture
@@ -95,6 +107,58 @@ def test_tls_peer_with_an_untrusted_certificate_is_not_connected(run: Run, pem: 
             assert a.transport.active_since(2) is None
 
     run(scenario())
+
+
+def test_member_whose_certificate_is_rejected_logs_a_hint(
+    run: Run, pem: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    async def scenario() -> None:
+        _, client = contexts(pem, trust=True)
+        distrustful = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+        distrustful.verify_mode = ssl.CERT_REQUIRED
+        distrustful.load_cert_chain(pem)
+        a, b = Member(1, client_tls=client), Member(2, server_tls=distrustful)
+        async with cluster(a, b, connect=False):
+            a.add(b)
+            await until(lambda: HINT in caplog.text, 30)
+
+    run(scenario())
+
+
+@pytest.mark.parametrize(
+    ("attempts", "hints"),
+    [
+        ("close", 0),
+        ("refuse close", 0),
+        ("close refuse close", 0),
+        ("close close", 1),
+        ("close close refuse close", 1),
+        ("close close refuse close close", 2),
+    ],
+)
+def test_certificate_is_blamed_only_if_connections_keep_closing(
+    run: Run, pem: Path, caplog: pytest.LogCaptureFixture, attempts: str, hints: int
+) -> None:
+    """A member that replaces itself refuses its peers, closes its port, and then accepts them."""
+    steps = iter(attempts.split())
+
+    async def handle(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        await read_hello(reader)
+        step = next(steps, "accept")
+        if step != "close":
+            writer.write(answer(UNAVAILABLE if step == "refuse" else ACCEPTED))
+            await reader.read()
+
+    async def scenario() -> None:
+        server, client = contexts(pem, trust=True)
+        a = Member(1, tuning=replace(QUICK, dial_seconds=30), client_tls=client)
+        async with stranger(handle, server) as url, cluster(a):
+            a.transport.add_peer(2, [url])
+            await until(lambda: a.reachable, 30)
+
+    run(scenario())
+    assert "no connection with 2" in caplog.text
+    assert caplog.text.count(HINT) == hints
 
 
 def test_tls_connection_without_a_handshake_is_closed(run: Run, pem: Path) -> None:

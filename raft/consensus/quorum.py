@@ -37,15 +37,13 @@ def joint_committed_index(configuration: Configuration, match: Callable[[int], i
 
 def vote_result(configuration: Configuration, votes: Mapping[int, bool]) -> VoteResult:
     """Return the state of the election. `votes` maps voters to True if they granted their vote."""
-    result = _majority_result(configuration.voters, votes)
-    if not configuration.voters_outgoing:
-        return result
-    outgoing = _majority_result(configuration.voters_outgoing, votes)
-    if result is outgoing:
-        return result
-    if VoteResult.LOST in (result, outgoing):
-        return VoteResult.LOST
-    return VoteResult.PENDING
+    granted = [voter for voter in votes if votes[voter]]
+    if has_quorum(configuration, granted):
+        return VoteResult.WON
+    outstanding = [server for server in configuration.servers if server not in votes]
+    if has_quorum(configuration, granted + outstanding):
+        return VoteResult.PENDING
+    return VoteResult.LOST
 
 
 def has_quorum(configuration: Configuration, servers: Collection[int]) -> bool:
@@ -53,17 +51,6 @@ def has_quorum(configuration: Configuration, servers: Collection[int]) -> bool:
         return False
     outgoing = configuration.voters_outgoing
     return not outgoing or _has_majority(outgoing, servers)
-
-
-def _majority_result(voters: Sequence[int], votes: Mapping[int, bool]) -> VoteResult:
-    answers = [votes[voter] for voter in voters if voter in votes]
-    granted = sum(answers)
-    if 2 * granted > len(voters):
-        return VoteResult.WON
-    missing = len(voters) - len(answers)
-    if 2 * (granted + missing) > len(voters):
-        return VoteResult.PENDING
-    return VoteResult.LOST
 
 
 def _has_majority(voters: Sequence[int], servers: Collection[int]) -> bool:

@@ -107,10 +107,8 @@ class State:
     @property
     def is_only_voter(self) -> bool:
         """Whether this server can win any election alone."""
-        configuration = self.configuration
-        return configuration.voters == (self.config.server_id,) and not (
-            configuration.voters_outgoing
-        )
+        configuration, own = self.configuration, self.config.server_id
+        return configuration.voters == (own,) and not configuration.voters_outgoing
 
     def send(self, recipient: int, message: Message) -> None:
         """Send a message with the next `Ready`."""
@@ -200,9 +198,8 @@ class State:
         timeout, because the disks and the network may be too slow for short attempts.
         """
         self.retries += 1
-        return 1 + self.random.randrange(
-            min(1 << min(self.retries, 16), self.config.election_ticks)
-        )
+        longest_ticks = min(1 << min(self.retries, 16), self.config.election_ticks)
+        return 1 + self.random.randrange(longest_ticks)
 
     def reason_not_to_campaign(self) -> str:
         """Return why this server must not start an election, or "" if it may."""

@@ -133,8 +133,7 @@ class DiskStorage:
             # Check again under the lock, in case another process got there first.
             _check_new(files, config)
             snapshots = Snapshots(files, config.snapshot_path)
-            _remove_incomplete(files, config.snapshot_path)
-            _remove_incomplete(files, config.wal_path)
+            _remove_incomplete(files, config)
             cls.clear_outdated(config, files)
             wal = Wal.create(files, config.wal_path, metadata, config.segment_bytes)
             return cls(config, locks.pop_all(), wal, snapshots, None, files)
@@ -157,8 +156,7 @@ class DiskStorage:
                 )
             _make_directories(files, config.snapshot_path)
             snapshots = Snapshots(files, config.snapshot_path)
-            _remove_incomplete(files, config.snapshot_path)
-            _remove_incomplete(files, config.wal_path)
+            _remove_incomplete(files, config)
             snapshot = snapshots.find_newest()
             # The previous process may have renamed a snapshot without syncing the directory.
             files.flush_directory(config.snapshot_path)
@@ -308,17 +306,13 @@ def bootstrap(disk: DiskStorage, voters: Iterable[int], context: bytes = b"") ->
     return Recovered(hard_state=hard_state, entries=entries)
 
 
-def lock_directories(files: Files, config: StorageConfig) -> ExitStack:
+def lock_directories(files: Files, config: StorageConfig, *, any_format: bool = False) -> ExitStack:
     """Lock the directories until the returned stack is closed or the process exits.
 
-    Raises UnknownFormat, DirectoryInUse or OSError.
+    Raises DirectoryInUse or OSError and, unless `any_format` is set, UnknownFormat.
     """
-    check_format(files, config)
-    return lock_known_directories(files, config)
-
-
-def lock_known_directories(files: Files, config: StorageConfig) -> ExitStack:
-    """Lock the directories like `lock_directories`, but without checking the file format."""
+    if not any_format:
+        check_format(files, config)
     with ExitStack() as locks:
         _lock(files, config.directory, locks)
         # Lock the log directory too, in case two servers are configured to share it by mistake.
@@ -404,7 +398,8 @@ def _make_directories(files: Files, path: Path) -> None:
     files.flush_directory(path.parent)
 
 
-def _remove_incomplete(files: Files, directory: Path) -> None:
-    for path in sorted(files.list_directory(directory)):
-        if path.suffix == TEMPORARY:
-            files.remove(path)
+def _remove_incomplete(files: Files, config: StorageConfig) -> None:
+    for directory in (config.snapshot_path, config.wal_path):
+        for path in sorted(files.list_directory(directory)):
+            if path.suffix == TEMPORARY:
+                files.remove(path)

@@ -19,14 +19,7 @@ except ImportError:
 
 from raft.errors import CorruptRecord
 from raft.interfaces import Recovered
-from raft.storage.disk import (
-    LOCK,
-    OUTDATED,
-    StorageConfig,
-    check_format,
-    lock_directories,
-    lock_known_directories,
-)
+from raft.storage.disk import LOCK, OUTDATED, StorageConfig, check_format, lock_directories
 from raft.storage.filesystem import TEMPORARY, DiskFiles
 from raft.storage.recovery import Unrecoverable, recover
 from raft.storage.segment import decode_head
@@ -97,8 +90,7 @@ def lock_storage(
 
     Pass `any_format` to skip the format check for files known to be from an earlier release.
     """
-    lock = lock_known_directories if any_format else lock_directories
-    return lock(DiskFiles(), config)
+    return lock_directories(DiskFiles(), config, any_format=any_format)
 
 
 def is_locked_by_killed_process(config: StorageConfig) -> bool:

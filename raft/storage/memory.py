@@ -3,6 +3,7 @@
 import errno
 import io
 import secrets
+from dataclasses import dataclass, field
 from itertools import count
 from pathlib import Path
 from typing import BinaryIO, Final
@@ -11,15 +12,13 @@ from typing import BinaryIO, Final
 _ROOTS: Final = (Path(), Path("/"))
 
 
+@dataclass(slots=True, eq=False, repr=False)
 class _File:
     """The contents of a file. Trailing zeros are not stored."""
 
-    __slots__ = ("content", "is_locked", "size")
-
-    def __init__(self) -> None:
-        self.content = bytearray()
-        self.size = 0
-        self.is_locked = False
+    content: bytearray = field(default_factory=bytearray)
+    size: int = 0
+    is_locked: bool = False
 
     def read(self) -> bytes:
         return bytes(self.content) + bytes(self.size - len(self.content))

@@ -227,10 +227,9 @@ class SegmentReader:
 
     def _has_lost_sector(self, stop: int) -> bool:
         start = self.end - self.end % SECTOR + SECTOR
-        zeros = bytes(SECTOR)
         for at in range(start, stop, SECTOR):
             piece = self._data[at : min(at + SECTOR, stop)]
-            if piece == zeros[: len(piece)]:
+            if piece == _LOST_SECTOR[: len(piece)]:
                 return True
         return False
 

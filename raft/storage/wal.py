@@ -350,32 +350,28 @@ def load(
     Returns the replayed log and the last segment's reader, on which the caller must still call
     `find_torn`. Raises CorruptRecord.
     """
+    assert segments, "no segments"
     start = 0
     for at, segment in enumerate(segments):
         if segment.base_index <= snapshot_index:
             start = at
-    image: LogImage | None = None
-    reader: SegmentReader | None = None
-    for segment in segments[start:]:
-        before = reader
-        reader = SegmentReader(files.read(segment.path), str(segment.path))
-        _check_name(segment, reader)
-        if before is None or image is None:
-            base = reader.head.base
-            image = LogImage(base.index, base.term, [], reader.head.hard_state)
-        else:
-            before.check_ends_clean()
-            _check_follows(reader, before, image)
+    reader = _read_segment(files, segments[start])
+    base = reader.head.base
+    image = LogImage(base.index, base.term, [], reader.head.hard_state)
+    _replay(reader, image, decode)
+    for segment in segments[start + 1 :]:
+        before, reader = reader, _read_segment(files, segment)
+        before.check_ends_clean()
+        _check_follows(reader, before, image)
         _replay(reader, image, decode)
-    assert reader is not None, "no segments"
-    assert image is not None, "no segments"
     return image, reader
 
 
-def _check_name(segment: Segment, reader: SegmentReader) -> None:
-    head = reader.head
-    if (head.number, head.base.index) != (segment.number, segment.base_index):
+def _read_segment(files: Files, segment: Segment) -> SegmentReader:
+    reader = SegmentReader(files.read(segment.path), str(segment.path))
+    if (reader.head.number, reader.head.base.index) != (segment.number, segment.base_index):
         raise CorruptRecord(reader.path, 0, "the file has the name of another one")
+    return reader
 
 
 def _check_follows(reader: SegmentReader, before: SegmentReader, image: LogImage) -> None:

@@ -77,22 +77,12 @@ class Hello(NamedTuple):
         )
 
 
-def check_hello(
-    data: bytes,
-    *,
-    member_id: int,
-    cluster_id: int,
-    removed: Set[int],
-    oldest: int = OLDEST_VERSION,
-) -> Hello:
-    """Decode a `Hello` and check that its sender may connect to this server. Raises Refusal.
-
-    `oldest` is the oldest version of the peer protocol that this server accepts.
+def check_hello(hello: Hello, *, member_id: int, cluster_id: int, removed: Set[int]) -> None:
+    """Raise Refusal unless the sender of `hello` may connect to this server.
 
     A sender outside this server's configuration is accepted, because the entry that added the
     sender may not have arrived here yet.
     """
-    hello = decode_hello(data, member_id, oldest)
     own, noun = name_server(member_id), noun_for(member_id)
     sender, recipient = show_id(hello.sender), show_id(hello.recipient)
     if hello.cluster_id != cluster_id:
@@ -117,7 +107,6 @@ def check_hello(
             f"{own} cannot be its own peer: two {noun}s run with the same ID, or with "
             "copies of one directory"
         )
-    return hello
 
 
 def accept_version(hello: Hello) -> str:
@@ -166,7 +155,7 @@ def check_answer(data: bytes, *, peer_id: int, url: str) -> str:
 
 
 def decode_hello(data: bytes, member_id: int, own_oldest: int = OLDEST_VERSION) -> Hello:
-    """Decode a `Hello` to this server, without the checks of `check_hello`. Raises Refusal."""
+    """Decode a `Hello`. Raises Refusal if it is malformed or there is no common version."""
     try:
         # Later versions may change everything after the first three fields.
         match unpack(data):

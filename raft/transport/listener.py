@@ -81,12 +81,7 @@ class PeerListener:
         try:
             for host, port in addresses:
                 sockets.append(self._local.network.bind(host, port))
-        except OSError:
-            for sock in sockets:
-                sock.close()
-            raise
-        bound = [sock.getsockname()[:2] for sock in sockets]
-        try:
+            bound = [sock.getsockname()[:2] for sock in sockets]
             for sock, address in zip(sockets, addresses, strict=True):
                 tls = None if address in plain else self._tls
                 server = await self._local.network.serve(

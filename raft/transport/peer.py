@@ -182,8 +182,8 @@ class Peer:
             if stream is not None:
                 # Use `wait`, or cancelling this task would also cancel the future.
                 await asyncio.wait([stream.lost])
-            if stream is not None and stream.age_ticks > 0:
-                self._failures = 0
+                if stream.age_ticks > 0:
+                    self._failures = 0
             wait_seconds = min(
                 tuning.first_backoff_seconds * 2 ** min(self._failures, 16),
                 tuning.last_backoff_seconds,

@@ -264,17 +264,14 @@ class Transport:
     # --------------------------------------------------------------- connections from members
 
     def _check_hello(self, data: bytes) -> Hello:
+        local = self._local
         if not self._is_running:
-            raise Refusal(f"this {noun_for(self._local.member_id)} stops", UNAVAILABLE)
-        dialer = decode_hello(data, self._local.member_id, self._local.oldest_version)
-        if dialer.cluster_id != self._local.cluster_id:
-            self._on_other_cluster(dialer)
-        hello = check_hello(
-            data,
-            member_id=self._local.member_id,
-            cluster_id=self._local.cluster_id,
-            removed=self._removed,
-            oldest=self._local.oldest_version,
+            raise Refusal(f"this {noun_for(local.member_id)} stops", UNAVAILABLE)
+        hello = decode_hello(data, local.member_id, local.oldest_version)
+        if hello.cluster_id != local.cluster_id:
+            self._on_other_cluster(hello)
+        check_hello(
+            hello, member_id=local.member_id, cluster_id=local.cluster_id, removed=self._removed
         )
         objection = self._find_twin(hello) or self._find_objection(hello)
         if objection:

@@ -12,7 +12,7 @@ from pyetcd.testing.reset import Reset
 from pyetcd.version import PREVIOUS_COMMAND_VERSION, PREVIOUS_RELEASE, VERSION, major_minor
 from raft import CONFIG, DiskStorage, StorageConfig, decode_change
 from raft.codec import decode_envelopes, encode_envelopes
-from raft.transport.handshake import check_hello
+from raft.transport.handshake import check_hello, decode_hello
 from tests.raft.test_codec import MESSAGES
 from tests.raft.transport.test_handshake import HELLO
 from tests.releases.members import check_ends
@@ -87,6 +87,6 @@ def test_messages_of_a_release_are_understood(release: Path) -> None:
     envelopes = decode_envelopes(data)
     assert [it.message for it in envelopes] == MESSAGES[: len(envelopes)]
     assert encode_envelopes(envelopes, data[0]) == data
-    hello = (release / "hello").read_bytes()
-    checked = check_hello(hello, member_id=2, cluster_id=HELLO.cluster_id, removed=set())
-    assert checked._replace(newest=HELLO.newest) == HELLO
+    hello = decode_hello((release / "hello").read_bytes(), member_id=2)
+    check_hello(hello, member_id=2, cluster_id=HELLO.cluster_id, removed=set())
+    assert hello._replace(newest=HELLO.newest) == HELLO

@@ -17,6 +17,7 @@ from raft.transport.handshake import (
     accept_version,
     check_answer,
     check_hello,
+    decode_hello,
     encode_answer,
     read_version,
 )
@@ -32,7 +33,9 @@ HELLO = Hello(
 
 
 def check(data: bytes) -> Hello:
-    return check_hello(data, member_id=2, cluster_id=HELLO.cluster_id, removed={0xDEAD00000000})
+    hello = decode_hello(data, member_id=2)
+    check_hello(hello, member_id=2, cluster_id=HELLO.cluster_id, removed={0xDEAD00000000})
+    return hello
 
 
 def refusal(data: bytes) -> Refusal:

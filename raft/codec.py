@@ -164,7 +164,6 @@ def decode_batch(data: bytes | memoryview) -> Batch:
 
 
 def encode_meta(meta: SnapshotMeta) -> bytes:
-    """Encode the metadata at the start of a snapshot file."""
     return pack(meta)
 
 
@@ -174,7 +173,6 @@ def decode_meta(data: bytes | memoryview) -> SnapshotMeta:
 
 
 def decode_hard_state(row: object) -> HardState:
-    """Check that a decoded value is a hard state, and return it. Raises DecodeError."""
     if type(row) is not tuple or len(row) != 3:
         raise DecodeError("a hard state is not an array of three")
     term, vote, commit = [natural(value) for value in row]

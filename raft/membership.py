@@ -138,7 +138,7 @@ def _change_servers(configuration: Configuration, change: ConfigChange) -> Confi
 
 def _decode_pair(pair: object) -> Change:
     match pair:
-        # `isinstance` would accept True as an integer.
+        # Compare the types exactly, because `isinstance` would accept True as an integer.
         case (kind, server_id) if type(kind) is int and type(server_id) is int:
             if kind in _KINDS and 1 <= server_id <= _MAX_ID:
                 return Change(kind, server_id)

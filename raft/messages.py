@@ -183,7 +183,7 @@ class HeartbeatResponse:
     """The response to `Heartbeat`, confirming that the sender still follows this term's leader."""
 
     read_round: int  # >= 0; copied from the heartbeat
-    disk_stalled: bool = False  # see `raft.consensus.lag`
+    disk_stalled: bool = False  # whether the sender's disk is stalled; see `raft.consensus.lag`
 
 
 # ------------------------------------------------------------------------------ client requests

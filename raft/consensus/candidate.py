@@ -60,7 +60,7 @@ class Candidate:
     timeout_ticks: int
     elapsed_ticks: int = 0
     votes: dict[int, bool] = field(default_factory=dict)  # True for a granted vote
-    # The level for progress messages. Lowered for pre-vote retries, which can number thousands.
+    # The log level for this attempt. It is DEBUG for pre-vote retries, which can number thousands.
     log_level: int = INFO
 
     def request_votes(self, *, transfer: bool) -> Transition | None:

@@ -112,7 +112,7 @@ class Core:
 
     @property
     def expected_leader(self) -> int:
-        """The leader or, if there is no known leader, the server this one voted for; else 0."""
+        """The leader if it is known, otherwise the server that this one voted for, or 0."""
         return self._state.expected_leader
 
     @property

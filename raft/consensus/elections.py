@@ -64,7 +64,6 @@ class Elections:
 
     @property
     def role_name(self) -> str:
-        """One of "follower", "pre_candidate", "candidate" and "leader"."""
         match self.role:
             case Follower():
                 return "follower"
@@ -103,7 +102,6 @@ class Elections:
                 assert again is None, f"{transition} led to {again}"
 
     def campaign(self) -> None:
-        """Start an election now."""
         if not isinstance(self.role, Leader):
             self._change_role(Campaign(pre_vote=self._state.config.pre_vote))
 

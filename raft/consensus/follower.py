@@ -64,7 +64,6 @@ class Follower:
     received_index: int = 0
 
     def tick(self) -> Transition | None:
-        """Advance the clock by one tick, and start an election after an election timeout."""
         state = self.state
         self.elapsed_ticks += 1
         # A sole voter does not need to wait, because no other server can be the leader.

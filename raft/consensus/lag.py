@@ -18,7 +18,7 @@ PROBE_SECONDS: Final = 1.0
 
 
 class Lag:
-    """Measures how many ticks an index, such as the commit index, trails the end of the log."""
+    """Counts the ticks that an index, such as the commit index, takes to catch up with the log."""
 
     __slots__ = ("_previous_ticks", "_target_index", "_waited_ticks")
 
@@ -29,7 +29,7 @@ class Lag:
 
     @property
     def ticks(self) -> int:
-        """The longer of the last two waits, so that a persistent lag does not drop to 0."""
+        """The longer of the current and previous wait, so that a steady lag never reads as 0."""
         return max(self._waited_ticks, self._previous_ticks)
 
     def tick(self, raft_index: int, last_index: int) -> None:

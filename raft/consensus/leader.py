@@ -198,7 +198,6 @@ class Leader:
         return None
 
     def propose(self, data: bytes) -> None:
-        """Append a proposal. Raises ProposalDropped."""
         self._append(NORMAL, data)
 
     def propose_config(self, data: bytes) -> None:
@@ -220,7 +219,6 @@ class Leader:
         self.pending_config_index = state.log.last_index
 
     def read_index(self, context: int) -> None:
-        """Request a read index for this server."""
         self._add_read(self.state.config.server_id, context)
 
     def transfer_leadership(self, transferee: int) -> None:
@@ -232,7 +230,6 @@ class Leader:
             self.leadership_transfer.matched(transferee, self.progress[transferee].match_index)
 
     def unreachable(self, server_id: int) -> None:
-        """Handle a report that messages to the given server are being lost."""
         progress = self.progress.get(server_id)
         if progress is not None and progress.state is ProgressState.REPLICATE:
             progress.become_probe()
@@ -254,7 +251,6 @@ class Leader:
             progress.heard()
 
     def active_match_indexes(self) -> list[int]:
-        """Return the match indexes of the responsive followers."""
         return [progress.match_index for progress in self._active_followers()]
 
     def has_follower_before(self, raft_index: int) -> bool:
@@ -390,7 +386,7 @@ class Leader:
         state = self.state
         before = self.uncommitted_bytes
         after = before + len(data) + ENTRY_OVERHEAD
-        # Exceed the limit if nothing is uncommitted, or an oversized proposal could never succeed.
+        # Waive the limit if nothing is uncommitted, so that an oversized proposal can succeed.
         if after > state.config.max_uncommitted_bytes and before > 0:
             raise ProposalDropped(LOG_FULL)
         self.uncommitted_bytes = after

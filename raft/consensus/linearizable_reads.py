@@ -86,7 +86,6 @@ class ReadQueue:
         return confirmed
 
     def check(self) -> None:
-        """Assert the invariants above."""
         if self._reads:
             rounds = [read_round for read_round, _ in self._reads]
             assert rounds == sorted(rounds), f"rounds of waiting reads fall: {rounds}"

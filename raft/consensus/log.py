@@ -128,7 +128,6 @@ class Log:
 
     @property
     def disk_full(self) -> bool:
-        """Whether the disk has no space for new proposals."""
         return self.room_index != _UNLIMITED
 
     @property

@@ -47,7 +47,7 @@ class Progress:
     # entry larger than the limit can still be sent.
     max_inflight_messages: int
     max_inflight_bytes: int
-    # The follower's log is durable and matches the leader's up to this index. Initially 0.
+    # The follower's log is durable and matches the leader's up to this index.
     match_index: int = 0
     state: ProgressState = ProgressState.PROBE
     # Whether the leader has heard from the follower within the last election timeout. A leader
@@ -188,11 +188,9 @@ class Progress:
         self.sent_commit = min(self.sent_commit, self.next_index - 1)
 
     def become_replicate(self) -> None:
-        """Enter REPLICATE, in which entries are sent without waiting for responses."""
         self._reset(ProgressState.REPLICATE, max(self.match_index + 1, self.next_index))
 
     def become_snapshot(self, snapshot_index: int) -> None:
-        """Enter SNAPSHOT, to send a snapshot that ends at snapshot_index."""
         assert snapshot_index > self.match_index, f"{snapshot_index} behind {self.match_index}"
         self._reset(ProgressState.SNAPSHOT, snapshot_index + 1)
         self.pending_snapshot_index = snapshot_index
@@ -210,7 +208,6 @@ class Progress:
         self.paused = True
 
     def check(self) -> None:
-        """Assert the invariants."""
         assert self.match_index < self.next_index, f"{self.match_index} !< {self.next_index}"
         if self._inflight:
             self._check_inflight()

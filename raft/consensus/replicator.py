@@ -47,7 +47,6 @@ class Replicator:
             progress.sent_commit = append.commit
 
     def send_heartbeat(self, server_id: int, progress: Progress, read_round: int) -> None:
-        """Send a heartbeat, which asserts leadership and whose response confirms pending reads."""
         state = self._state
         # Cap the commit index, because the follower's later entries may differ from the leader's.
         commit = min(state.log.commit_index, progress.match_index)

@@ -101,7 +101,6 @@ class State:
 
     @property
     def expected_leader(self) -> int:
-        """The leader or, if there is no known leader, the server this one voted for; else 0."""
         return self.leader or self.vote
 
     @property
@@ -167,7 +166,6 @@ class State:
         self.send(self.leader, Propose(batch))
 
     def reject_unsent_proposals(self) -> None:
-        """Reject the local proposals that have not been forwarded to a leader."""
         self.rejected += [Rejected(kind, data, NO_LEADER) for kind, data in self.unsent_proposals]
         self.unsent_proposals.clear()
 
@@ -231,12 +229,12 @@ class FollowerStatus:
     state: ProgressState
     recent_active: bool  # whether the leader has heard from it within the last election timeout
     lacks_room: bool = False  # whether its disk is full
-    disk_stalled: bool = False  # whether it reports a disk that hangs or is too slow to be of use
-    is_behind: bool = False  # whether it needs a snapshot, or entries are overdue on its disk
+    disk_stalled: bool = False  # whether it reports a stalled disk; see `raft.consensus.lag`
+    is_behind: bool = False  # whether it needs a snapshot, or takes too long to store entries
 
     @property
     def is_impaired(self) -> bool:
-        """Whether the follower is known not to be storing new entries, although it may respond."""
+        """Whether the follower cannot keep up with new entries, even if it still responds."""
         return self.lacks_room or self.disk_stalled or self.is_behind
 
 

@@ -21,7 +21,7 @@ _RECOVERIES: Final = "\0recoveries"
 # The minimum increase from one token offset to the next, in case the clock was set back.
 _LEAST_STEP: Final = 10**9
 _POLL_SECONDS: Final = 0.1
-# How often a waiter retries, which is the only way to notice that a crashed owner's lease expired.
+# How often a waiter retries. Only a retry can reveal that a crashed owner's lease has expired.
 _RETRY_SECONDS: Final = 1
 
 

@@ -82,7 +82,7 @@ class Objects:
                 raise ValueError(f"there is no action {action!r} with {arguments}")
 
     def state_digest(self) -> object:
-        """Return the size of each dictionary, which the results of `set` do not reveal."""
+        """Return the dictionaries' sizes for the divergence check, since `set` has no result."""
         return [[name, len(entries)] for name, entries in self.state["dict"].items()]
 
     def capture(self) -> Iterator[bytes]:

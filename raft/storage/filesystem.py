@@ -18,7 +18,7 @@ from raft.storage.removal import remove_gradually
 try:
     import fcntl
 except ImportError:
-    pass  # on Windows
+    pass  # Windows has no fcntl.
 
 # The suffix of files that are still being written.
 TEMPORARY: Final = ".tmp"

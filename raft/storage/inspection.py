@@ -15,7 +15,7 @@ from pathlib import Path
 try:
     import fcntl
 except ImportError:
-    pass  # on Windows
+    pass  # Windows has no fcntl.
 
 from raft.errors import CorruptRecord
 from raft.interfaces import Recovered

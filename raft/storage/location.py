@@ -13,7 +13,6 @@ class Location:
     """The directories in which a server found its files when it started."""
 
     def __init__(self, wal_directory: Path, snapshot_directory: Path) -> None:
-        """Open the snapshot directory and remember both paths. Raises OSError."""
         # Use absolute paths, because the program may change its working directory.
         self._wal_directory = wal_directory.absolute()
         self._snapshot_directory = snapshot_directory.absolute()

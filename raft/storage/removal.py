@@ -12,7 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-with suppress(ImportError):  # on Windows
+with suppress(ImportError):  # Windows has no fcntl.
     import fcntl
 
 PIECE_BYTES: Final = 4 << 20

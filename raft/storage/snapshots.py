@@ -54,7 +54,6 @@ class Snapshots:
         self.on_full: Callable[[], None] = lambda: None
 
     def begin(self, meta: SnapshotMeta) -> "SnapshotWriter":
-        """Start writing a snapshot. Raises OSError."""
         file = self._new_file()
         try:
             return SnapshotWriter(file, meta, self.path(meta))
@@ -63,7 +62,6 @@ class Snapshots:
             raise
 
     def receive(self, meta: SnapshotMeta) -> "SnapshotReceiver":
-        """Start receiving a snapshot from another server. Raises OSError."""
         return SnapshotReceiver(self._new_file(), meta, self.path(meta))
 
     def read(self, meta: SnapshotMeta) -> Iterator[bytes]:
@@ -75,7 +73,6 @@ class Snapshots:
         return chunks
 
     def open_raw(self, meta: SnapshotMeta) -> Iterator[bytes]:
-        """Return the raw contents of a snapshot file, to send to another server. Raises OSError."""
         return _read_pieces(self._files.open_for_reading(self.path(meta)))
 
     def find_newest(self) -> SnapshotMeta | None:
@@ -150,7 +147,6 @@ class SnapshotWriter:
         self._file.commit(self._path)
 
     def abort(self) -> None:
-        """Remove the incomplete file."""
         self._file.abort()
 
     def _write_frame(self, data: bytes) -> None:
@@ -171,8 +167,8 @@ class SnapshotReceiver:
     def __init__(self, file: "_NewFile", meta: SnapshotMeta, path: Path) -> None:
         self._file = file
         self._path = path
-        # The bytes that are still expected for the magic and the metadata frame.
         self._crc, first_frame = _frame(0, encode_meta(meta))
+        # The bytes that are still expected for the magic and the metadata frame.
         self._beginning = MAGIC + first_frame
         # The current frame's partial header, outstanding byte count and expected checksum.
         self._head = b""
@@ -192,7 +188,6 @@ class SnapshotReceiver:
         self._file.commit(self._path)
 
     def abort(self) -> None:
-        """Remove the incomplete file."""
         self._file.abort()
 
     def _verify(self, data: memoryview) -> None:

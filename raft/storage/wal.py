@@ -44,8 +44,8 @@ from raft.types import NO_HARD_STATE, EntryID
 # The default segment size. It is small enough that old segments take little space, and large enough
 # that creating one, which takes half a millisecond, is rare.
 SEGMENT_BYTES: Final = 8 * 1024 * 1024
-# The next segment is preallocated when the current one is half full. If that fails, the last
-# quarter of the current segment is reserved for terms and votes.
+# The share of a segment (a quarter) that is reserved for terms and votes if the next segment cannot
+# be preallocated.
 _RESERVE_SHARE: Final = 4
 SPARE: Final = "spare" + TEMPORARY
 TRIAL: Final = "trial" + TEMPORARY

@@ -105,7 +105,6 @@ class Channel:
         self.stats.bytes_sent += len(payload)
 
     def receive(self, stream: PeerStream, frames: list[bytes]) -> None:
-        """Decode and deliver the messages in frames that arrived on the incoming stream."""
         if stream is not self.incoming:
             return  # the stream was replaced by a newer one, or the peer was removed
         accepted: list[Envelope] = []

@@ -55,7 +55,6 @@ class Connection(asyncio.Protocol):
 
     @property
     def remote_host(self) -> str:
-        """The remote address, without the port."""
         return host_of(self._transport.get_extra_info("peername"))
 
     @property
@@ -93,7 +92,6 @@ class Connection(asyncio.Protocol):
         self.write(len(payload).to_bytes(HEADER_BYTES, "big") + payload)
 
     def write_answer(self, answer: int = ACCEPTED, text: str = "") -> None:
-        """Send the response to a handshake or a snapshot."""
         self.write_frame(encode_answer(answer, text))
 
     async def drain(self) -> None:

@@ -46,8 +46,6 @@ class StepTimeout(TimeoutError):
 
 
 class _Steps:
-    """Tracks the current step of one `step_timeout` block."""
-
     def __init__(self, target: str, seconds: float, timeout: asyncio.Timeout) -> None:
         self.current = ""
         # None once the block has exited.

@@ -119,7 +119,6 @@ def accept_version(hello: Hello) -> str:
 
 
 def read_version(text: str) -> int:
-    """Parse the protocol version from the text that `accept_version` returned."""
     version = int(text) if text.isdecimal() else OLDEST_VERSION
     return max(OLDEST_VERSION, min(version, NEWEST_VERSION))
 

@@ -288,7 +288,7 @@ class Peer:
 
 
 def _drop_traceback(task: asyncio.Task[None]) -> None:
-    """Make a cancelled task release its error, whose frames refer to the task on Python 3.14."""
+    """Break the reference cycle between a cancelled task and its traceback on Python 3.14."""
     if task.cancelled():
         with suppress(asyncio.CancelledError):
             task.result()

@@ -125,7 +125,7 @@ class Local:
     cluster_id: int
     # The URLs at which other members can dial this one.
     peer_urls: tuple[str, ...]
-    # How this member describes itself: its release, or the text from `members.introduce`.
+    # How this member describes itself to its peers; see `Hello.text`.
     introduction: str
     command_version: int
     # Called with a peer's ID after the peer has announced its command version.
@@ -146,7 +146,6 @@ class Local:
     oldest_version: int = OLDEST_VERSION
 
     def hello(self, recipient: int, *, snapshot: bytes = b"") -> Hello:
-        """Return the handshake message for a connection to `recipient`."""
         return Hello(
             cluster_id=self.cluster_id,
             sender=self.member_id,

@@ -21,9 +21,9 @@ PIECE_BYTES: Final = 64 * 1024
 
 
 async def send_snapshot(local: Local, url: str, envelope: Envelope, meta: SnapshotMeta) -> None:
-    """Send the snapshot `meta` and its message to the recipient of `envelope`, which is at `url`.
+    """Send a snapshot and its InstallSnapshot message to the peer at `url`.
 
-    Raises RaftError or OSError if it was not delivered.
+    Raises RaftError or OSError if the snapshot was not delivered.
     """
     tuning, peer_id = local.tuning, envelope.recipient
     hello = local.hello(peer_id, snapshot=encode_envelopes([envelope]))

@@ -120,7 +120,6 @@ class PeerStream(asyncio.Protocol):
 
     @property
     def write_buffer_bytes(self) -> int:
-        """The number of bytes that are waiting to be sent."""
         return self._transport.get_write_buffer_size() if self._transport is not None else 0
 
     def write(self, payload: bytes) -> None:

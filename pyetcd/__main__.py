@@ -7,7 +7,6 @@ from pyetcd.system.process import end_on_signals
 
 
 def main() -> None:
-    """Run pyetcd with this process's arguments and environment."""
     # Imports are faster without garbage collection. `pyetcd.cli.run` re-enables it.
     gc.disable()
     # Exit quietly on signals, or Ctrl-C during an import would show a traceback.

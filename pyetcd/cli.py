@@ -82,7 +82,6 @@ _ADVICE: Final[dict[str | int, str]] = {
 
 
 def main() -> None:
-    """Run pyetcd with this process's arguments and environment."""
     open_standard_streams()
     name_process()
     raise_descriptor_limit()
@@ -213,7 +212,7 @@ async def start(config: Config, on_end: Callable[[], None]) -> Running:
 
 
 async def _start_member(config: Config, on_end: Callable[[], None]) -> RepairingMember:
-    """Start a member. Report it ready to systemd early if it waits for a new cluster's peers."""
+    """Start a member, and notify systemd early if it has to wait for a new cluster's peers."""
     watched: asyncio.Task[None] | None = None
 
     def on_first_start() -> None:
@@ -235,7 +234,7 @@ async def _start_member(config: Config, on_end: Callable[[], None]) -> Repairing
 
 
 async def start_discovery(options: "Options", on_end: Callable[[], None]) -> Running:
-    """Start a discovery service, with an embedded store unless `--etcd` is set. See `start`."""
+    """Start a discovery service, with an embedded store unless `--etcd` is set."""
     from tempfile import TemporaryDirectory
 
     from pyetcd.discovery.options import store_config
@@ -316,7 +315,6 @@ async def _announce(member: RepairingMember) -> None:
 
 
 def _with_advice(error: Exception) -> str:
-    """Return the log line for a startup error, with advice on how to fix it."""
     if isinstance(error, OSError) and error.filename is not None:
         reason = error.strerror or ""
         if ";" in reason:  # We raised this error, and it already includes advice.

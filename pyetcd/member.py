@@ -65,8 +65,8 @@ LOCK_SECONDS: Final = 0.05
 # Replaying this many entries or bytes can take seconds, so startup announces it in the log.
 MANY_ENTRIES: Final = 5_000
 MANY_BYTES: Final = 4 * 1024**2
-# Old snapshots are kept only up to this size. Falling back to one requires the log since it was
-# taken, and with the default settings that log is already gone if snapshots are large.
+# Old snapshots are kept only up to this size. Falling back to an old snapshot requires all later
+# log entries, and by default those are already deleted if snapshots are large.
 MAX_OLD_SNAPSHOT_BYTES: Final = 128 * 1024**2
 
 Die = Callable[[BaseException], None]
@@ -458,7 +458,6 @@ Member: Final = RunningMember
 
 
 def storage_of(config: Config) -> raft.StorageConfig:
-    """Return a member's storage configuration: its directories and file retention limits."""
     is_number_given = "max-snapshots" in config.explicit or "max-wals" in config.explicit
     return raft.StorageConfig(
         directory=config.data_dir,

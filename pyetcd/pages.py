@@ -12,8 +12,6 @@ from pyetcd.monitoring.health_checks import CHECKS
 
 
 class Ports(Flag):
-    """The kinds of ports that a member listens on."""
-
     CLIENT = 1
     METRICS = 2
     PEER = 4

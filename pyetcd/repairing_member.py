@@ -61,7 +61,7 @@ class RepairingMember:
         """Wait until the disk responds. Return early if no member is using it."""
         if self.member is None:
             return
-        # The log of a failed member never responds, so also wait for a restart.
+        # A failed member's log never responds, so stop waiting when a restart is due.
         waits = [
             asyncio.ensure_future(self.member.wait_for_disk()),
             asyncio.ensure_future(self._is_outdated.wait()),
@@ -118,7 +118,7 @@ class RepairingMember:
                 self._aborting = asyncio.create_task(self.member.abort())
                 self.member = None
                 await asyncio.shield(self._aborting)
-                # Let the old member's keys be collected, although `cli.run` froze them at startup.
+                # Undo the `gc.freeze` in `cli.run`, so that the old member can be collected.
                 gc.unfreeze()
                 await self._start()
         except Exception as error:

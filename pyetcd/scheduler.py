@@ -105,7 +105,7 @@ class Scheduler:
     )
 
     def __init__(self, call_later: CallLater, clock: Callable[[], float]) -> None:
-        """`clock` returns seconds, such as `time.perf_counter`."""
+        """`clock` returns the time in seconds, as `time.perf_counter` does."""
         self.call_later = call_later
         self.clock = clock
         # Both queues are keyed by client address.
@@ -201,11 +201,7 @@ class Scheduler:
     # ----------------------------------------------------------------------------- slow clients
 
     def _wait(self, task: "_Task", row: int) -> None:
-        """Park a task until its client has read enough.
-
-        The task is polled, so transports need not signal free buffer space and a missed signal
-        cannot strand the task.
-        """
+        """Park a task, and poll it until its client has read enough."""
         task.polls = 0
         if not self._blocked[row]:
             self._poll_later(row)
@@ -249,7 +245,6 @@ class Timer:
         self._wait()
 
     def cancel(self) -> None:
-        """Cancel the timer and release its callback."""
         self._callback = None
 
     def _wait(self) -> None:
@@ -278,8 +273,6 @@ def _fire(timer: Timer) -> None:
 
 
 class _Task:
-    """Long-running work that has not finished yet."""
-
     __slots__ = ("address", "client", "polls", "reader", "work")
 
     def __init__(self, work: Work, client: Client | None) -> None:

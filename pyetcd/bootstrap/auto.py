@@ -165,8 +165,8 @@ class AutoStart:
         """Join under an ID that the cluster lists, unless that ID may already have voted.
 
         A saved ID may come from an old copy of the directory, so it is only safe to use if the
-        cluster has never had a quorum. Every member must confirm this, because knowledge of a past
-        quorum may survive on just one of them.
+        cluster has never had a quorum. Every member must confirm this, because only one of them may
+        remember that there was a quorum.
         """
         if self._may_have_run:
             clusters = [it for it in findings if isinstance(it, RemoteCluster)]
@@ -249,7 +249,6 @@ class AutoStart:
             )
 
     async def _find_old(self, remote: RemoteCluster) -> Member | None:
-        """Return the listed member that has this member's peer URLs, if any."""
         for entry in remote.members:
             if await same_urls(entry.peer_urls, self._own.peer_urls, self._network):
                 return entry

@@ -72,10 +72,10 @@ def flush(directory: Path) -> None:
 
 
 def find_other_log(config: Config) -> str:
-    """Return a warning if a member without a log may have run before in another directory.
+    """Return a warning if a member without a log may have left its data in another directory.
 
-    Starting the member here would leave its data behind. Raises BootstrapError if the data is known
-    to be elsewhere, or if a restore was interrupted and the member cannot redo it automatically.
+    Raises BootstrapError if the data is known to be elsewhere, or if a restore was interrupted and
+    the member cannot redo it automatically.
     """
     restores = config.initial_cluster_state == AUTO and config.if_backups_exist == "restore"
     for directory in filter(None, (config.data_dir, config.dedicated_wal_dir)):

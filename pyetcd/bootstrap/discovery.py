@@ -52,8 +52,6 @@ _CONFIG: Final = "_config"
 
 @dataclass(frozen=True, slots=True)
 class Reply:
-    """A response from the discovery service."""
-
     status: int
     # The X-Etcd-Index header, or 0 if it is missing.
     index: int
@@ -78,8 +76,6 @@ class Registration:
 
 @dataclass(frozen=True, slots=True)
 class Listing:
-    """The contents of the token's directory at one point in time."""
-
     size: int
     # All registrations in creation order. There may be more than `size` of them.
     registrations: list[Registration]
@@ -259,7 +255,6 @@ class Discovery:
         await self._sleep(seconds)
 
     def _error_code(self, reply: Reply) -> int:
-        """Return the etcd error code of a response, or 0 if it has none."""
         if reply.status in (200, 201):
             return 0
         code = _object(reply.body).get("errorCode")

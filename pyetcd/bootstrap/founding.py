@@ -62,7 +62,7 @@ class Founding:
         self._hooks = hooks
         self._loop = asyncio.get_running_loop()
         self._began = self._looked_at = self._loop.time()
-        # The member IDs from the last poll without an obstacle, and the time since they changed
+        # The member IDs in the last poll that found no obstacle, and how long they have been stable
         self._quiet_ids: tuple[int, ...] = ()
         self._quiet_seconds = 0.0
         self._backups = None if config.if_backups_exist == "ignore" else hooks.backups
@@ -193,7 +193,6 @@ class Founding:
 
 
 def describe_failed_listing(error: BootstrapError) -> str:
-    """Return why a member that cannot list its backups does not bootstrap a cluster."""
     return (
         f"cannot tell whether there are backups: {error}; fix that, or set"
         " --if-backups-exist=ignore"

@@ -58,11 +58,9 @@ class Identity(NamedTuple):
         return Member(member.id, name, member.peer_urls)
 
     def cluster(self) -> Membership:
-        """Return the cluster membership as of the first start."""
         return Membership(self.cluster_id, {member.id: member for member in self.members})
 
     def encode(self) -> bytes:
-        """Return the bytes to store in the log."""
         members = [member.encode() for member in self.members]
         packed: bytes = msgpack.packb(
             [

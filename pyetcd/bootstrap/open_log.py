@@ -89,7 +89,7 @@ async def open_log(
     identity = way.identity
     is_empty = recovered.snapshot is None and not recovered.entries
     if is_empty and not identity.joined:
-        # This also covers an empty log left by a process that was killed just after creating it.
+        # A log is also empty if the previous process was killed just after creating it.
         recovered = _begin_log(disk, identity)
     if config.force_new_cluster and way.start is Start.RESTART:
         await _remove_others(disk, recovered, identity, network)

@@ -32,8 +32,6 @@ def _real_discovery(url: str, http_proxy: str) -> "Discovery":
 
 
 class Start(Enum):
-    """The three ways in which a member can start."""
-
     # All state is recovered from the existing log.
     RESTART = "restart"
     # The log begins with `identity.members`.
@@ -43,8 +41,6 @@ class Start(Enum):
 
 
 class Plan(NamedTuple):
-    """How a member starts."""
-
     start: Start
     identity: Identity
     # Warnings to log about flags that are probably wrong.

@@ -64,8 +64,6 @@ class RemoteCluster(NamedTuple):
 
 
 class Failure(NamedTuple):
-    """The reason why a URL gave no valid response."""
-
     url: str
     reason: str
 
@@ -137,7 +135,7 @@ async def running_clusters(
 
 
 async def look(urls: Iterable[str], network: Network, *, timeout_seconds: float) -> list[Finding]:
-    """Query all URLs, and return the result for each."""
+    """Query all URLs, and return the findings in order of arrival."""
     async with aclosing(_ask_all(list(urls), network, timeout_seconds)) as answers:
         return [answer async for answer in answers]
 

@@ -95,7 +95,6 @@ class WaitingPorts:
         await serve(self._clients, copies, clients)
 
     async def __aexit__(self, *_: object) -> None:
-        """Close the connections, and free the peer port."""
         for certificates in self._certificates:
             certificates.stop()
         await self._peers.stop()

@@ -54,9 +54,9 @@ def may_have_rival(identity: Identity) -> bool:
 async def find_rival(hello: Hello, own: Member, cluster: Membership, network: Network) -> str:
     """Describe the cluster of a dialer if this member must yield to it; otherwise return "".
 
-    The dialer's cluster must list an earlier member with this member's name and URLs. So that one
-    forgotten machine cannot stop a larger cluster, it must also either have a quorum, or have at
-    least as many running voters on other machines as our cluster has voters in total.
+    The dialer's cluster must list an earlier member with this member's name and URLs. It must also
+    either have a quorum, or have at least as many running voters on other machines as our cluster
+    has voters. That keeps one forgotten machine from stopping a larger cluster.
     """
     views = await _views_of(hello.cluster_id, hello.peer_urls, network)
     members = views[0].members if views else ()
@@ -100,7 +100,7 @@ def check_conflict(config: Config) -> None:
 
 
 async def find_unlisted(config: Config, cluster: Membership, network: Network) -> list[Member]:
-    """Return the members that `--initial-cluster` omits, so a start without data misses them."""
+    """Return the members that `--initial-cluster` omits. A start without data would miss them."""
     if config.discovery_url or config.discovery_srv or config.discovery_v3 is not None:
         return []
     if len(cluster.members) == 1:

@@ -52,7 +52,6 @@ class SuccessionWatch:
         self._examined: set[int] = set()
 
     def start(self) -> None:
-        """Start comparing the members with `--initial-cluster`."""
         self._spawn(self._compare_members())
 
     def stop(self) -> None:

@@ -56,7 +56,7 @@ class Dialer(NamedTuple):
 
 
 class Waiting:
-    """What a member without data tells others, and learns from them."""
+    """The live state of this member while it has no data. `WithoutData` explains the fields."""
 
     def __init__(self, member: Member, flags_id: int) -> None:
         """`member` has the new ID. `flags_id` is the hash of `--initial-cluster` and its token."""
@@ -64,7 +64,6 @@ class Waiting:
         self.flags_id = flags_id
         self.reason = NO_DATA
         self.dialers: set[Dialer] = set()
-        # See `WithoutData`.
         self.has_unusable_data = False
         self.obstacle = ""
         self.backup = NewestBackup()

@@ -69,8 +69,6 @@ TIMEOUT_SECONDS: Final = 60
 
 @dataclass(frozen=True, slots=True)
 class Content:
-    """A summary of a backup file."""
-
     raft_index: int
     members: int
     size_bytes: int
@@ -295,7 +293,6 @@ def create_members(
 
 
 def summarize(v2: V2State, v3: V3State) -> Summary:
-    """Count the keys and users of both APIs."""
     v2_keys = sum(node.value is not None for node in v2.store.nodes())
     return Summary(
         v3.store.revision, v3.store.key_count, len(v3.auth.users), v2_keys, len(v2.auth.users)

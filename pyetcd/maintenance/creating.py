@@ -31,8 +31,6 @@ _BATCH_ENTRIES: Final[StepSize] = 1000
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """The name and the directories of a member to create."""
-
     name: str
     data_dir: Path
     wal_dir: Path | None = None

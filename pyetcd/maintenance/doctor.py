@@ -28,8 +28,6 @@ _RESTORE: Final = "If there are no other members, restore a backup: pyetcdctl sn
 
 
 class Level(Enum):
-    """The severity of a finding."""
-
     FINE = "ok"
     # The member can start, but the finding deserves attention.
     NOTICE = "note"
@@ -64,8 +62,6 @@ class Last(NamedTuple):
 
 @dataclass(slots=True)
 class Report:
-    """All findings about one data directory."""
-
     findings: list[Finding] = field(default_factory=list)
     # The last log entry, or None if the log is empty or unreadable
     last: Last | None = None
@@ -188,7 +184,7 @@ def _findings(storage: raft.StorageConfig, found: raft.Inspection) -> Iterator[F
         )
     for meta in found.snapshots:
         yield Finding(Level.FINE, f"snapshot: {meta.id}, members {meta.configuration}")
-    # If the log depends on this snapshot, a later finding gives the advice instead.
+    # If the log depends on a broken snapshot, a later finding gives the advice instead.
     advice = "nothing to do: the member ignores it, and removes it later" if found.recovered else ""
     for broken in found.broken:
         yield Finding(Level.NOTICE, f"snapshot: {broken}", advice)

@@ -54,8 +54,6 @@ _TAR: Final = slice(257, 262)
 
 
 class MemberData(NamedTuple):
-    """The data read from a pyetcd member's directory."""
-
     identity: Identity
     # The last entry of the log, or the snapshot if there is none after it
     last: raft.Entry | raft.SnapshotMeta
@@ -105,7 +103,6 @@ def with_progress(chunks: Iterator[bytes], progress: Progress) -> Iterator[bytes
 
 
 def unreadable(path: Path, error: Exception) -> BackupError:
-    """Return the BackupError to raise for an unreadable backup file."""
     if isinstance(error, raft.UnknownFormat):
         return BackupError(f"{path}: {error}")
     problem = str(error)
@@ -178,10 +175,10 @@ def _read_without_log(storage: raft.StorageConfig, progress: Progress) -> Data:
 
 
 def read_member(storage: raft.StorageConfig, progress: Progress = ignore) -> MemberData:
-    """Read the data directory of a member of pyetcd, which may be running.
+    """Read the data directory of a pyetcd member, which may be running.
 
-    If a part of its log is damaged, this logs an error, and returns the data before the damage.
-    Raises BackupError or OSError.
+    If the log is damaged, this logs an error and returns the data before the damage. Raises
+    BackupError or OSError.
     """
     try:
         if old := release_0_1.read_member(storage):
@@ -294,8 +291,6 @@ def _inspect(storage: raft.StorageConfig) -> raft.Inspection:
 
 
 class NoObserver:
-    """An observer that does nothing."""
-
     def on_member_added(self, member: Member) -> None: ...
     def on_member_removed(self, member_id: int) -> None: ...
     def on_member_updated(self, member: Member) -> None: ...

@@ -16,8 +16,6 @@ from pyetcd.v3.machine.database import key_of_row, read_compact_revision, read_s
 
 @dataclass(frozen=True, slots=True)
 class Status:
-    """A summary of a snapshot."""
-
     # The hash that `etcdutl` prints for an etcd snapshot, or the CRC-32 of a pyetcd file
     hash: int
     # The v3 revision

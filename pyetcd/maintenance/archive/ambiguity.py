@@ -16,7 +16,7 @@ class AmbiguityCheck:
 
     def __init__(self, catalog: Catalog) -> None:
         self._catalog = catalog
-        # Whether each history is empty, by its end. Cached, because finding out may need a replay.
+        # Whether each history is empty, keyed by its `End`. Cached, because this may need a replay.
         self._is_empty: dict[End, bool] = {}
         self.is_ambiguous = False
         # Histories that appear to have replaced this member's idle history

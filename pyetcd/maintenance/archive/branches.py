@@ -45,7 +45,6 @@ class Branches:
         self._chains: dict[tuple[int, int], list[ChangeFile]] = {}
 
     def end_of(self, history: History) -> End:
-        """Return how far a history reaches."""
         newest = history[-1]
         indexes = [newest.summary.position.index, *(it.last.index for it in self._chain(history))]
         return End(*newest.history_id, max(indexes), max(it.name.time for it in history))

@@ -34,7 +34,6 @@ class Name(NamedTuple):
 
     @staticmethod
     def create(moment: int, cluster_id: int, member: str) -> "Name":
-        """Return the name for a new backup."""
         stamp = time.strftime(_TIME, time.gmtime(moment))
         member = _NOT_IN_NAME.sub("_", member)[:_MEMBER_CHARACTERS]
         return Name(moment, cluster_id, f"{stamp}-{cluster_id:x}-{member}")

@@ -39,18 +39,13 @@ _READ_AHEAD: Final = 4
 
 
 class Position(NamedTuple):
-    """Identifies a log entry by its index and its cluster time in nanoseconds.
-
-    The time tells apart clusters that were bootstrapped again, which reuse IDs, indexes and terms.
-    """
+    """Identifies a log entry by its index and its cluster time in nanoseconds."""
 
     index: int  # type: ignore[assignment]
     time: int
 
 
 class ChangeFile(NamedTuple):
-    """A change file in a listing."""
-
     first_index: int
     last: Position
     # The path, relative to the location
@@ -59,8 +54,6 @@ class ChangeFile(NamedTuple):
 
 
 class Changes(NamedTuple):
-    """The content of a change file."""
-
     previous: Position
     # Unix time by which all of the entries had been committed
     shipped_at: float
@@ -86,12 +79,10 @@ def list_changes(location: Location, folder: str, first_index: int = 0) -> list[
 
 
 def file_name(entries: Sequence[Entry]) -> str:
-    """Return the name of the file for these entries."""
     return f"{entries[0].index:016d}-{entries[-1].index:016d}-{entries[-1].time}.changes"
 
 
 def encode(changes: Changes) -> Iterator[bytes]:
-    """Encode a change file, and yield it in chunks."""
     piece = _MAGIC + _VERSION + msgpack.packb((*changes.previous, changes.shipped_at))
     checksum = crc32c(piece)
     yield piece

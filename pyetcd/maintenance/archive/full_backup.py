@@ -85,15 +85,15 @@ class Summary(NamedTuple):
     # Whether it was saved with continuous backup enabled
     has_changes: bool = False
     peer_urls: tuple[str, ...] = ()
-    # The offset of the clock that dates the backup's revision, or 0 if the revision has no date.
-    # The offset is unique to a history, so it also serves to identify the history.
+    # The offset from cluster time to Unix time when the backup's revision was written, or 0 if it
+    # is unknown. The offset is unique to a history, so it also identifies the history.
     clock: int = 0
     # Release 1.2 neither saves nor reads the following fields.
     ancestry: Ancestry | None = None
     beginning: Beginning | None = None
     # The ranges of changes before this backup that retention keeps; see `retention.Span`
     kept_changes: tuple[tuple[int, int], ...] = ()
-    # The offset of the clock that dates subsequent changes; 0 if there is none
+    # The offset from cluster time to Unix time for the changes after the backup; 0 if unknown
     offset: int = 0
 
 

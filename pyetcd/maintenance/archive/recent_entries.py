@@ -39,7 +39,6 @@ class RecentEntries:
 
     @property
     def last(self) -> Position:
-        """The position of the last entry."""
         if not self._entries:
             return self.start
         return Position(self._entries[-1].index, self._entries[-1].time)

@@ -50,8 +50,6 @@ _RECENT_WRITES: Final = 10_000
 
 
 class Restored(NamedTuple):
-    """The result of a restore."""
-
     data: Data
     backup: Backup
     # The first full backup after the requested moment, if any
@@ -252,7 +250,7 @@ class _Replay:
         *,
         skip_hash_check: bool,
     ) -> None:
-        """Raises BackupError if the full backup is damaged."""
+        """Load the full backup. Raises BackupError if it is damaged."""
         self._location = location
         self._backup = backup
         self._moment = moment
@@ -365,10 +363,10 @@ class _Replay:
         self.state = self.state._replace(last=last)
 
     def _date_again(self, entry: raft.Entry, before: int | None, offset: int | None) -> None:
-        """Find entries that were applied only because their timestamps were too early.
+        """Recheck the first entries of a term against the target time, once they can be dated.
 
-        Cluster time stands still without a leader, so the first entries of a term get their true
-        timestamps only once the leader publishes its clock.
+        Cluster time stands still without a leader, so these entries seem too early until the new
+        leader publishes its clock.
         """
         assert self._undated is not None, "all entries are dated"
         if offset is None:

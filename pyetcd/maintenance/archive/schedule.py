@@ -121,7 +121,6 @@ class ScheduledBackups:
         await self._shipper.finish()
 
     def metrics(self) -> Iterator[Metric]:
-        """Yield the backup metrics that alerts rely on."""
         yield gauge(
             "pyetcd_backup_last_success_timestamp_seconds",
             "Time of the newest full backup in --backup-dir, in seconds since 1970; 0 without any.",

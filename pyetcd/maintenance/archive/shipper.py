@@ -47,8 +47,6 @@ class _Chain:
 
 
 class Shipper:
-    """Ships the changes of one member."""
-
     def __init__(
         self,
         server: MemberServer,
@@ -68,7 +66,7 @@ class Shipper:
         self._chain: _Chain | None = None
         # The chain of the full backup in progress, which other members cannot see yet
         self._next_chain: _Chain | None = None
-        # Pairs of a time and an applied index that covers all writes acknowledged by that time
+        # Pairs of a Unix time and an index that covers all writes acknowledged by that time
         self._checkpoints: deque[tuple[float, int]] = deque(maxlen=_CHECKPOINTS)
         # When another member was last seen to ship a file, in event-loop time
         self._other_shipped_at = -math.inf

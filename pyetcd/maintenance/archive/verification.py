@@ -27,8 +27,6 @@ class Period(NamedTuple):
 
 
 class Verified(NamedTuple):
-    """The result of verifying the change files in a location."""
-
     branches: Branches
     # The restorable periods of each history, keyed by history ID
     periods: dict[tuple[int, int], list[Period]]
@@ -158,7 +156,7 @@ def _gaps(
         (max(after, _index(backup)), min(last, _index(following)))
         for backup, following in pairwise(history)
         for after, last in history[-1].summary.kept_changes
-        # Spans that start later belong to a backup that an operator deleted.
+        # A span that starts later belonged to a backup that an operator has deleted.
         if after <= _index(backup)
     ]
     reached, remaining = 0, iter(files)

@@ -95,7 +95,6 @@ class Failures:
 
     @property
     def is_failing(self) -> bool:
-        """Whether the last attempt failed."""
         return bool(self._reason)
 
     def add(self, error: Exception) -> None:

@@ -30,10 +30,7 @@ class V2Replay:
     """Replays logged requests on top of an etcd 2 store."""
 
     def __init__(self, snapshot: bytes, index: int) -> None:
-        """`snapshot` is the store's JSON as of the entry `index`, or empty if there is none.
-
-        Raises ValueError.
-        """
+        """`snapshot` is the store's JSON as of the entry `index`, or empty. Raises ValueError."""
         self._first_index = index + 1
         # The time up to which keys have expired, in nanoseconds since the epoch
         self.time = 0

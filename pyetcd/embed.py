@@ -23,10 +23,7 @@ log = logging.getLogger(__name__)
 
 def _with_absolute_paths(config: Config) -> Config:
     """Make all paths absolute, because the host program may change its working directory."""
-    if config.is_in_memory:
-        data_dir = config.data_dir
-    else:
-        data_dir = config.data_dir.absolute()
+    data_dir = config.data_dir if config.is_in_memory else config.data_dir.absolute()
     backups, wal_dir = config.backups, config.dedicated_wal_dir
     if backups is not None and isinstance(backups.directory, Path):
         backups = backups._replace(directory=backups.directory.absolute())

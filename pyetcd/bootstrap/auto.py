@@ -56,52 +56,35 @@ REMIND_SECONDS: Final = 30.0
 BREAK_SECONDS: Final = 10.0
 
 
-async def find_identity(
-    config: Config,
-    flags: Membership,
-    member: Member,
-    network: Network,
-    hooks: Hooks,
-    unusable: Exception | None = None,
-) -> Identity:
-    """Wait until a member without usable data finds its cluster, and return its identity.
+class AutoStart:
+    """Looks for the cluster of a member without usable data.
 
     `flags` is the cluster described by `--initial-cluster`, with IDs derived from the flags alone,
     and `member` is this member's entry in it. `unusable` is the error that the existing data
-    caused, and is raised if there are no other members. Raises BootstrapError if the flags conflict
-    with the running cluster.
+    caused, and is raised if there are no other members.
     """
-    saved = saved_id(config)
-    waiting = Waiting(member._replace(id=saved or draw_id(config, hooks.random)), flags.id)
-    start = AutoStart(config, flags, network, waiting, hooks, unusable, is_id_saved=bool(saved))
-    async with network.open_ports(waiting):
-        return await start.find()
-
-
-class AutoStart:
-    """Looks for the cluster of a member without usable data."""
 
     def __init__(
         self,
         config: Config,
         flags: Membership,
+        member: Member,
         network: Network,
-        waiting: Waiting,
         hooks: Hooks,
         unusable: Exception | None,
-        *,
-        is_id_saved: bool,
     ) -> None:
-        """See `find_identity`. `is_id_saved` is true if an earlier process generated the ID."""
+        saved = saved_id(config)
+        waiting = Waiting(member._replace(id=saved or draw_id(config, hooks.random)), flags.id)
+        waiting.has_unusable_data = unusable is not None
         self._config = config
         self._flags = flags
         self._network = network
         self._waiting = waiting
         self._random = hooks.random
         self._unusable = unusable
-        waiting.has_unusable_data = unusable is not None
         self._founding = Founding(config, flags, waiting, hooks)
-        self._may_have_run = is_id_saved
+        # An ID that an earlier process generated may already have been used.
+        self._may_have_run = bool(saved)
         self._look_seconds = probe_seconds(config, LOOK_SECONDS)
         self._loop = asyncio.get_running_loop()
         self._began = self._loop.time()
@@ -113,23 +96,27 @@ class AutoStart:
         return self._waiting.member
 
     async def find(self) -> Identity:
-        """Return the identity of this member in its cluster. Raises BootstrapError."""
+        """Wait for the cluster, and return this member's identity in it. Raises BootstrapError."""
+        async with self._network.open_ports(self._waiting):
+            with closing(self._founding):
+                return await self._poll()
+
+    async def _poll(self) -> Identity:
         log_at, level = 0.0, NOTICE
-        with closing(self._founding):
-            while isinstance(found := await self._look(), str):
-                now = self._loop.time()
-                if self._unusable is not None:
-                    found += f" (its own data is unusable: {self._unusable})"
-                if isinstance(self._unusable, DirectoryOutdated):
-                    found += "; if this disk was mounted over newer data, unmount it"
-                if found != self._waiting.reason:
-                    self._waiting.reason = found
-                    log_at, level = now + PATIENCE_SECONDS, NOTICE
-                elif now >= log_at:
-                    log.log(level, "%s has no data and is waiting: %s", self._config.name, found)
-                    log_at, level = now + REMIND_SECONDS, logging.WARNING
-                pause = max(PAUSE_SECONDS, (now - self._began) / 20)
-                await asyncio.sleep(min(pause, LAST_PAUSE_SECONDS))
+        while isinstance(found := await self._look(), str):
+            now = self._loop.time()
+            if self._unusable is not None:
+                found += f" (its own data is unusable: {self._unusable})"
+            if isinstance(self._unusable, DirectoryOutdated):
+                found += "; if this disk was mounted over newer data, unmount it"
+            if found != self._waiting.reason:
+                self._waiting.reason = found
+                log_at, level = now + PATIENCE_SECONDS, NOTICE
+            elif now >= log_at:
+                log.log(level, "%s has no data and is waiting: %s", self._config.name, found)
+                log_at, level = now + REMIND_SECONDS, logging.WARNING
+            pause = max(PAUSE_SECONDS, (now - self._began) / 20)
+            await asyncio.sleep(min(pause, LAST_PAUSE_SECONDS))
         return found
 
     async def _look(self) -> Identity | str:
@@ -329,24 +316,17 @@ class AutoStart:
 
     def _join(self, remote: RemoteCluster, own_id: int) -> Identity:
         """Return the identity for joining the cluster under an ID that it already lists."""
-        members = sorted(
-            it._replace(name=self._config.name) if it.id == own_id else it for it in remote.members
-        )
+        identity = remote.identity_of(own_id, self._config.name)
         # Until a member publishes its client URLs, the membership is still the initial one, so each
         # member can write the first log entries without contacting the others.
         is_founder = (
             own_id == self._own.id
-            and not any(it.client_urls or it.is_learner for it in members)
-            and cluster_id(it.id for it in members) == remote.cluster_id
+            and not any(it.client_urls or it.is_learner for it in identity.members)
+            and cluster_id(it.id for it in identity.members) == remote.cluster_id
         )
-        return Identity(
-            own_id,
-            remote.cluster_id,
-            self._config.name,
-            self._config.initial_cluster_token if is_founder else "",
-            not is_founder,
-            tuple(members),
-        )
+        if is_founder:
+            return identity._replace(token=self._config.initial_cluster_token, joined=False)
+        return identity
 
 
 def _is_second_voter(member: Member, remote: RemoteCluster) -> bool:

@@ -14,13 +14,14 @@ import logging
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from functools import partial
-from typing import Final, NoReturn, TypeAlias
+from typing import Final, TypeAlias
 from urllib.parse import urlencode, urlsplit
 
 from pyetcd.bootstrap.identity import BootstrapError, ClusterFull
 from pyetcd.bootstrap.remote import Unreachable
 from pyetcd.client.fetch import FetchError, fetch
 from pyetcd.client.http import etcd_index
+from pyetcd.errors import KeyExists, KeyNotFound
 from pyetcd.parsers.urls import (
     UrlError,
     Urls,
@@ -45,8 +46,6 @@ PAUSE_SECONDS: Final = 0.5
 # Size limit for a response. The member list takes about a hundred bytes per member.
 MAX_BODY_BYTES: Final = 4 << 20
 
-_KEY_NOT_FOUND: Final = 100
-_KEY_EXISTS: Final = 105
 _CONFIG: Final = "_config"
 
 
@@ -144,9 +143,9 @@ class Discovery:
 
     async def _size(self) -> int:
         reply = await self._ask("cluster status check", "GET", f"{self._url}/{_CONFIG}/size")
-        if self._error_code(reply) == _KEY_NOT_FOUND:
+        if self._error_code(reply) == KeyNotFound.code:
             reply = await self._ask("cluster status check", "GET", self._url)
-            if self._error_code(reply) == _KEY_NOT_FOUND:
+            if self._error_code(reply) == KeyNotFound.code:
                 raise BootstrapError(
                     f"discovery: size key not found, token not found: nothing is at {self._shown};"
                     " use the URL of a token that exists"
@@ -169,7 +168,7 @@ class Discovery:
         url = f"{self._url}/{own}"
         form = {"value": value}
         reply = await self._ask("registration", "PUT", f"{url}?prevExist=false", form)
-        if self._error_code(reply) != _KEY_EXISTS:
+        if self._error_code(reply) != KeyExists.code:
             self._node(reply)
             return
         registered = self._node(await self._ask("registration", "GET", url)).get("value")
@@ -195,14 +194,11 @@ class Discovery:
             await self._back_off("waiting for other nodes", f"status {reply.status}")
             return
         self._retry_seconds = FIRST_RETRY_SECONDS
-        if reply.status != 200:
-            # The store may have discarded the events, but the next listing will reflect them.
-            await self._sleep(PAUSE_SECONDS)
-            return
         changed = _object(reply.body).get("node")
         index = changed.get("modifiedIndex") if isinstance(changed, dict) else None
-        if not isinstance(index, int) or index <= reply.index or reply.index == 0:
-            # The watch returned no new event, so pause: the server may be a lagging follower.
+        if reply.status != 200 or not isinstance(index, int) or not 0 < reply.index < index:
+            # The watch returned no new event, because the store has discarded it or the server is
+            # a lagging follower. Pause, and let the next listing find the change.
             await self._sleep(PAUSE_SECONDS)
 
     def _log_members(self, found: list[Registration], own: str) -> None:
@@ -264,11 +260,8 @@ class Discovery:
         """Return the node in a reply. Raises BootstrapError if there is none."""
         body = _object(reply.body)
         node = body.get("node")
-        if reply.status not in (200, 201) or not isinstance(node, dict):
-            self._refuse(reply, body)
-        return node
-
-    def _refuse(self, reply: Reply, body: dict[str, object]) -> NoReturn:
+        if reply.status in (200, 201) and isinstance(node, dict):
+            return node
         message = body.get("message")
         if isinstance(message, str):
             cause = body.get("cause")

@@ -10,8 +10,9 @@ Every step is safe to repeat after a crash, because a member recognizes its own 
 import asyncio
 import logging
 import ssl
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
+from pyetcd.bootstrap.discovery import FIRST_RETRY_SECONDS, MAX_RETRY_SECONDS, WATCH_SECONDS
 from pyetcd.bootstrap.identity import BootstrapError, ClusterFull
 from pyetcd.client import ClientError, tls_context
 from pyetcd.client.errors import BadSetting, NoEndpoints, Refused
@@ -21,11 +22,6 @@ from pyetcd.parsers.urls import UrlError, Urls, UrlsMap, format_urls_map, parse_
 from pyetcd.server.membership import member_id
 
 log = logging.getLogger(__name__)
-
-FIRST_RETRY_SECONDS: Final = 1.0
-MAX_RETRY_SECONDS: Final = 30.0
-# Time limit for a watch, which is needed because a broken connection may never report an error.
-WATCH_SECONDS: Final = 60.0
 
 
 class _Members(NamedTuple):

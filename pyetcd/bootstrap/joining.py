@@ -80,18 +80,7 @@ async def _identity_in(
         # Members publish their client URLs when they start, so this member has run before. etcd
         # would let it rejoin, even though it has lost its votes and log entries.
         raise already_bootstrapped(own, config, remote)
-    members = (
-        other._replace(name=config.name) if other.id == own.id else other
-        for other in remote.members
-    )
-    return Identity(
-        member_id=own.id,
-        cluster_id=remote.cluster_id,
-        name=config.name,
-        token="",
-        joined=True,
-        members=tuple(sorted(members, key=lambda member: member.id)),
-    )
+    return remote.identity_of(own.id, config.name)
 
 
 async def _find_own_entry(

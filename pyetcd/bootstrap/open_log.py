@@ -3,7 +3,7 @@
 import logging
 from collections.abc import Iterable
 from contextlib import ExitStack
-from typing import Final, NamedTuple
+from typing import Final
 
 import raft
 from pyetcd.bootstrap.force_new_cluster import require_stopped, stand_alone
@@ -33,14 +33,6 @@ _UNUSABLE: Final = (
 FIRST_TIME: Final = 978_307_200_000_000_000
 
 
-class Opened(NamedTuple):
-    """A start plan together with the opened log."""
-
-    plan: Plan
-    disk: raft.DiskStorage
-    recovered: raft.Recovered
-
-
 async def open_log(
     config: Config,
     storage: raft.StorageConfig,
@@ -48,7 +40,7 @@ async def open_log(
     network: Network,
     closing: ExitStack,
     hooks: Hooks | None = None,
-) -> Opened:
+) -> tuple[Plan, raft.DiskStorage, raft.Recovered]:
     """Open the data directory, or create it for a new member, and register it with `closing`.
 
     Raises BootstrapError, RaftError or OSError.
@@ -72,7 +64,7 @@ async def open_log(
             f"{storage.snapshot_path} has snapshots, but there is no log in {storage.wal_path}"
         )
     if opened is None:
-        way = await _plan_without_data(config, storage, network, hooks or Hooks(), unusable)
+        way = await _plan_without_data(config, storage, network, hooks, unusable)
         # If the new cluster was restored from a backup, the restore has already created the log.
         if config.if_backups_exist == "restore" and raft.DiskStorage.exists(storage, files):
             disk, recovered = raft.DiskStorage.open(storage, files)
@@ -93,14 +85,14 @@ async def open_log(
         recovered = _begin_log(disk, identity)
     if config.force_new_cluster and way.start is Start.RESTART:
         await _remove_others(disk, recovered, identity, network)
-    return Opened(way, disk, recovered)
+    return way, disk, recovered
 
 
 async def _plan_without_data(
     config: Config,
     storage: raft.StorageConfig,
     network: Network,
-    hooks: Hooks,
+    hooks: Hooks | None,
     unusable: Exception | None,
 ) -> Plan:
     """Plan a first start. Set unusable files aside only after the cluster accepts this member."""

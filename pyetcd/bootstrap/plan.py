@@ -5,7 +5,7 @@ from dataclasses import replace
 from enum import Enum
 from typing import TYPE_CHECKING, NamedTuple, TypeAlias
 
-from pyetcd.bootstrap.auto import find_identity
+from pyetcd.bootstrap.auto import AutoStart
 from pyetcd.bootstrap.data_dir import find_other_log
 from pyetcd.bootstrap.founding import Hooks
 from pyetcd.bootstrap.identity import BadIdentity, BootstrapError, Identity, ignored_flags
@@ -14,7 +14,7 @@ from pyetcd.bootstrap.new_cluster import check_advertised, new_identity
 from pyetcd.bootstrap.remote import Network
 from pyetcd.bootstrap.srv import srv_cluster
 from pyetcd.config import AUTO, Config
-from pyetcd.parsers.urls import Urls, duplicate_url, format_urls_map, two_schemes
+from pyetcd.parsers.urls import Urls, UrlsMap, duplicate_url, format_urls_map, two_schemes
 from pyetcd.server.membership import Member, Membership, MembershipError
 
 if TYPE_CHECKING:
@@ -66,18 +66,17 @@ async def plan(
         identity = _decode(config, stored_identity)
         return Plan(Start.RESTART, identity, tuple(ignored_flags(identity, config)))
     warning = find_other_log(config)
-    config = await _with_found_members(config, network, discovery)
+    config = replace(config, initial_cluster=await _find_members(config, network, discovery))
     cluster, member = _initial_cluster(config)
     hooks = hooks or Hooks()
     if config.initial_cluster_state == AUTO:
         await check_advertised(config, cluster, member, network)
-        identity = await find_identity(config, cluster, member, network, hooks, unusable)
-        start = Start.JOIN if identity.joined else Start.NEW
+        identity = await AutoStart(config, cluster, member, network, hooks, unusable).find()
     elif config.initial_cluster_state == "new":
         identity = await new_identity(config, cluster, member, network, hooks.backups)
-        start = Start.NEW
     else:
-        start, identity = Start.JOIN, await joining_identity(config, cluster, member, network)
+        identity = await joining_identity(config, cluster, member, network)
+    start = Start.JOIN if identity.joined else Start.NEW
     return Plan(start, identity, (warning,) if warning and unusable is None else ())
 
 
@@ -95,24 +94,20 @@ async def find_peer_urls(
     return tuple(sorted(url for urls in urls_map.values() for url in urls))
 
 
-async def _with_found_members(
-    config: Config, network: Network, discovery: DiscoveryMaker
-) -> Config:
-    """Run discovery, if configured, and return `config` with all members in `initial_cluster`."""
+async def _find_members(config: Config, network: Network, discovery: DiscoveryMaker) -> UrlsMap:
+    """Return the initial members, from discovery if it is configured and from the flags if not."""
     advertised = config.initial_advertise_peer_urls
     if config.discovery_url:
         token = discovery(config.discovery_url, config.discovery_proxy)
-        found = await token.join(config.name, advertised, config.initial_cluster_token)
-        return replace(config, initial_cluster=found)
+        return await token.join(config.name, advertised, config.initial_cluster_token)
     if config.discovery_v3 is not None:
         # Imported lazily: its HTTP client is slow to load, and most starts don't need it.
         from pyetcd.bootstrap import discovery_v3
 
-        found = await discovery_v3.join(config.discovery_v3, config.name, advertised)
-        return replace(config, initial_cluster=found)
+        return await discovery_v3.join(config.discovery_v3, config.name, advertised)
     if config.discovery_srv:
-        return replace(config, initial_cluster=await srv_cluster(config, network))
-    return config
+        return await srv_cluster(config, network)
+    return config.initial_cluster
 
 
 def _decode(config: Config, stored_identity: bytes) -> Identity:

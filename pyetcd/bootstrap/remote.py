@@ -15,6 +15,7 @@ from functools import partial
 from ssl import SSLContext
 from typing import Final, NamedTuple, TypeAlias
 
+from pyetcd.bootstrap.identity import Identity
 from pyetcd.bootstrap.without_data import NewestBackup, Waiting, WithoutData
 from pyetcd.config import Config
 from pyetcd.parsers.urls import Urls
@@ -62,6 +63,11 @@ class RemoteCluster(NamedTuple):
     # The peer URL that responded.
     url: str
 
+    def identity_of(self, own_id: int, name: str) -> Identity:
+        """Return the identity with which the listed member `own_id` joins this cluster."""
+        members = sorted(it._replace(name=name) if it.id == own_id else it for it in self.members)
+        return Identity(own_id, self.cluster_id, name, "", joined=True, members=tuple(members))
+
 
 class Failure(NamedTuple):
     url: str
@@ -89,16 +95,12 @@ Ask: TypeAlias = Callable[[str, Hello], Awaitable[str]]
 Resolve: TypeAlias = Callable[[str], Awaitable[str | None]]
 
 
-async def _ask_nobody(url: str, hello: Hello) -> str:
-    raise Unreachable(f"{url} is not asked")
-
-
 class Network(NamedTuple):
     """The network operations used for bootstrapping, which tests can replace."""
 
     get: Get
     resolve: Resolve
-    ask: Ask = _ask_nobody
+    ask: Ask
     # A context manager that keeps the ports of a member without data open.
     open_ports: Callable[[Waiting], AbstractAsyncContextManager[object]] = nullcontext
 
@@ -115,12 +117,8 @@ async def first_cluster(
         async for answer in answers:
             if isinstance(answer, RemoteCluster):
                 return answer
-            log.log(
-                failure_level,
-                "could not get cluster response from %s: %s",
-                answer.url,
-                answer.reason,
-            )
+            text = "could not get cluster response from %s: %s"
+            log.log(failure_level, text, answer.url, answer.reason)
     return None
 
 
@@ -136,7 +134,7 @@ async def running_clusters(
 
 async def look(urls: Iterable[str], network: Network, *, timeout_seconds: float) -> list[Finding]:
     """Query all URLs, and return the findings in order of arrival."""
-    async with aclosing(_ask_all(list(urls), network, timeout_seconds)) as answers:
+    async with aclosing(_ask_all(urls, network, timeout_seconds)) as answers:
         return [answer async for answer in answers]
 
 
@@ -214,7 +212,7 @@ def real_network(tls: Callable[[], SSLContext]) -> Network:
 
 
 async def _ask_all(
-    urls: Sequence[str], network: Network, timeout_seconds: float
+    urls: Iterable[str], network: Network, timeout_seconds: float
 ) -> AsyncGenerator[Finding, None]:
     tasks = [asyncio.create_task(_ask(url, network, timeout_seconds)) for url in urls]
     try:

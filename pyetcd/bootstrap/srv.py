@@ -14,6 +14,7 @@ from pyetcd.bootstrap.remote import Network
 from pyetcd.config import Config
 from pyetcd.parsers.urls import UrlError, Urls, UrlsMap, address, parse_urls_map
 from pyetcd.system.logs import NOTICE
+from raft.transport.addresses import address_text
 
 log = logging.getLogger(__name__)
 
@@ -35,11 +36,6 @@ class Record(NamedTuple):
     # The host name, without its trailing dot.
     target: str
     port: int
-
-    @property
-    def host_port(self) -> str:
-        host = f"[{self.target}]" if ":" in self.target else self.target
-        return f"{host}:{self.port}"
 
 
 # Looks up the SRV records of a name; raises LookupFailed.
@@ -82,16 +78,17 @@ async def srv_cluster(
             failures.append(f"error querying DNS SRV records for _{service} {error}")
             continue
         for record in records:
+            host_port = address_text(record.target, record.port)
             ip = await network.resolve(record.target)
             if ip is None:
-                log.warning("couldn't resolve host %s during SRV discovery", record.host_port)
+                log.warning("couldn't resolve host %s during SRV discovery", host_port)
                 continue
             if (ip, record.port) in own:
                 member = name
             else:
                 # Number the other members, avoiding a clash with this member's name.
                 member = f"{len(pairs)}" if f"{len(pairs)}" != name else f"{name}."
-            url = f"{scheme}://{record.host_port}"
+            url = f"{scheme}://{host_port}"
             pairs.append(f"{member}={url}")
             log.log(NOTICE, "got bootstrap from DNS for %s at %s", service, url)
     if len(failures) == len(_SERVICES):

@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 
 from pyetcd.bootstrap.remote import Answer, Network, Unreachable
 from pyetcd.server.membership import Membership
+from raft.transport.handshake import Hello
 
 
 @dataclass
@@ -27,7 +28,7 @@ class FakeNetwork:
 
     def network(self) -> Network:
         """Return the network for `plan`."""
-        return Network(self._get, self._resolve)
+        return Network(self._get, self._resolve, self._ask_nobody)
 
     async def _get(self, url: str) -> Answer:
         self.asked.append(url)
@@ -39,6 +40,9 @@ class FakeNetwork:
         if url not in self.answers:
             raise Unreachable("connection refused")
         return self.answers[url]
+
+    async def _ask_nobody(self, url: str, hello: Hello) -> str:
+        raise Unreachable(f"{url} is not asked")
 
     async def _resolve(self, host: str) -> str | None:
         return self.hosts.get(host)

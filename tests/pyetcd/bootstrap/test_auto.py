@@ -9,7 +9,7 @@ from random import Random
 import pytest
 
 from pyetcd.bootstrap import BootstrapError, Hooks, Identity, Plan, Start, plan
-from pyetcd.bootstrap.auto import BREAK_SECONDS, REMIND_SECONDS, find_identity
+from pyetcd.bootstrap.auto import BREAK_SECONDS, REMIND_SECONDS, AutoStart
 from pyetcd.bootstrap.founding import QUIET_SECONDS
 from pyetcd.bootstrap.new_id import draw_id, forget_id, saved_id
 from pyetcd.bootstrap.remote import Answer, Network, Unreachable
@@ -559,7 +559,7 @@ async def start_unusable(world: World, directory: Path, peers: str, error: Excep
     flags = Membership.initial(parse_urls_map(peers), "etcd-cluster")
     (own,) = (it for it in flags.in_order() if it.name == "a")
     config = parse(["--name=a", f"--data-dir={directory / 'a'}"], {})
-    return await find_identity(config, flags, own, world.network(), Hooks(), error)
+    return await AutoStart(config, flags, own, world.network(), Hooks(), error).find()
 
 
 @virtual_time

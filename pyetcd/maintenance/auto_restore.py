@@ -1,16 +1,15 @@
 """Provides the backups in `--backup-dir` to a member with `--initial-cluster-state=auto`."""
 
 import asyncio
-from typing import TYPE_CHECKING
 
 from pyetcd.bootstrap import BootstrapError, Identity, NewestBackup
 from pyetcd.config import Config
 from pyetcd.config.backups import BackupConfig
+from pyetcd.maintenance.archive.catalog import Catalog
+from pyetcd.maintenance.archive.location import open_location
 from pyetcd.maintenance.creating import Target
 from pyetcd.maintenance.errors import BackupError
-
-if TYPE_CHECKING:
-    from pyetcd.maintenance.archive.catalog import Catalog
+from pyetcd.maintenance.newest import find_newest, restore_newest
 
 
 class AutoRestore:
@@ -22,11 +21,6 @@ class AutoRestore:
         self._catalog: Catalog | None = None
 
     async def find_newest(self) -> NewestBackup:
-        # Imported lazily: these are slow to load, and most starts don't need them.
-        from pyetcd.maintenance.archive.catalog import Catalog
-        from pyetcd.maintenance.archive.location import open_location
-        from pyetcd.maintenance.newest import find_newest
-
         try:
             self._catalog = self._catalog or Catalog(open_location(self._location))
             return await asyncio.to_thread(find_newest, self._catalog)
@@ -38,16 +32,11 @@ class AutoRestore:
             raise BootstrapError(str(error)) from error
 
     async def restore(self, identity: Identity) -> None:
-        from pyetcd.maintenance.newest import restore_newest
-
         config = self._config
         if config.is_in_memory:
             raise BootstrapError("a restore needs a --data-dir on a disk")
         target = Target(config.name, config.data_dir, config.dedicated_wal_dir)
-        members = {it.name: it.peer_urls for it in identity.members}
         try:
-            await asyncio.to_thread(
-                restore_newest, self._location, target, members, identity.token, identity=identity
-            )
+            await asyncio.to_thread(restore_newest, self._location, target, identity)
         except (BackupError, OSError) as error:
             raise BootstrapError(str(error)) from error

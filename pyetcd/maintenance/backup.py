@@ -158,7 +158,7 @@ async def _unfinished(
                 file.write(piece)
                 progress(len(piece))
             file.flush()
-            await asyncio.get_running_loop().run_in_executor(None, os.fsync, file.fileno())
+            await asyncio.to_thread(os.fsync, file.fileno())
         yield unfinished
     finally:
         unfinished.unlink(missing_ok=True)
@@ -204,14 +204,11 @@ def backup(
     the log is damaged, this logs an error and copies everything before the damage. `reading` and
     `progress` are called with the number of bytes read and written. Raises BackupError or OSError.
     """
-    old, last, applier = read_member(raft.StorageConfig(data_dir, wal_dir), reading)
+    old, last, applier, _, v3 = read_member(raft.StorageConfig(data_dir, wal_dir), reading)
     token = old.token or DEFAULT_TOKEN
-    identity = new_identities({old.name: old.member.peer_urls}, token, secrets.token_hex(8))[
-        old.name
-    ]
+    identities = new_identities({old.name: old.member.peer_urls}, token, secrets.token_hex(8))
+    identity = identities[old.name]
     applier.cluster = identity.cluster()
-    v3 = applier.states[1]
-    assert isinstance(v3, V3State), "the second state is not that of the v3 API"
     applier.ancestry = Ancestry(old.cluster_id, last.index, last.term, v3.store.revision)
     chunks = with_progress(applier.capture(), progress)
     _create(Target(old.name, backup_dir, backup_wal_dir), identity, last, chunks)

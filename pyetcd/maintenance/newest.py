@@ -13,12 +13,11 @@ from pyetcd.maintenance.archive.catalog import Catalog, last_index, newest_chain
 from pyetcd.maintenance.archive.choice import current_histories
 from pyetcd.maintenance.archive.location import open_location
 from pyetcd.maintenance.archive.replay import has_no_keys, read_archive
-from pyetcd.maintenance.backup import create_members, new_identities, skip_past
+from pyetcd.maintenance.backup import create_members, skip_past
 from pyetcd.maintenance.creating import Target, require_empty
 from pyetcd.maintenance.errors import BackupError
 from pyetcd.parsers.backup_location import S3Url
 from pyetcd.parsers.moment import show_with_offset
-from pyetcd.parsers.urls import UrlsMap
 from pyetcd.system.logs import NOTICE
 
 log = logging.getLogger(__name__)
@@ -41,18 +40,11 @@ def find_newest(catalog: Catalog) -> NewestBackup:
     return NewestBackup(path)
 
 
-def restore_newest(
-    location: Path | S3Url,
-    target: Target,
-    initial_cluster: UrlsMap,
-    token: str,
-    identity: Identity | None = None,
-) -> Identity:
+def restore_newest(location: Path | S3Url, target: Target, identity: Identity) -> None:
     """Create the data directory of one member from the newest backup and all changes after it.
 
-    Without `identity`, the IDs depend only on the data, `initial_cluster` and `token`. Raises
-    BackupError if an operator has to decide, because the choice of backup is ambiguous or damage
-    would lose writes. After a BackupError or OSError, the directory is left empty.
+    Raises BackupError if an operator has to decide, because the choice of backup is ambiguous or
+    damage would lose writes. After a BackupError or OSError, the directory is left empty.
     """
     require_empty(target)
     restored = read_archive(open_location(location))
@@ -60,11 +52,9 @@ def restore_newest(
         raise BackupError(
             f"{'; '.join(restored.problems)}; to accept this, run pyetcdctl snapshot restore"
         )
-    skipped, salt = skip_past(restored.later_revisions, restored.salt)
-    identity = identity or new_identities(initial_cluster, token, salt)[target.name]
+    skipped, _ = skip_past(restored.later_revisions, restored.salt)
     revision = restored.data[2].store.revision  # Read now; creating the member bumps it.
     predecessor = restored.backup.name.cluster_id
     create_members(restored.data, [(target, identity)], skipped, predecessor=predecessor)
     text = "restored the data as of %s, revision %d; any later writes are lost"
     log.log(NOTICE, text, show_with_offset(restored.time), revision)
-    return identity

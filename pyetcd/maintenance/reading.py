@@ -58,6 +58,8 @@ class MemberData(NamedTuple):
     # The last entry of the log, or the snapshot if there is none after it
     last: raft.Entry | raft.SnapshotMeta
     applier: Applier
+    v2: V2State
+    v3: V3State
 
 
 def read(path: Path, *, skip_hash_check: bool = False, progress: Progress = ignore) -> Data:
@@ -85,14 +87,16 @@ def read(path: Path, *, skip_hash_check: bool = False, progress: Progress = igno
             return read_snapshot_file(path, skip_hash_check=skip_hash_check, progress=progress)
     except (raft.UnknownFormat, ValueError) as error:
         raise unreadable(path, error) from None
-    v2, v3 = V2State(), V3State()
     try:
         meta, chunks = release_0_1.read_backup(path) or raft.read_snapshot(path)
-        Applier([v2, v3], Membership(0), NoObserver()).restore(
-            meta, with_progress(chunks, progress)
-        )
+        return _load(meta, with_progress(chunks, progress))
     except (raft.CorruptRecord, raft.UnknownFormat, ValueError) as error:
         raise unreadable(path, error) from None
+
+
+def _load(meta: raft.SnapshotMeta, chunks: Iterator[bytes]) -> Data:
+    v2, v3 = V2State(), V3State()
+    Applier([v2, v3], Membership(0), NoObserver()).restore(meta, chunks)
     return meta, v2, v3
 
 
@@ -118,11 +122,7 @@ def _read_directory(path: Path, progress: Progress) -> Data:
     directory = _find_member(path)
     storage = raft.StorageConfig(directory)
     if _has_files(storage.wal_path, "*.wal", _LOG):
-        found = read_member(storage, progress)
-        v2, v3 = found.applier.states
-        assert isinstance(v2, V2State), "the first state is not that of the v2 API"
-        assert isinstance(v3, V3State), "the second state is not that of the v3 API"
-        last = found.last
+        _, last, _, v2, v3 = read_member(storage, progress)
         return raft.SnapshotMeta(last.index, last.term, raft.Configuration(), last.time), v2, v3
     if _has_files(storage.snapshot_path, "*.snap", _SNAPSHOT):
         return _read_without_log(storage, progress)
@@ -165,10 +165,7 @@ def _read_without_log(storage: raft.StorageConfig, progress: Progress) -> Data:
         storage.wal_path,
         meta.index,
     )
-    v2, v3 = V2State(), V3State()
-    applier = Applier([v2, v3], Membership(0), NoObserver())
-    applier.restore(meta, with_progress(raft.read_newest_snapshot(storage, meta), progress))
-    return meta, v2, v3
+    return _load(meta, with_progress(raft.read_newest_snapshot(storage, meta), progress))
 
 
 # -------------------------------------------------------------------------------- members of pyetcd
@@ -205,13 +202,14 @@ def _replay(
     last = recovered.entries[-1] if recovered.entries else recovered.snapshot
     if last is None:
         raise BackupError(f"{storage.directory} has an empty log, so there is nothing to back up")
-    applier = Applier([V2State(), V3State()], Membership(identity.cluster_id), NoObserver())
+    v2, v3 = V2State(), V3State()
+    applier = Applier([v2, v3], Membership(identity.cluster_id), NoObserver())
     if recovered.snapshot is not None:
         applier.restore(recovered.snapshot, with_progress(chunks, progress))
     for entry in recovered.entries:
         progress(len(entry.data))
         apply_entry(applier, entry)
-    return MemberData(identity, last, applier)
+    return MemberData(identity, last, applier, v2, v3)
 
 
 def apply_entry(applier: Applier, entry: raft.Entry) -> None:

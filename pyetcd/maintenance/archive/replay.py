@@ -17,7 +17,6 @@ from pyetcd.maintenance.archive.catalog import (
     Backup,
     Catalog,
     History,
-    Listing,
     Name,
     last_index,
     list_folders,
@@ -82,11 +81,10 @@ def read_archive(
 
     `start` names the full backup to begin with. Raises BackupError or OSError.
     """
-    listing = Catalog(location).read()
-    branches = Branches(location, listing)
+    branches = Branches(location, Catalog(location).read())
     history, candidates = _choose(branches, moment, start)
     candidates = _prefer_continuous(location, candidates)
-    unusable = {} if start else _find_unusable(location, listing, candidates[0].name.cluster_id)
+    unusable = {} if start else _find_unusable(branches, candidates[0].name.cluster_id)
     damaged = {name: reason for name, reason in unusable.items() if name.time <= moment}
     for backup in candidates:
         try:
@@ -99,8 +97,7 @@ def read_archive(
         del replay.state  # to free its memory first
     else:
         raise BackupError(next(damaged[it.name] for it in candidates if it.name in damaged))
-    files, known_index = _change_files(location, listing, history, backup)
-    replay.run(files, known_index)
+    replay.run(*_change_files(branches, history, backup))
     problems = replay.problems
     indexes = {it.name: it.summary.position.index for it in history}
     for name, reason in damaged.items():
@@ -129,12 +126,12 @@ def read_archive(
     return Restored((meta, v2, v3), backup, following, count, replay.time, problems, later)
 
 
-def _find_unusable(location: Location, listing: Listing, cluster_id: int) -> dict[Name, str]:
+def _find_unusable(branches: Branches, cluster_id: int) -> dict[Name, str]:
     """Map each unreadable backup, and each missing backup of another cluster, to an error."""
-    names = listing.names
+    location, names = branches.location, branches.listing.names
     return {
         name: f"{location}/{name.file} is damaged: {reason}"
-        for name, reason in listing.unreadable.items()
+        for name, reason in branches.listing.unreadable.items()
     } | {
         name: f"{location}/{name.file} is missing"
         for name in list_folders(location)
@@ -195,7 +192,7 @@ def _describe_choice(branches: Branches, history: History) -> str:
 
 def _replay_newest(branches: Branches, history: History) -> "_Replay":
     replay = _Replay(branches.location, history[-1], math.inf, ignore, skip_hash_check=False)
-    replay.run(*_change_files(branches.location, branches.listing, history, history[-1]))
+    replay.run(*_change_files(branches, history, history[-1]))
     return replay
 
 
@@ -216,13 +213,13 @@ def _prefer_continuous(location: Location, candidates: list[Backup]) -> list[Bac
 
 
 def _change_files(
-    location: Location, listing: Listing, history: list[Backup], backup: Backup
+    branches: Branches, history: History, backup: Backup
 ) -> tuple[list[ChangeFile], int]:
     """Return the files that may continue a backup, and the last index that they should reach."""
-    place = history.index(backup)
+    location, place = branches.location, history.index(backup)
     if not backup.summary.has_changes:
         return [], max((it.last.index for it in newest_chain(location, history[:place])), default=0)
-    others = {it.name for each in listing.histories for it in each}
+    others = {it.name for each in branches.listing.histories for it in each}
     # Folders of changes whose full backup is damaged, deleted or incomplete
     orphans: list[Name] = [
         name

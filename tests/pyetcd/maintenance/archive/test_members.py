@@ -14,15 +14,18 @@ import pytest
 from pyetcd.ctl.main import run
 from pyetcd.maintenance.archive.directory import Directory
 from pyetcd.maintenance.archive.replay import read_archive
-from pyetcd.maintenance.backup import read
+from pyetcd.maintenance.backup import new_identities, read
 from pyetcd.maintenance.creating import Target
 from pyetcd.maintenance.errors import BackupError
 from pyetcd.maintenance.newest import restore_newest
+from pyetcd.maintenance.reading import read_member
 from pyetcd.system.logs import NOTICE
 from pyetcd.testing import Server
+from raft import StorageConfig
 from tests.real_etcd import ETCDUTL, needs_etcd
 
 PATIENCE_SECONDS = 30
+IDENTITY = new_identities({"a": ("http://a:1",)}, "t", "salt")["a"]
 
 
 def until(condition: Callable[[], object]) -> None:
@@ -81,7 +84,7 @@ def test_automatic_restore_logs_how_recent_the_data_is(
     location: Path, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     with caplog.at_level(NOTICE, "pyetcd"):
-        restore_newest(location, Target("a", tmp_path / "new"), {"a": ("http://a:1",)}, "t")
+        restore_newest(location, Target("a", tmp_path / "new"), IDENTITY)
     assert re.search(r"restored the data as of \d{4}-.*, revision 4;", caplog.text)
 
 
@@ -105,15 +108,18 @@ def test_status_says_that_changes_follow_an_empty_full_backup(
 def test_gap_is_restored_only_by_an_operator_and_with_status_1(
     location: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    copy, cluster = shutil.copytree(location, tmp_path / "copy"), {"a": ("http://a:1",)}
+    copy = shutil.copytree(location, tmp_path / "copy")
     assert run(["snapshot", "status", str(copy)]) == 0
-    first, second = (restore_newest(copy, Target("a", tmp_path / it), cluster, "t") for it in "12")
+    for name in "12":
+        assert run(["snapshot", "restore", str(copy), "--data-dir", str(tmp_path / name)]) == 0
+    first, second = (read_member(StorageConfig(tmp_path / it)).identity for it in "12")
     assert first == second
-    assert read(tmp_path / "1")[2].store.key_count == 3
+    restore_newest(copy, Target("a", tmp_path / "3"), IDENTITY)
+    assert read(tmp_path / "3")[2].store.key_count == 3
 
     sorted(copy.rglob("*.changes"))[-2].unlink()
     with pytest.raises(BackupError, match="stopped before this gap"):
-        restore_newest(copy, Target("a", tmp_path / "new"), cluster, "t")
+        restore_newest(copy, Target("a", tmp_path / "new"), IDENTITY)
     assert run(["snapshot", "status", str(copy)]) == 1
     assert "are missing in" in capsys.readouterr().err
     assert run(["snapshot", "restore", str(copy), "--data-dir", str(tmp_path / "new")]) == 1

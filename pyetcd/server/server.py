@@ -222,6 +222,7 @@ class MemberServer:
             await self._transfer_to(max(active)[-1])
 
     async def _transfer_to(self, transferee: int) -> bool:
+        """Return whether `transferee` took over, which a third member may do instead."""
         try:
             await self.node.transfer_leadership(
                 transferee, self.config.election_milliseconds / 1000
@@ -229,8 +230,9 @@ class MemberServer:
         except (RaftError, TimeoutError) as error:
             log.warning("could not transfer the leadership to %x: %s", transferee, error)
             return False
-        log.info("transferred the leadership to %x", self.leader or transferee)
-        return True
+        leader = self.node.core.leader
+        log.info("transferred the leadership to %x", leader)
+        return leader == transferee
 
     def stop(self) -> None:
         """Fail all pending requests and stop all timers."""

@@ -172,6 +172,8 @@ class InProcess:
             self._running.call(node.transfer_leadership(member_id, _TRANSFER_SECONDS))
         except (RaftError, TimeoutError) as error:
             raise RuntimeError(f"{self.name} keeps the leadership: {error}") from None
+        if (leader := node.core.leader) not in (0, member_id):
+            raise RuntimeError(f"member {leader:x} became the leader instead of {member_id:x}")
 
     def catch_up(self) -> None:
         self._running.call(self._catch_up())

@@ -113,3 +113,21 @@ def test_majority_accepts_writes_before_the_last_member_has_started() -> None:
     cluster.start()
     assert cluster.members[2].client.get("k")
     cluster.close()
+
+
+@pytest.mark.sources_only
+def test_leadership_transfer_fails_if_a_third_member_takes_over() -> None:
+    def redirect(leader: Server, winner: Server) -> None:
+        node = leader._backend._member.server.node
+        transfer = node.transfer_leadership
+        node.transfer_leadership = lambda _, __: transfer(winner.member_id, 30)
+
+    with Cluster(3, "--election-timeout=10000") as cluster:
+        first, (second, third) = cluster.leader, cluster.followers
+        redirect(first, third)
+        with pytest.raises(RuntimeError, match=f"{third.member_id:x} became the leader instead"):
+            first.transfer_leadership(second)
+        redirect(third, first)
+        with pytest.raises(OSError, match="leader transfer took too long"):
+            call(third.url, "maintenance/transfer-leadership", targetID=str(second.member_id))
+        assert cluster.leader is first
